@@ -167,7 +167,7 @@ groups:
           summary: "task {{ $labels.task }} of {{ $labels.connector }} fails again and again"
           action: "`curl localhost:8083/connectors/{{ $labels.connector }}/status` on {{ $labels.instance }} says why."
       - alert: MoldauStreamsDropsRecords
-        expr: increase(moldau_streams_dropped_records{reason!="unmatched"}[15m]) > 0
+        expr: increase(moldau_streams_dropped_records{reason!~"unmatched|duplicate"}[15m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.program }} drops records: {{ $labels.reason }}"

@@ -32,7 +32,8 @@ from moldau.streams.dsl.aggregates import (
 )
 from moldau.streams.dsl.app import App
 from moldau.streams.dsl.expressions import Expr, col, header, lit, record_key, record_timestamp, when
-from moldau.streams.dsl.stream import Grouped, Stream, Table
+from moldau.streams.dsl.processors import Context
+from moldau.streams.dsl.stream import Cogrouped, Grouped, Stream, Table
 from moldau.streams.dsl.windows import Tumbling, Window, calendar, hopping, session, sliding, tumbling
 from moldau.streams.errors import MissingExtra, StateMismatch, TaskFailed, require_streams_extra
 
@@ -43,6 +44,8 @@ __all__ = [
     "Accumulator",
     "Aggregate",
     "App",
+    "Cogrouped",
+    "Context",
     "Expr",
     "Grouped",
     "MissingExtra",

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import weakref
 from collections.abc import Mapping, Sequence
 from datetime import timedelta
 from typing import Any, NamedTuple
@@ -23,6 +25,7 @@ from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.engine.error_handling import Headers, OffsetCallback
 from moldau.streams.engine.stream_time import ClockMode, EngineClock
 from moldau.streams.engine.topic_formats import TopicFormats, ValueEncoder
+from moldau.streams.engine.user_loop import UserLoop
 from moldau.streams.state.internal_formats import Changelog
 from moldau.streams.state.snapshot_file import LoadedSnapshot
 
@@ -83,6 +86,9 @@ class TestDriver:
             follows=ClockMode.NONE if strict_clock else ClockMode.ALL if now_ms is None else ClockMode.NEAR
         )
         self._plan = app.plan()
+        loop = self._clock.user_loop = UserLoop(self._plan.lifespans, lambda _: asyncio.sleep(0))
+        weakref.finalize(self, loop.close)
+        loop.start()
         self._registry = StructRegistry(memory_cache()) if self._plan.uses_registry else None
         self._declared = {topic: (form, value) for topic, form, value in self._plan.formats if form != JSON}
         self._encoders: dict[tuple[str, type], ValueEncoder] = {}
@@ -159,6 +165,7 @@ class TestDriver:
             self._engine.commit(self.now_ms)
             for place in self._positions:
                 self._times[place] = self._engine.times(*place)
+            self._clock.user_loop.wait()
             worked = worked or self._engine.has_more_work
             if not worked and all(
                 position == len(self._log(topic)[partition]) for (topic, partition), position in self._positions.items()
@@ -168,6 +175,10 @@ class TestDriver:
     def restart(self) -> None:
         """Simulate a restart: restore state from snapshots and changelogs, and resume at the committed offsets."""
         self._start()
+
+    def close(self) -> None:
+        """End the program's lifespans, and the event loop of its `async def` functions."""
+        self._clock.user_loop.close()
 
     def save(self) -> None:
         """Take snapshots of the state for the next `restart`."""
@@ -200,6 +211,7 @@ class TestDriver:
         return self._encoders[key](value)
 
     def _start(self) -> None:
+        self._clock.user_loop.cancel()
         self._formats = TopicFormats(self._plan, self._registry)
         wait_for_registry(self._formats.register)
         inputs = self._plan.inputs

@@ -17,7 +17,7 @@ STATUS_PATH = "/status"  # of a program or a projection
 ACTIVITY_PATH = "/activity"  # of a connect worker: a ConnectorActivity by name
 
 # A tombstone, and a record that an inner join leaves out, are dropped by design.
-EXPECTED_DROPS = frozenset({"null-value", "unmatched"})
+EXPECTED_DROPS = frozenset({"null-value", "unmatched", "duplicate"})
 
 NEEDS_DESCRIBE_CONFIGS = "The message is hidden: a connector's errors need DESCRIBE_CONFIGS on the cluster."
 _NEEDS_READ = "The message is hidden: it may quote a record, and that needs READ on its topic."

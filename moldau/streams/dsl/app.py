@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+import inspect
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import asynccontextmanager
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
+from moldau.streams.dsl.async_steps import Lifespan
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.schema import value_type
 from moldau.streams.dsl.stream import Stream
@@ -44,6 +47,7 @@ class App:
         self.bootstrap_servers = bootstrap_servers
         self.settings = dict(settings or {})
         self._roots: list[Step] = []
+        self._lifespans: list[Lifespan] = []
         self._tables: set[str] = set()
         self._engine: Callable[[], StreamEngine | None] = lambda: None
 
@@ -111,11 +115,23 @@ class App:
             checked_name(topic, "a topic"), value_type(value), partitioned_by_key, checked_format(format)
         )
 
+    def lifespan(self, function: Callable[[], AsyncIterator[None]]) -> Callable[[], AsyncIterator[None]]:
+        """Decorates an `async def` with one `yield`, which opens and closes what the `async def` functions share.
+
+        It runs on their event loop: up to the `yield` before the first record, and the rest when the program stops.
+        """
+        if not inspect.isasyncgenfunction(function):
+            raise TypeError(f"a lifespan must be an `async def` with one `yield`, not {function!r}")
+        self._lifespans.append(asynccontextmanager(function))
+        return function
+
     def plan(self) -> ExecutionPlan:
         """The execution plan."""
         if not self._roots:
             raise ValueError(f"{self.name} reads nothing: it needs app.stream(...)")
-        return ExecutionPlan(self.name, self._roots)
+        plan = ExecutionPlan(self.name, self._roots)
+        plan.lifespans = self._lifespans
+        return plan
 
     def run(self, *, http: str | None = None, once: bool = False) -> None:
         """Run until SIGTERM or Ctrl-C, or with `once` to the end of the input. Call it from the main thread.

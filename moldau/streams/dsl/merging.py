@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from itertools import count
 
+from moldau.streams.dsl.expression_types import inferred
 from moldau.streams.dsl.expressions import Expr, as_expr
 from moldau.streams.dsl.schema import type_of
 from moldau.streams.dsl.topology import OperatorInput, OperatorNode, Step, add_operator, checked_name
@@ -56,7 +57,7 @@ def add_deduplication(
 ) -> Step:
     if step.is_updating:
         raise ValueError("results that are updated cannot be deduplicated: write them into a topic first")
-    exprs = [as_expr(each) for each in by]
+    exprs = [inferred(as_expr(each), step.value.schema) for each in by]
     for expr in exprs:
         type_of(expr, step.value.schema)
     within_ms = milliseconds(within, "within")

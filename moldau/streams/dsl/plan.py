@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from moldau.streams.dsl.async_steps import Lifespan
 from moldau.streams.dsl.schema import ValueType
 from moldau.streams.dsl.topology import (
     REGISTRY_FORMATS,
@@ -78,6 +79,7 @@ class OperatorPlan:
 class ExecutionPlan:
     def __init__(self, app: str, roots: Sequence[Step]) -> None:
         self.app = app
+        self.lifespans: Sequence[Lifespan] = ()
         self.sources: dict[str, list[Step]] = {}
         self.tables: dict[str, TablePlan] = {}
         self.joins: dict[str, JoinPlan] = {}

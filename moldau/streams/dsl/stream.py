@@ -10,15 +10,17 @@ from __future__ import annotations
 import typing
 from collections.abc import Callable
 from datetime import timedelta
-from typing import Any
+from typing import Any, Unpack
 
 import msgspec
 
 from moldau.serialization.structs import shapes
 from moldau.streams.dsl.aggregates import Aggregate
+from moldau.streams.dsl.async_steps import AsyncOptions, StepKind, add_async_step, is_async
 from moldau.streams.dsl.expression_types import inferred
 from moldau.streams.dsl.expressions import Expr, as_expr
 from moldau.streams.dsl.merging import add_deduplication, add_merge
+from moldau.streams.dsl.processors import Context, add_processor
 from moldau.streams.dsl.schema import (
     PYTHON_TYPES,
     FieldType,
@@ -62,26 +64,31 @@ class Stream:
         self._step = step
         self._register = register
 
-    def filter(self, predicate: Expr | Callable[[Any], object]) -> Stream:
+    def filter(self, predicate: Expr | Callable[[Any], object], **options: Unpack[AsyncOptions]) -> Stream:
         """Keep the records for which `predicate` is true: an expression, or a function of the value."""
+        if is_async(predicate, options) and callable(predicate):
+            return self._async("filter", predicate, self._step.value, options)
         if isinstance(predicate, Expr):
             predicate = inferred(predicate, self._step.value.schema, "bool")
             if type_of(predicate, self._step.value.schema) is not FieldType.BOOL:
                 raise TypeError(f"a filter needs a condition, but {predicate!r} is not boolean")
         elif not callable(predicate):
             raise TypeError(f"a filter takes an expression or a function, not {predicate!r}")
-        else:
-            require_sync(predicate, "the function of filter")
         return self._then(FilterNode(predicate), self._step.value)
 
-    def map(self, function: Callable[[Any], Any], *, value: Any = None) -> Stream:
-        """Transform each value. `value` is the result type; by default the function's return annotation."""
-        require_sync(function, "the function of map")
+    def map(self, function: Callable[[Any], Any], *, value: Any = None, **options: Unpack[AsyncOptions]) -> Stream:
+        """Transform each value. `value` is the result type; by default the function's return annotation.
+
+        Here, in `flat_map` and in `filter`, the function may be an `async def`. Only then do `options` apply.
+        """
+        if is_async(function, options):
+            return self._async("map", function, _result_type(function, value, many=False), options)
         return self._then(MapNode(function, many=False), _result_type(function, value, many=False))
 
-    def flat_map(self, function: Callable[[Any], Any], *, value: Any = None) -> Stream:
+    def flat_map(self, function: Callable[[Any], Any], *, value: Any = None, **options: Unpack[AsyncOptions]) -> Stream:
         """Transform each value into zero or more values of type `value`."""
-        require_sync(function, "the function of flat_map")
+        if is_async(function, options):
+            return self._async("flat_map", function, _result_type(function, value, many=True), options)
         return self._then(MapNode(function, many=True), _result_type(function, value, many=True))
 
     def group_by(self, *fields: str, **named: Expr) -> Grouped:
@@ -140,6 +147,9 @@ class Stream:
     def to(self, topic: str, *, format: str = JSON) -> None:
         """Write the records into a topic. `format` is as for `App.stream`; a schema is derived and registered."""
         self._step.then(SinkNode(checked_name(topic, "a topic"), checked_format(format)), self._step.value)
+
+    def _async(self, kind: StepKind, function: Callable[[Any], Any], value: ValueType, options: AsyncOptions) -> Stream:
+        return Stream(add_async_step(self._step, kind, function, value, options, self._register), self._register)
 
     def _then(self, what: TopologyNode, value: ValueType) -> Stream:
         return Stream(self._step.then(what, value), self._register)
@@ -203,12 +213,57 @@ class Grouped:
         aggregates = {REDUCED: Aggregate("reduce", function=function)}
         return self._table(AggregationNode(name, self._group, aggregates, self._step.value), self._step.value)
 
+    def process(
+        self,
+        name: str,
+        on_record: Callable[[Any, Context[Any]], object],
+        *,
+        on_timer: Callable[[Context[Any]], object] | None = None,
+        state: Any = None,
+        value: Any = None,
+        ttl: timedelta | None = None,
+    ) -> Stream:
+        """Call `on_record(value, ctx)` for each record in timestamp order, and `on_timer(ctx)` for each due timer.
+
+        `name` identifies the stored state. `state` is the type of `ctx.state`, and `value` that of what `ctx.emit` adds
+        to the result. A key's state expires when `ttl` of event time has passed without a call for it.
+        """
+        return self.cogroup().process(name, on_record, on_timer=on_timer, state=state, value=value, ttl=ttl)
+
+    def cogroup(self, *others: Grouped) -> Cogrouped:
+        """Process these records together with those of `others`, whose keys have the same type."""
+        if not all(isinstance(other, Grouped) for other in others):
+            raise TypeError("cogroup takes grouped streams: call group_by(...) or group_by_key() on each")
+        return Cogrouped([(each._step, each._group) for each in (self, *others)], self._register)
+
     def _table(self, what: AggregationNode, value: ValueType) -> Table:
         if self._step.is_updating:
             raise ValueError(f"{what.name} cannot aggregate results that are updated: write them into a topic first")
         self._register(checked_name(what.name, "a table"))
         step = window_step(self._step, what, value)
         return Table(step, self._register, lambda: late_step(self._step, self._group))
+
+
+class Cogrouped:
+    """Grouped streams of any value types that share the state and timers of each key."""
+
+    def __init__(self, groups: list[tuple[Step, Grouping]], register: Callable[[str], None]) -> None:
+        self._groups = groups
+        self._register = register
+
+    def process(
+        self,
+        name: str,
+        on_record: Callable[[Any, Context[Any]], object],
+        *,
+        on_timer: Callable[[Context[Any]], object] | None = None,
+        state: Any = None,
+        value: Any = None,
+        ttl: timedelta | None = None,
+    ) -> Stream:
+        """As `Grouped.process`. `on_record` gets each value in the type of its own stream."""
+        step = add_processor(self._groups, self._register, name, on_record, on_timer, state, value, ttl)
+        return Stream(step, self._register)
 
 
 class Table(Stream):

@@ -185,7 +185,7 @@ class StreamEngine:
     @property
     def has_more_work(self) -> bool:
         """Whether another commit has something to do, even without new records."""
-        return bool(self.backlogged())
+        return any(task.has_backlog or task.cancel_calls for task in self.operators.values())
 
     def _has_backlog(self, place: Partition) -> bool:
         task = self._tasks.get(place)

@@ -48,6 +48,7 @@ class OperatorTask:
         self.store = KeyedStore()
         self._plan = self.plan = plan
         self.has_backlog = False  # the last commit's time was up before its work was done
+        self.cancel_calls: Callable[[], None] | None = None  # while it waits for async calls
         self._calls_functions = any(map(calls_functions, plan.step.next))
         self._piece_rows = 1 if self._calls_functions else _FIRST_PIECE
         self._flow = flow
@@ -87,7 +88,7 @@ class OperatorTask:
         """Time comes from the senders."""
 
     def commit(self, now_ms: int) -> None:
-        self.has_backlog = False
+        self.has_backlog, self.cancel_calls = False, None
         progress = self.operator.advance(self._progress(), now_ms)
         self._flow.commit(progress, now_ms)
         for key, value in self.store.take_changes():
@@ -104,6 +105,8 @@ class OperatorTask:
         return ""
 
     def close(self) -> None:
+        if self.cancel_calls is not None:
+            self.cancel_calls()
         self.store.close()
 
     def _checked(self, input: int, frame: pl.DataFrame) -> pl.DataFrame:
@@ -177,6 +180,9 @@ class OperatorTask:
             self._piece_rows = rows
         self.has_backlog = True
         return False
+
+    def await_calls(self, *, is_full: bool, cancel: Callable[[], None]) -> None:
+        self.has_backlog, self.cancel_calls = self.has_backlog or is_full, cancel
 
     def is_tolerant(self, input: int) -> bool:
         return self._policies[input].source.tolerant

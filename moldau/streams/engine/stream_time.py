@@ -14,6 +14,7 @@ import numpy as np
 import numpy.typing as npt
 
 from moldau.streams.dsl.topology import SourceNode
+from moldau.streams.engine.user_loop import UserLoop
 from moldau.streams.engine.work_budget import WorkBudget
 
 Timestamps = npt.NDArray[np.int64]
@@ -39,6 +40,7 @@ class EngineClock:
     follows: ClockMode = ClockMode.NONE
     followed_ms: int = UNKNOWN
     budget: WorkBudget = field(default_factory=WorkBudget)
+    user_loop: UserLoop = field(default_factory=UserLoop)
 
 
 class TimeProgress(NamedTuple):

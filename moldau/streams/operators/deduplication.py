@@ -1,7 +1,7 @@
 """Keeps the first record of each id, and remembers the id for a while.
 
-    "i" + id                     the stream time of the record that was kept (8 bytes)
-    "e" + time + the last id     ids in msgpack that are all forgotten after `time`
+"i" + id                     the stream time of the record that was kept (8 bytes)
+"e" + time + the last id     ids in msgpack that are all forgotten after `time`
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class DeduplicationOperator:
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
         self._buffer.add(sender, frame)
 
-    def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
+    def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:  # noqa: ARG002
         self._context.in_pieces(partial(self._work, progress))
         return self._buffer.save(progress)
 

@@ -5,11 +5,23 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from moldau.streams.dsl.async_steps import AsyncNode
+from moldau.streams.dsl.merging import DeduplicationNode, MergeNode
+from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.topology import OperatorNode
+from moldau.streams.operators.async_calls import AsyncOperator
+from moldau.streams.operators.deduplication import DeduplicationOperator
+from moldau.streams.operators.merge import MergeOperator
 from moldau.streams.operators.operator import Operator, OperatorContext
+from moldau.streams.operators.processor import ProcessOperator
 
 # Each class takes its node and the context.
-OPERATORS: dict[type[OperatorNode], Callable[[Any, OperatorContext], Operator]] = {}
+OPERATORS: dict[type[OperatorNode], Callable[[Any, OperatorContext], Operator]] = {
+    AsyncNode: AsyncOperator,
+    DeduplicationNode: DeduplicationOperator,
+    MergeNode: MergeOperator,
+    ProcessNode: ProcessOperator,
+}
 
 
 def create_operator(node: OperatorNode, context: OperatorContext) -> Operator:

@@ -13,14 +13,14 @@ from moldau.streams.operators.ordered_buffer import OrderedBuffer, input_values
 
 
 class MergeOperator:
-    def __init__(self, node: MergeNode, context: OperatorContext) -> None:
+    def __init__(self, _node: MergeNode, context: OperatorContext) -> None:
         self._context = context
         self._buffer = OrderedBuffer(context)
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
         self._buffer.add(sender, frame)
 
-    def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
+    def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:  # noqa: ARG002
         self._context.in_pieces(partial(self._release, progress))
         return self._buffer.save(progress)
 

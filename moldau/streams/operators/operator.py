@@ -82,6 +82,12 @@ class OperatorContext(Protocol):
         If the commit's time is up before that, `advance` is called again soon, and the input is paused meanwhile.
         """
 
+    def await_calls(self, *, is_full: bool, cancel: Callable[[], None]) -> None:
+        """Have `advance` called again, for calls on `clock.user_loop`. `is_full` pauses the input.
+
+        `cancel` is called if the task is closed.
+        """
+
     def is_tolerant(self, input: int) -> bool:
         """Whether `fail` returns."""
 

@@ -48,6 +48,7 @@ from moldau.streams.engine.engine import Partition, StreamEngine
 from moldau.streams.engine.error_handling import Headers, OffsetCallback
 from moldau.streams.engine.recent_drops import RecentDrops
 from moldau.streams.engine.stream_time import EngineClock
+from moldau.streams.engine.user_loop import UserLoop
 from moldau.streams.engine.work_budget import WorkBudget
 from moldau.streams.errors import Unwritable, WriteFailed
 from moldau.streams.runtime.acls import required_acls
@@ -107,6 +108,7 @@ class StreamWorker:
         self._tracer = tracer_from_environment(plan.app)
         self._refusals = RejectedRecords()
         self._budget = WorkBudget()
+        self._user_loop = UserLoop(plan.lifespans)
         self.engine: StreamEngine | None = None  # the current one, for queries
         self.session: WorkerSession | None = None
         self.recent_drops = RecentDrops()
@@ -138,8 +140,9 @@ class StreamWorker:
         # All sessions share one transactional id, so each immediately aborts what the last one left open.
         with closing(ProcessIdentity(self._plan.app, self.options.directory(self._plan.app))) as identity:
             require_permissions(self.connection, required_acls(self._plan, identity.transactional_id))
-            with closing(self._registry):
+            with closing(self._registry), closing(self._user_loop):
                 self._registry.register()
+                self._user_loop.start(lambda: self._stopping.is_requested)
                 self._run(identity)
 
     def _run(self, identity: ProcessIdentity) -> None:
@@ -174,7 +177,7 @@ class StreamWorker:
                 engine = StreamEngine(
                     self._plan, partitions, session.write, EngineClock(once=self._once), ids, self._registry.formats
                 )
-                engine.clock.budget = self._budget
+                engine.clock.budget, engine.clock.user_loop = self._budget, self._user_loop
                 engine.fed.update(session.fed)
                 engine.dropped.update(session.dropped)
                 engine.recent_drops = self.recent_drops
@@ -605,6 +608,7 @@ class WorkerSession:
         return {log: Changelog(list(latest[log].items()), ends[log], saved[log]) for log in logs}
 
     def _end(self, *, clean: bool) -> None:
+        self._engine.clock.user_loop.cancel()
         self._reader.close()
         self._end_span(sys.exc_info()[1])
         try:

@@ -157,14 +157,14 @@ def test_another_type_of_a_reduce_stops_with_the_reset_hint() -> None:
         driver.restart()
 
 
-def test_async_functions_are_rejected() -> None:
+def test_async_functions_that_would_not_be_awaited_are_rejected() -> None:
     async def fetch(row: Row) -> Row:
         return row
 
     rows = App("test").stream("in", value=Row)
-    for step in (rows.filter, rows.map, rows.flat_map, partial(rows.group_by_key().reduce, "t")):
+    for step in (rows.group_by_key().reduce, rows.group_by_key().process):
         with pytest.raises(TypeError, match="async def"):
-            step(partial(fetch))
+            step("t", partial(fetch))
     app = App("test")
     app.stream("in", value=Row).filter(lambda row: fetch(row))
     with pytest.raises(TaskFailed, match="returned a coroutine"):

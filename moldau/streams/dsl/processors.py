@@ -1,0 +1,156 @@
+"""`process`: a user's function with state and timers for each key, and the `Context` that it is given."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from typing import Any, Protocol, TypeVar
+
+import msgspec
+
+from moldau.streams.dsl.schema import FieldType, value_type
+from moldau.streams.dsl.topology import (
+    Grouping,
+    OperatorInput,
+    OperatorNode,
+    Step,
+    add_operator,
+    checked_name,
+    function_name,
+)
+from moldau.streams.dsl.windows import milliseconds
+from moldau.worker.user_code import require_sync
+
+S = TypeVar("S")
+NewHeaders = Mapping[str, str | bytes | None] | Sequence[tuple[str, str | bytes | None]]
+
+
+class Context(Protocol[S]):
+    """What a function of `process` can read and do for the current key. It is valid only during the call."""
+
+    state: S | None
+    """The key's state. Assign it, or change it in place; None deletes it."""
+
+    @property
+    def key(self) -> Any:
+        """The value of the group's field; a tuple if it has several."""
+
+    @property
+    def time(self) -> int:
+        """The timestamp of the record, or the time for which the timer was set, in milliseconds."""
+
+    @property
+    def timer(self) -> str | None:
+        """The name of the timer that fires; None for a record."""
+
+    @property
+    def now(self) -> int:
+        """The wall-clock time in milliseconds."""
+
+    @property
+    def record_key(self) -> bytes | None:
+        """The record's own key; None for a timer."""
+
+    @property
+    def headers(self) -> list[tuple[str, bytes | None]]:
+        """The record's headers; empty for a timer."""
+
+    def set_timer(self, time: int | datetime, name: str = "", *, wall_clock: bool = False) -> None:
+        """Call `on_timer` when event time, or the wall clock, reaches `time`. Replaces the key's timer of that name."""
+
+    def cancel_timer(self, name: str = "") -> None:
+        """Delete the key's timer of that name, if there is one."""
+
+    def emit(
+        self, value: Any, *, key: Any = ..., timestamp: int | datetime | None = None, headers: NewHeaders | None = None
+    ) -> None:
+        """Add a record to the output. By default it has the group's key, the timestamp `time` and `headers`."""
+
+
+@dataclass(frozen=True, eq=False)
+class ProcessNode(OperatorNode):
+    by: str
+    kinds: Sequence[FieldType]
+    on_record: Callable[[Any, Any], object]
+    on_timer: Callable[[Any], object] | None
+    state: Any  # the type
+    ttl_ms: int | None
+    emits: bool
+
+    @property
+    def shape(self) -> str:
+        return f"the state of a processor by {self.by}"
+
+    def __str__(self) -> str:
+        functions = [function_name(each) for each in (self.on_record, self.on_timer) if each is not None]
+        return f"process {self.name}: {', '.join(functions)} by {self.by}"
+
+
+def add_processor(
+    groups: Sequence[tuple[Step, Grouping]],
+    register: Callable[[str], None],
+    name: str,
+    on_record: Callable[[Any, Any], object],
+    on_timer: Callable[[Any], object] | None,
+    state: Any,
+    value: Any,
+    ttl: timedelta | None,
+) -> Step:
+    checked_name(name, "a processor")
+    _check_function(on_record, "on_record", "(value, ctx)")
+    if on_timer is not None:
+        _check_function(on_timer, "on_timer", "(ctx)")
+    _check_state_type(state)
+    if len({tuple(group.kinds.values()) for _, group in groups}) > 1:
+        found = " and ".join(_key_types(group.kinds) for _, group in groups)
+        raise TypeError(f"{name}: cogroup needs keys of the same type, not {found}")
+    for step, group in groups:
+        if group.window is not None:
+            raise ValueError(f"{name}: process takes no window; use a timer")
+        if step.is_updating:
+            raise ValueError(f"{name} cannot process results that are updated: write them into a topic first")
+    ttl_ms = None if ttl is None else milliseconds(ttl, "ttl", 1)
+    first = groups[0][1]
+    by = ", ".join(map(repr, first.by.values())) or "key"
+    node = ProcessNode(name, by, list(first.kinds.values()), on_record, on_timer, state, ttl_ms, value is not None)
+    is_timed = on_timer is not None or ttl is not None
+    inputs = [OperatorInput(step, list(group.by.values()), is_timed=is_timed) for step, group in groups]
+    result = value_type(bytes if value is None else value)
+    register(name)
+    return add_operator(node, result, inputs, is_updating=False)
+
+
+def _key_types(kinds: Mapping[str, FieldType]) -> str:
+    return f"({', '.join(f'{name}: {kind.value}' for name, kind in kinds.items())})"
+
+
+def _check_function(function: Any, role: str, parameters: str) -> None:
+    if not callable(function):
+        raise TypeError(f"{role} must be a function of {parameters}, not {function!r}")
+    require_sync(function, role)
+    if inspect.isgeneratorfunction(function):
+        raise TypeError(f"{role} is a generator, which would never run: call ctx.emit(value) instead of yield")
+    try:
+        signature = inspect.signature(function)
+    except ValueError:  # a builtin
+        return
+    try:
+        signature.bind(*parameters.split(","))
+    except TypeError:
+        raise TypeError(f"{role} is called with {parameters}, but it takes {signature}") from None
+
+
+def _check_state_type(state: Any) -> None:
+    def custom(kind: type) -> dict[str, Any]:
+        if not hasattr(kind, "model_validate"):
+            raise TypeError(f"{kind!r} cannot be stored")
+        return {"type": "object"}
+
+    try:
+        msgspec.json.schema(state, schema_hook=custom)
+    except TypeError as error:
+        raise TypeError(
+            f"state= must be a type such as int, list[str], a msgspec.Struct, a dataclass or a pydantic model: {error}"
+        ) from None

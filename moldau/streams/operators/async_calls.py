@@ -1,0 +1,160 @@
+"""Calls an `async def` function for each record, and emits the results in the order of the records.
+
+A record stays in the store until its result is emitted. So a commit never waits for a call, and after a restart the
+calls without a committed result are repeated.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections import deque
+from collections.abc import Callable, Sequence
+from concurrent.futures import Future
+from dataclasses import dataclass
+from functools import partial
+from itertools import islice, takewhile
+from typing import Any
+
+import numpy as np
+import polars as pl
+
+from moldau.streams.columnar.batch import CHANGE, ChangeKind
+from moldau.streams.dsl.async_steps import AsyncNode
+from moldau.streams.dsl.topology import function_name, needs_retractions
+from moldau.streams.engine.stream_time import TimeProgress
+from moldau.streams.engine.user_loop import UserLoop
+from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
+from moldau.streams.operators.ordered_buffer import held_back
+from moldau.streams.state.row_queue import RowQueue
+from moldau.worker.backoff import Backoff
+
+_STARTED_MAX = 4096  # records of a partition, unless the concurrency needs more
+_FIRST_WAIT_S, _LONGEST_WAIT_S = 0.1, 10.0
+
+
+@dataclass(slots=True)
+class AsyncCall:
+    """The loop's thread sets `outcome`: the values to emit, or the error of the last attempt."""
+
+    key: bytes | None
+    value: Any
+    outcome: list[Any] | Exception | None = None
+
+
+class AsyncOperator:
+    def __init__(self, node: AsyncNode, context: OperatorContext) -> None:
+        self._context = context
+        self._loop = context.clock.user_loop
+        copies = context.plan.inputs[0].step.value.copies
+        self._caller = self._loop.shared.setdefault(node.name, AsyncCaller(node, self._loop, copies))
+        self._queue = RowQueue(context.store, b"")
+        self._calls: deque[AsyncCall] = deque()  # for the first rows of the queue
+        self._futures: list[Future[None]] = []
+        self._most = max(_STARTED_MAX, 4 * node.concurrency)
+        self._skips_old_values = not any(map(needs_retractions, context.plan.step.next))
+
+    def add(self, sender: Sender, frame: pl.DataFrame) -> None:  # noqa: ARG002
+        if CHANGE in frame.columns and self._skips_old_values:
+            frame = frame.filter(pl.col(CHANGE) != ChangeKind.UPDATE_BEFORE)
+        if frame.height:
+            self._queue.append(frame)
+
+    def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:  # noqa: ARG002
+        self._context.in_pieces(self._emit)
+        if len(self._calls) < min(len(self._queue), self._most):
+            self._start(self._queue.peek(self._most)[len(self._calls) :])
+        self._queue.save()
+        if not self._queue:
+            return progress.combined
+        self._context.await_calls(is_full=len(self._queue) > 2 * self._most, cancel=self._cancel)
+        return held_back(progress.combined, self._queue.earliest)
+
+    def _start(self, frame: pl.DataFrame) -> None:
+        calls = list(map(AsyncCall, frame[GROUP_KEY].to_list(), self._context.values(0, frame)))
+        if calls:
+            self._calls += calls
+            self._futures = [each for each in self._futures if not each.done()]
+            self._futures.append(self._loop.submit(self._caller.call_all(calls)))
+
+    def _emit(self, most: int) -> int:
+        count = sum(1 for _ in takewhile(lambda call: call.outcome is not None, islice(self._calls, most)))
+        if not count:
+            return 0
+        frame = self._queue.peek(count)
+        results: list[list[Any]] = []
+        for row in range(frame.height):
+            outcome = self._calls.popleft().outcome
+            if isinstance(outcome, Exception):
+                self._context.fail(0, frame.row(row, named=True), outcome)
+            results.append(outcome if isinstance(outcome, list) else [])
+        rows = np.repeat(np.arange(frame.height), list(map(len, results)))
+        self._context.emit(frame[rows], [value for values in results for value in values])
+        self._queue.consume(frame.height)
+        return frame.height
+
+    def _cancel(self) -> None:
+        for future in self._futures:
+            future.cancel()
+
+
+class AsyncCaller:
+    """Runs the calls of one step, for all its partitions, on the loop's thread."""
+
+    def __init__(self, node: AsyncNode, loop: UserLoop, copies: Callable[[Sequence[Any]], list[Any]]) -> None:
+        self._node = node
+        self._sleep = loop.sleep
+        self._copies = copies
+        self._slots = asyncio.Semaphore(node.concurrency)
+        self._latest: dict[bytes, asyncio.Task[None]] = {}  # of each key with unfinished calls
+
+    async def call_all(self, calls: Sequence[AsyncCall]) -> None:
+        async with asyncio.TaskGroup() as group:
+            for call in calls:
+                if call.key is None:
+                    group.create_task(self._call(call, None))
+                else:
+                    task = self._latest[call.key] = group.create_task(self._call(call, self._latest.get(call.key)))
+                    task.add_done_callback(partial(self._ended, call.key))
+
+    def _ended(self, key: bytes, task: asyncio.Task[None]) -> None:
+        if self._latest.get(key) is task:
+            del self._latest[key]
+
+    async def _call(self, call: AsyncCall, previous: asyncio.Task[None] | None) -> None:
+        if previous is not None:
+            await asyncio.wait([previous])
+        backoff = Backoff(_FIRST_WAIT_S, _LONGEST_WAIT_S)
+        async with self._slots:  # also while it backs off: an outage must not use up the retries of every record
+            while backoff.tries < self._node.retries:
+                outcome = await self._attempt(self._copies([call.value])[0])  # the function may change its argument
+                if isinstance(outcome, list):
+                    call.outcome = outcome
+                    return
+                await self._sleep(backoff.failed())
+            call.outcome = await self._attempt(call.value)
+
+    async def _attempt(self, value: Any) -> list[Any] | Exception:
+        node, task = self._node, asyncio.current_task()
+        assert task is not None
+        limit = asyncio.timeout(node.timeout_ms / 1000)
+        try:
+            async with limit:
+                return await self._results(value)
+        except BaseException as error:  # SystemExit would end the loop, and a stray CancelledError the call
+            if isinstance(error, GeneratorExit):
+                raise
+            if task.cancelling():
+                raise asyncio.CancelledError from error
+            if limit.expired():
+                return TimeoutError(f"{function_name(node.function)} did not finish within {node.timeout_ms} ms")
+            return error if isinstance(error, Exception) else RuntimeError(f"the function raised {error!r}")
+
+    async def _results(self, value: Any) -> list[Any]:
+        kind, called = self._node.kind, self._node.function(value)
+        if inspect.isasyncgen(called):
+            return [each async for each in called]
+        result = await called
+        if kind == "filter":
+            return [value] if result else []
+        return [result] if kind == "map" else list(result)

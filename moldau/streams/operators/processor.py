@@ -1,0 +1,202 @@
+"""Calls a user's functions for records and timers, in one sequence ordered by stream time.
+
+A timer for T comes before the records with a stream time of T or later, and after all others. The watermark only
+reveals that no such other record will come, so the sequence does not depend on batching. Idleness does change it: a
+timer then fires early, and stays fired.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from heapq import heappop, heappush
+from typing import Any
+
+import polars as pl
+
+from moldau.streams.columnar.batch import TIME
+from moldau.streams.dsl.processors import ProcessNode
+from moldau.streams.dsl.topology import calls_functions
+from moldau.streams.engine.stream_time import TimeProgress
+from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
+from moldau.streams.operators.ordered_buffer import OrderedBuffer, OrderedRows, held_back, input_values
+from moldau.streams.operators.processor_context import CallContext
+from moldau.streams.state.processor_state import EVENT_TIMERS, EXPIRIES, NEVER, WALL_TIMERS, KeyState, ProcessorStates
+from moldau.worker.user_code import sync_result
+
+
+class ProcessOperator:
+    def __init__(self, node: ProcessNode, context: OperatorContext) -> None:
+        self.states = ProcessorStates(context.store, node.name, node.state)
+        self._node = node
+        self._context = context
+        self._buffer = OrderedBuffer(context)
+        self._ctx = CallContext(node, context.plan.step.value)
+        self._is_tolerant = any(map(context.is_tolerant, context.plan.inputs))
+        self._rows: OrderedRows | None = None
+        self._fence = (NEVER, b"")  # the timers after this were not loaded
+        self._most = self._fired = 0  # timers in this piece
+        # Few calls may emit, so the time of a piece says little about the functions that follow.
+        self._calls_functions = any(map(calls_functions, context.plan.step.next))
+        self._most_outputs = 1 if self._calls_functions else NEVER
+
+    def add(self, sender: Sender, frame: pl.DataFrame) -> None:
+        self._buffer.add(sender, frame)
+
+    def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
+        self._ctx.now = now_ms
+        is_done = self._context.in_pieces(partial(self._work, progress))
+        result = self._buffer.save(progress)
+        return result if is_done else held_back(result, self.states.first(EVENT_TIMERS))
+
+    def _work(self, progress: InputProgress, most: int) -> int:
+        """One piece. Returns the number of records and index entries that it has handled."""
+        ctx = self._ctx
+        self._most, self._fired = most, 0
+        expired = self._expire(progress) if self._node.ttl_ms is not None else 0
+        rows = self._rows = self._buffer.peek(progress, most)
+        until = min(progress.combined.closing, self._buffer.next_time) if rows is None else int(rows.times[-1])
+        ctx.due = self.states.due(EVENT_TIMERS, until, most)  # sorted, and so a heap
+        self._fence = ctx.due[-1] if len(ctx.due) == most else (NEVER, b"")
+        ctx.frame = pl.DataFrame() if rows is None else rows.frame
+        if rows is None:
+            done = 0
+            self._fire_due(until)
+        else:
+            done = self._records(rows)
+            self._buffer.consume(done)
+        if not self._context.clock.once:
+            self._fire_wall_timers(max(progress.combined.shown, 0))
+        for key, error in self.states.save():
+            self._context.fail(0, {GROUP_KEY: key}, error)
+        if ctx.outputs:
+            budget = self._context.clock.budget
+            self._most_outputs = budget.run(self._emit, self._most_outputs, calls_functions=self._calls_functions) or 1
+        return done + self._fired + expired
+
+    def _emit(self, _most: int) -> int:
+        frame, values = self._ctx.take_outputs()
+        self._context.emit(frame, values)
+        return frame.height
+
+    def _records(self, rows: OrderedRows) -> int:
+        """Process rows until the piece is full. Returns how many."""
+        ctx, states, budget = self._ctx, self.states.loaded, self._context.clock.budget
+        keys = rows.frame[GROUP_KEY].to_list()
+        self.states.load(keys)
+        due, outputs, most, fence = ctx.due, ctx.outputs, self._most_outputs, self._fence[0]
+        seconds, deadline_s = budget.seconds, budget.deadline_s
+        call, on_record = self._call_or_undo if self._is_tolerant else self._call, self._node.on_record
+        columns = keys, input_values(self._context, rows), rows.frame[TIME].to_list(), rows.times.tolist()
+        for row, (key, value, time, stream_time) in enumerate(zip(*columns, strict=True)):
+            if (due and due[0][0] <= stream_time and not self._fire_due(stream_time)) or stream_time >= fence:
+                return row
+            entry = states[key]
+            # The clock caps stream time, so a record from the near future can be after its key's timer.
+            while time > stream_time and entry.timers and min(entry.timers.values())[0] <= time:
+                self._fire(key, entry, stream_time)
+            ctx.row, ctx.time, ctx.stream_time = row, time, stream_time
+            call(key, entry, on_record, (value, ctx))
+            if len(outputs) >= most or seconds() > deadline_s:
+                return row + 1
+        return len(keys)
+
+    def _fire_due(self, until: int) -> bool:
+        """Fire the event-time timers up to a time. Returns False if the piece is full before that."""
+        due, states = self._ctx.due, self.states.loaded
+        while due and due[0][0] <= until:
+            if due[0] > self._fence or self._is_full():
+                return False
+            time, key = heappop(due)
+            entry = states[key]
+            if time != entry.timers_at:
+                continue
+            self._fired += 1
+            if entry.timers and min(entry.timers.values())[0] == time:
+                self._fire(key, entry, time)
+            entry.timers_at = min(entry.timers.values())[0] if entry.timers else NEVER
+            if entry.timers:
+                heappush(due, (entry.timers_at, key))
+        return True
+
+    def _fire(self, key: bytes, entry: KeyState[Any], stream_time: int) -> None:
+        (_, time), name = min((times, name) for name, times in entry.timers.items())
+        del entry.timers[name]
+        self._on_timer(key, entry, name, time, stream_time)
+
+    def _fire_wall_timers(self, stream_time: int) -> None:
+        now = self._ctx.now
+        for count, (_, key) in enumerate(self.states.due(WALL_TIMERS, now, self._most)):
+            if count and self._is_full():
+                return
+            self._fired += 1
+            entry = self.states.loaded[key]
+            entry.wall_timers_at = NEVER
+            time, name = min(((time, name) for name, time in entry.wall_timers.items()), default=(NEVER, ""))
+            if time <= now:
+                del entry.wall_timers[name]
+                self._on_timer(key, entry, name, time, stream_time)
+
+    def _on_timer(self, key: bytes, entry: KeyState[Any], name: str, time: int, stream_time: int) -> None:
+        if self._node.on_timer is None:  # an earlier version of the program has set it
+            return
+        ctx = self._ctx
+        ctx.row, ctx.time, ctx.stream_time, ctx.timer = None, time, stream_time, name
+        (self._call_or_undo if self._is_tolerant else self._call)(key, entry, self._node.on_timer, (ctx,))
+        ctx.timer = None
+
+    def _is_full(self) -> bool:
+        is_spent = self._fired > 0 and self._context.clock.budget.is_spent
+        return is_spent or self._fired >= self._most or len(self._ctx.outputs) >= self._most_outputs
+
+    def _call(self, key: bytes, entry: KeyState[Any], function: Callable[..., Any], arguments: tuple[Any, ...]) -> bool:
+        """Returns False if the function has raised and the error policy lets the program continue."""
+        ctx, ttl_ms = self._ctx, self._node.ttl_ms
+        ctx.group, ctx.entry, ctx.state = key, entry, entry.state
+        if ttl_ms is None:
+            entry.expires = NEVER
+        elif entry.expires <= ctx.stream_time:
+            ctx.state, entry.expires = None, ctx.stream_time + ttl_ms
+        else:
+            entry.expires = max(ctx.stream_time + ttl_ms, 0 if entry.expires == NEVER else entry.expires)
+        try:
+            if (result := function(*arguments)) is not None:
+                sync_result(result, "the function of process")
+            entry.state = ctx.state
+            if self._is_tolerant:
+                self.states.checked(entry)
+        except Exception as error:  # noqa: BLE001 - a user's function may raise anything
+            self._fail(error)
+            return False
+        return True
+
+    def _call_or_undo(
+        self, key: bytes, entry: KeyState[Any], function: Callable[..., Any], arguments: tuple[Any, ...]
+    ) -> bool:
+        outputs = self._ctx.outputs
+        before, count = self.states.encode(entry), len(outputs)
+        if self._call(key, entry, function, arguments):
+            return True
+        old = self.states.decoded(before)
+        entry.state, entry.expires = old.state, old.expires
+        entry.timers, entry.wall_timers = old.timers, old.wall_timers
+        del outputs[count:]
+        return False
+
+    def _fail(self, error: Exception) -> None:
+        ctx, rows = self._ctx, self._rows
+        if ctx.row is None or rows is None:
+            self._context.fail(0, {GROUP_KEY: ctx.group, TIME: ctx.time}, error)
+        else:
+            self._context.fail(int(rows.inputs[ctx.row]), rows.frame.row(ctx.row, named=True), error)
+
+    def _expire(self, progress: InputProgress) -> int:
+        """Delete state that no later call would see."""
+        until = min(self._buffer.expired_before(progress), self.states.first(EVENT_TIMERS))
+        due = self.states.due(EXPIRIES, until, self._most)
+        for _, key in due:
+            entry = self.states.loaded[key]
+            entry.expires_at = NEVER
+            if entry.expires <= until:
+                entry.state = None
+        return len(due)

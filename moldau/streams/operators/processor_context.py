@@ -1,0 +1,166 @@
+"""The `Context` of a processor's functions. One object serves all calls, and collects what they emit."""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable, Mapping, Sequence
+from datetime import date, datetime
+from decimal import Decimal
+from heapq import heappush
+from typing import Any
+
+import msgspec
+import polars as pl
+
+from moldau.serialization.structs.shapes import epoch_milliseconds
+from moldau.streams.columnar.batch import HEADERS, KEY, STREAM_TIME, TIME
+from moldau.streams.columnar.headers import Header, pack_headers, unpack_headers
+from moldau.streams.columnar.serde import Broken, ValueSerde, key_of
+from moldau.streams.dsl.processors import NewHeaders, ProcessNode
+from moldau.streams.dsl.schema import FieldType, ValueType
+from moldau.streams.state.processor_state import KeyState
+
+_LAST_MS = 1 << 61
+
+
+class CallContext:
+    """The operator sets `state`, `time` and the attributes from `group` to `stream_time` before each call."""
+
+    __slots__ = (
+        "_copy",
+        "_decode_key",
+        "_node",
+        "_serde",
+        "_type",
+        "due",
+        "entry",
+        "frame",
+        "group",
+        "now",
+        "outputs",
+        "row",
+        "state",
+        "stream_time",
+        "time",
+        "timer",
+    )
+
+    def __init__(self, node: ProcessNode, value: ValueType) -> None:
+        self.state: Any = None
+        self.time = self.now = 0
+        self.timer: str | None = None
+        self.group = b""
+        self.entry: KeyState[Any] = KeyState()
+        self.row: int | None = None  # in `frame`; None for a timer
+        self.stream_time = 0
+        self.frame = pl.DataFrame()
+        self.due: list[tuple[int, bytes]] = []  # a heap of the keys' `timers_at`
+        self._node = node
+        self._decode_key = key_decoder(node.kinds)
+        self._serde = ValueSerde(value)
+        self._type = value.type if node.emits and not value.is_nested else None  # if a shallow copy is enough
+        self._copy = value.type.__copy__ if value.is_struct else copy.copy
+        self.outputs: list[tuple[Any, int | None, bytes | None, int, int, bytes | None]] = []
+
+    @property
+    def key(self) -> Any:
+        return self._decode_key(self.group)
+
+    @property
+    def record_key(self) -> bytes | None:
+        return None if self.row is None else self.frame[KEY][self.row]
+
+    @property
+    def headers(self) -> list[Header]:
+        return unpack_headers(None if self.row is None or HEADERS not in self.frame else self.frame[HEADERS][self.row])
+
+    def set_timer(self, time: int | datetime, name: str = "", *, wall_clock: bool = False) -> None:
+        if type(time) is not int or not 0 <= time <= _LAST_MS:
+            time = _milliseconds(time, "the time of a timer")
+        if self._node.on_timer is None:
+            raise TypeError("set_timer needs process(..., on_timer=function)")
+        if type(name) is not str:
+            raise TypeError(f"the name of a timer must be a str, not {name!r}")
+        if name == self.timer and time <= self.time:
+            raise ValueError(f"the timer for {self.time} would fire forever: set it to a later time, not {time}")
+        entry = self.entry
+        if wall_clock:
+            entry.timers.pop(name, None)
+            entry.wall_timers[name] = time
+            return
+        if entry.wall_timers:
+            entry.wall_timers.pop(name, None)
+        due = time if time > self.stream_time else self.stream_time
+        entry.timers[name] = due, time
+        if due < entry.timers_at:
+            entry.timers_at = due
+            heappush(self.due, (due, self.group))
+
+    def cancel_timer(self, name: str = "") -> None:
+        self.entry.timers.pop(name, None)
+        self.entry.wall_timers.pop(name, None)
+
+    def emit(
+        self, value: Any, *, key: Any = ..., timestamp: int | datetime | None = None, headers: NewHeaders | None = None
+    ) -> None:
+        # A copy, because the value may be part of the state, which later calls change.
+        value = self._copy(value) if type(value) is self._type else self._converted(value)
+        key = self.group if key is ... else None if key is None else key_of(key if type(key) is tuple else (key,))
+        time = self.time if timestamp is None else _milliseconds(timestamp, "the timestamp")
+        cell = None
+        if headers is not None:
+            cell = pack_headers(headers.items() if isinstance(headers, Mapping) else headers) or b""
+        self.outputs.append((value, self.row, key, time, self.stream_time, cell))
+
+    def _converted(self, value: Any) -> Any:
+        if not self._node.emits:
+            raise TypeError("emit needs the type of the output: process(..., value=Type)")
+        try:
+            return self._serde.decode([self._serde.encode(value)])[0]
+        except (Broken, TypeError, AttributeError) as error:
+            raise TypeError(f"the emitted {type(value).__name__} does not fit value=: {error}") from None
+
+    def take_outputs(self) -> tuple[pl.DataFrame, Sequence[Any]]:
+        """What a record has emitted keeps its other columns, such as its headers and its offset."""
+        values, rows, keys, times, stream_times, headers = zip(*self.outputs, strict=True)
+        self.outputs = []
+        own = {
+            KEY: pl.Series(keys, dtype=pl.Binary),
+            TIME: pl.Series(times, dtype=pl.Int64),
+            STREAM_TIME: pl.Series(stream_times, dtype=pl.Int64),
+        }
+        if headers.count(None) < len(headers):
+            own[HEADERS] = pl.Series(headers, dtype=pl.Binary)
+        frame = pl.DataFrame(own)
+        if self.frame.height:
+            inherited = self.frame[pl.Series(rows, dtype=pl.UInt32)]
+            inherited = inherited.with_columns(frame[KEY], frame[TIME], pl.coalesce(STREAM_TIME, frame[STREAM_TIME]))
+            if HEADERS in own:
+                cells = pl.coalesce(frame[HEADERS], HEADERS) if HEADERS in inherited else frame[HEADERS]
+                inherited = inherited.with_columns(cells)
+            frame = inherited
+        if HEADERS in own:  # an empty cell stands for headers that were removed
+            frame = frame.with_columns(pl.when(pl.col(HEADERS) != b"").then(pl.col(HEADERS)))
+        return frame, values
+
+
+def key_decoder(kinds: Sequence[FieldType]) -> Callable[[bytes], Any]:
+    """The Python value of a group key."""
+    if list(kinds) == [FieldType.STR]:
+        return bytes.decode
+    types = [kind.stored for kind in kinds]
+    if len(kinds) > 1:
+        cells = msgspec.json.Decoder(tuple[*types], strict=False).decode  # type: ignore[valid-type]
+        return lambda key: tuple(kind.from_cells([cell])[0] for kind, cell in zip(kinds, cells(key), strict=True))
+    plain: dict[Any, Callable[[bytes], Any]] = {str: bytes.decode, bytes: bytes}
+    plain |= dict.fromkeys((datetime, date, Decimal), lambda key: msgspec.convert(key.decode(), types[0]))
+    decode = plain.get(types[0]) or msgspec.json.Decoder(types[0], strict=False).decode  # not strict, for "NaN"
+    return decode if kinds[0].is_exact else lambda key: kinds[0].from_cells([decode(key)])[0]
+
+
+def _milliseconds(time: object, what: str) -> int:
+    if isinstance(time, datetime) and time.utcoffset() is not None:
+        time = epoch_milliseconds(time)
+    if type(time) is not int or not 0 <= time <= _LAST_MS:
+        raise ValueError(f"{what} must be an int of milliseconds since 1970 or a datetime with a zone, not {time!r}")
+    return time

@@ -1,0 +1,231 @@
+"""`merge`, `deduplicate` and `process` equal a row-by-row model, under any batching, partitioning and restart."""
+
+import random
+from datetime import timedelta
+from itertools import count
+
+import msgspec
+import pytest
+
+from moldau.streams import App, TestDriver, tumbling
+from moldau.streams import count as count_rows
+from moldau.streams.engine.work_budget import WorkBudget
+from tests.support.scale import amount
+
+SEEDS = range(amount("order_seeds", test=3, prove=300))
+END = 10_000
+TOPICS = ("a", "b")
+
+
+class Event(msgspec.Struct):
+    user: int | None
+    at: int
+    number: int = -1
+
+
+class Seen(msgspec.Struct):
+    user: int
+    timer: str | None
+    at: int
+    numbers: list[int]
+
+
+def streams(app):
+    return [app.stream(topic, value=Event, timestamp="at", idle=None) for topic in TOPICS]
+
+
+def play(app, seed, *, disorder=8):
+    """Returns the driver, and the events in the model's order with their stream times."""
+    dice = random.Random(seed)
+    partitions = dice.choice([1, 2])
+    driver, ordered = TestDriver(app, partitions=partitions), []
+    if seed % 3:  # a slow machine, on which the work of a commit does not fit into its time
+        driver._clock.budget = WorkBudget(count(step=dice.choice([0.03, 0.1])).__next__)
+    places = [(topic, partition) for topic in TOPICS for partition in range(partitions)]
+    clocks, shown = dict.fromkeys(places, 10), dict.fromkeys(places, 0)
+    for number in range(60):
+        place = dice.choice(places)
+        clocks[place] += dice.choice([0, 0, 1, 3, 10])
+        event = Event(dice.randrange(4), clocks[place] - dice.choice([0, 0, disorder]), number)
+        shown[place] = max(shown[place], event.at)
+        ordered.append((shown[place], place, number, event))
+        driver.put(place[0], event, key=str(event.user), partition=place[1])
+        if dice.random() < 0.1:
+            driver.run()
+            if dice.random() < 0.4:
+                driver.restart()
+    for at in (END, END + 1):
+        for topic, partition in places:
+            driver.put(topic, Event(None, at), partition=partition)
+    driver.run()
+    return driver, [(time, event) for time, _, _, event in sorted(ordered)]
+
+
+def by_user(values):
+    return sorted((each for each in values if each.user is not None), key=lambda each: each.user)
+
+
+def results(driver, kind):
+    return by_user(each.decode(kind) for each in driver.read("out"))
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_merge(seed):
+    app = App("app")
+    first, second = streams(app)
+    first.merge(second).to("out")
+    driver, ordered = play(app, seed)
+    assert results(driver, Event) == by_user(event for _, event in ordered)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_deduplicate_after_merge(seed):
+    app = App("app")
+    first, second = streams(app)
+    first.merge(second).deduplicate("user", within=timedelta(milliseconds=7)).to("out")
+    driver, ordered = play(app, seed)
+    kept, expected = {}, []
+    for time, event in ordered:
+        if time - kept.get(event.user, -END) > 7:
+            kept[event.user] = time
+            expected.append(event)
+    assert results(driver, Event) == by_user(expected)
+    assert not [key for task in driver._engine.operators.values() for key, _ in task.store.range(b"e", b"j")]
+
+
+def on_event(event, ctx):
+    if ctx.state is None:
+        ctx.state = []
+        ctx.set_timer(ctx.time + 12, "flush")
+    ctx.state.append(event.number)
+    ctx.set_timer(ctx.time + 5)
+    if event.number % 7 == 0:
+        ctx.cancel_timer()
+    if event.number % 3 == 0:
+        ctx.emit(Seen(ctx.key, None, ctx.time, ctx.state))
+
+
+def on_timer(ctx):
+    ctx.emit(Seen(ctx.key, ctx.timer, ctx.time, ctx.state or []))
+    if ctx.timer == "flush":
+        ctx.state = None
+    elif ctx.state and len(ctx.state) > 1:
+        ctx.state.pop()
+        ctx.set_timer(ctx.time + 2)
+
+
+class ModelContext:
+    """One key, with a timer list that is searched before each record."""
+
+    def __init__(self, key, ttl):
+        self.key, self.state, self.timers, self.emitted, self.ttl, self.stream_time = key, None, {}, [], ttl, 0
+
+    def set_timer(self, time, name=""):
+        self.timers[name] = (max(time, self.stream_time), time, name)
+
+    def cancel_timer(self):
+        self.timers.pop("", None)
+
+    def emit(self, seen):
+        self.emitted.append(msgspec.structs.replace(seen, numbers=list(seen.numbers)))
+
+    def move(self, stream_time):
+        if self.ttl and stream_time - self.stream_time >= self.ttl:
+            self.state = None
+        self.stream_time = stream_time
+
+    def fire(self, until):
+        while self.timers and min(self.timers.values())[0] <= until:
+            due, self.time, self.timer = min(self.timers.values())
+            del self.timers[self.timer]
+            self.move(due)
+            on_timer(self)
+
+
+def modelled(ordered, ttl=None):
+    contexts = [ModelContext(user, ttl) for user in range(4)]
+    for time, event in ordered:
+        ctx = contexts[event.user]
+        ctx.fire(time)
+        ctx.move(time)
+        ctx.time = event.at
+        on_event(event, ctx)
+    for ctx in contexts:
+        ctx.fire(END)
+    return [seen for ctx in contexts for seen in ctx.emitted]
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_process(seed):
+    app, ttl = App("app"), 4 if seed % 2 else None
+    first, second = (each.group_by("user") for each in streams(app))
+    options = {"state": list[int], "value": Seen, "ttl": ttl and timedelta(milliseconds=ttl)}
+    first.cogroup(second).process("seen", on_event, on_timer=on_timer, **options).to("out")
+    driver, ordered = play(app, seed)
+    assert results(driver, Seen) == modelled(ordered, ttl)
+    assert not [key for task in driver._engine.operators.values() for key, _ in task.store.range(b"")]
+
+
+@pytest.mark.parametrize("seed", SEEDS[1::2])
+def test_steps_that_interleave_partitions_keep_the_order_and_the_watermark(seed):
+    async def same(event: Event) -> Event:
+        return event
+
+    def note(event, ctx):
+        ctx.emit(event)
+
+    app = App("app")
+    first, second = (each.map(same).group_by("user") for each in streams(app))
+    noted = first.cogroup(second).process("noted", note, value=Event)
+    noted.to("out")
+    noted.group_by("user").window(tumbling(timedelta(milliseconds=10))).aggregate("n", n=count_rows()).to("counts")
+    driver, ordered = play(app, seed, disorder=0)
+    assert [(each.user, each.at) for each in results(driver, Event)] == sorted((e.user, e.at) for _, e in ordered)
+    assert sum(each.json()["n"] for each in driver.read("counts")) == len(ordered)
+
+
+def test_a_record_waits_for_a_quiet_input_until_that_is_idle():
+    app = App("app")
+    app.stream("a", value=str).merge(app.stream("b", value=str)).to("out")
+    driver = TestDriver(app)
+    driver.put("a", "first", at=1)
+    driver.put("a", "third", key="k", at=3)
+    driver.send("b", "second", at=2)
+    assert [each[:3] for each in driver.read("out")] == [(None, b"first", 1), (None, b"second", 2)]
+    driver.advance(timedelta(seconds=6))
+    assert [each[:3] for each in driver.read("out")] == [(b"k", b"third", 3)]
+
+
+def test_duplicates_are_counted_and_records_without_an_id_pass():
+    app = App("app")
+    app.stream("a", value=int).deduplicate(within=timedelta(hours=1)).to("out")
+    driver = TestDriver(app)
+    for number, key in enumerate(["k", None, "k", None]):
+        driver.send("a", number, key=key)
+    assert ([each.json() for each in driver.read("out")], driver.dropped) == ([0, 1, 3], {"duplicate": 1})
+
+
+def test_the_updates_of_merged_tables_reach_a_topic_without_their_old_values():
+    app = App("app")
+    first, second = (
+        each.group_by("user").aggregate(name, n=count_rows()).map(lambda row: row.n, value=int)
+        for name, each in zip("xy", streams(app), strict=True)
+    )
+    first.merge(second).to("out")
+    driver = TestDriver(app)
+    for topic in "aab":
+        driver.send(topic, Event(1, 5))
+    assert [each.json() for each in driver.read("out")] == [1, 2, 1]
+
+
+def test_mistakes_are_found_when_the_program_is_built():
+    app = App("app")
+    events, texts = app.stream("a", value=Event), app.stream("b", value=str)
+    with pytest.raises(TypeError, match="one value type"):
+        events.merge(texts)
+    with pytest.raises(ValueError, match="no field 'id'"):
+        events.deduplicate("id", within=timedelta(seconds=1))
+    with pytest.raises(ValueError, match="cannot be deduplicated"):
+        events.group_by("user").aggregate("n", n=count_rows()).deduplicate(within=timedelta(seconds=1))
+    events.merge(events).merge(events)
+    assert list(app.plan().operators) == ["merge", "merge-2"]
