@@ -14,10 +14,9 @@ import msgspec
 import numpy as np
 import polars as pl
 
-from moldau.streams.dsl.expressions import Expr, fields_of
 from moldau.streams.dsl.field_types import RECORD_MARK
 from moldau.streams.dsl.schema import FieldType, ValueType
-from moldau.streams.dsl.topology import AggregationNode, FilterNode, InputNode, SourceNode, Step
+from moldau.streams.dsl.topology import SourceNode, Step, fields_read_after
 
 _MAX_FIELDS = 60  # the fields seen are bits of one integer
 _LONGEST_PAUSE = 64  # batches
@@ -91,31 +90,12 @@ def projection_of(root: Step) -> JsonProjection | None:
 def needed_fields(root: Step) -> list[str] | None:
     """The fields that a source and its steps read; None if they need whole values."""
     assert isinstance(root.what, SourceNode)
-    needed = _needed_fields(root)
+    needed = fields_read_after(root)
     timestamp, schema = root.what.timestamp, root.value.schema
     if needed is None or callable(timestamp) or (timestamp and schema.get(timestamp) is _TEXT):
         return None
     needed = [name for name in (*needed, timestamp) if name and not name.startswith(RECORD_MARK)]
     return list(dict.fromkeys(needed)) if all(name in schema for name in needed) else None
-
-
-def _needed_fields(step: Step) -> list[str] | None:
-    """The fields that the steps after `step` read; None if one needs whole values."""
-    found: list[str] = []
-    for following in step.next:
-        what = following.what
-        if isinstance(what, FilterNode) and isinstance(what.predicate, Expr):
-            later = _needed_fields(following)
-            if later is None:
-                return None
-            found += [*fields_of(what.predicate), *later]
-        elif isinstance(what, AggregationNode) and what.fields is not None:
-            found += what.fields
-        elif isinstance(what, InputNode) and what.fields is not None:
-            found += [*what.fields, *(name for expr in what.by for name in fields_of(expr))]
-        else:
-            return None
-    return found
 
 
 def _is_flat(value: ValueType) -> bool:

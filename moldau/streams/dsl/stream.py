@@ -10,6 +10,7 @@ from __future__ import annotations
 import typing
 from collections.abc import Callable
 from datetime import timedelta
+from functools import partial
 from typing import Any, Unpack
 
 import msgspec
@@ -19,7 +20,7 @@ from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.async_steps import AsyncOptions, StepKind, add_async_step, is_async
 from moldau.streams.dsl.expression_types import inferred
 from moldau.streams.dsl.expressions import Expr, as_expr
-from moldau.streams.dsl.merging import add_deduplication, add_merge
+from moldau.streams.dsl.merging import add_deduplication, add_merge, registered_name
 from moldau.streams.dsl.processors import Context, add_processor
 from moldau.streams.dsl.schema import (
     PYTHON_TYPES,
@@ -30,6 +31,7 @@ from moldau.streams.dsl.schema import (
     type_of,
     value_type,
 )
+from moldau.streams.dsl.stream_joins import JoinKey, NotGiven, join_bound, join_streams
 from moldau.streams.dsl.topology import (
     JSON,
     KEY_FIELD,
@@ -53,7 +55,7 @@ from moldau.streams.dsl.topology import (
     function_name,
 )
 from moldau.streams.dsl.windowing import late_step, window_step, windowed
-from moldau.streams.dsl.windows import ON_CLOSE, Window
+from moldau.streams.dsl.windows import ON_CLOSE, Tumbling, Window
 from moldau.worker.user_code import require_sync
 
 
@@ -106,14 +108,50 @@ class Stream:
         return Grouped(self._step, self._register, group)
 
     def join(
-        self, table: TableSource, on: str | Expr | None = None, *, how: str = "inner", prefix: str = "", name: str = ""
+        self,
+        other: Stream | TableSource,
+        on: JoinKey = None,
+        *,
+        right_on: JoinKey = None,
+        how: str = "inner",
+        prefix: str = "",
+        name: str = "",
+        within: timedelta | tuple[timedelta, timedelta] | None = None,
+        window: Tumbling | None = None,
+        ttl: timedelta | NotGiven | None = NotGiven.NOT_GIVEN,
+        grace: timedelta | None = None,
+        revise_for: timedelta = REVISE_FOR,
+        revise_bytes: int = REVISE_BYTES,
     ) -> Stream:
-        """Add to each record the fields of the table's current value for its key.
+        """Join with a table's row as of each record's time, or with the records of another stream.
 
-        `on`: the field with the table's key; by default the record key. `how`: "inner" drops records without a match,
-        "left" keeps them with nulls. `prefix` is prepended to the table's field names. `name` names the join's internal
-        topics; set it to join a table more than once.
+        `on`: the field or fields to join by; by default the record key. `how`: "inner", or "left" to keep records
+        without a match. `prefix` is prepended to the other side's field names. `name` identifies the stored state.
+
+        A join of two streams also takes `how="right"` or `"outer"`, `right_on` if the other side's fields have other
+        names, and one of these: `within`, how far the times of a pair may differ, or (before, after) for the right
+        record; `window`, which both must be in; `ttl`, how long a record is kept, or None for ever. `grace` is how far
+        records may be out of order; by default `within` or `ttl`. `revise_for` and `revise_bytes` are as for windows.
         """
+        is_bounded = within is not None or window is not None or ttl is not NotGiven.NOT_GIVEN
+        if not isinstance(other, Stream):
+            if is_bounded or right_on is not None or grace is not None:
+                raise ValueError("a table is joined by its key: right_on, within, window, ttl and grace need a stream")
+            return self._join_table(other, on, how, prefix, name)
+        step = join_streams(
+            (self._step, other._step),
+            (on, on if right_on is None else right_on),
+            partial(registered_name, name, f"{self._step.label}-{other._step.label}-join"[-140:], self._register),
+            how=how,
+            prefix=prefix,
+            bound=join_bound(within, window, ttl, grace),
+            is_eager=ttl is not NotGiven.NOT_GIVEN,
+            revise_for=revise_for,
+            revise_bytes=revise_bytes,
+        )
+        return Stream(step, self._register)
+
+    def _join_table(self, table: TableSource, on: Any, how: str, prefix: str, name: str) -> Stream:
         if how not in ("inner", "left"):
             raise ValueError(f"how must be 'inner' or 'left', not {how!r}")
         if self._step.is_updating:

@@ -52,9 +52,17 @@ class Step:
     is_keyed: bool = True
     input_count: int = 1
     number: int = field(default_factory=count().__next__)
+    follows: str = ""  # the `label` of the step before it
+
+    @property
+    def label(self) -> str:
+        """The nearest topic or named step that its records come from. Default names are made of it."""
+        if isinstance(self.what, SourceNode):
+            return self.what.topic
+        return self.what.name if isinstance(self.what, AggregationNode | JoinNode | OperatorNode) else self.follows
 
     def then(self, what: TopologyNode, value: ValueType) -> Step:
-        step = Step(what, value, is_updating=self.is_updating, is_keyed=self.is_keyed)
+        step = Step(what, value, is_updating=self.is_updating, is_keyed=self.is_keyed, follows=self.label)
         self.next.append(step)
         return step
 
@@ -228,6 +236,10 @@ class OperatorNode(ABC):
         return False
 
 
+# A function is for an operator whose fields depend on the steps after it, which are added later.
+InputFields = Sequence[str] | Callable[[], Sequence[str] | None] | None
+
+
 @dataclass(frozen=True, eq=False)
 class InputNode:
     """Sends records to input `index` of an operator. See `OperatorInput` for the other fields."""
@@ -235,9 +247,13 @@ class InputNode:
     operator: Step
     index: int
     by: Sequence[Expr]
-    fields: Sequence[str] | None
+    wanted: InputFields
     keeps_null_keys: bool
     is_timed: bool
+
+    @property
+    def fields(self) -> Sequence[str] | None:
+        return self.wanted() if callable(self.wanted) else self.wanted
 
     def __str__(self) -> str:
         assert isinstance(self.operator.what, OperatorNode)
@@ -252,7 +268,7 @@ class OperatorInput(NamedTuple):
 
     step: Step
     by: Sequence[Expr] = ()
-    fields: Sequence[str] | None = None
+    fields: InputFields = None
     keeps_null_keys: bool = False
     is_timed: bool = True
 
@@ -290,6 +306,25 @@ def calls_functions(step: Step) -> bool:
         or (isinstance(what, AggregationNode | OperatorNode) and what.calls_functions)
         for what in (each.what for _, each in steps([step]))
     )
+
+
+def fields_read_after(step: Step) -> list[str] | None:
+    """The fields that the steps after `step` read; None if one needs whole values."""
+    found: list[str] = []
+    for following in step.next:
+        what = following.what
+        if isinstance(what, FilterNode) and isinstance(what.predicate, Expr):
+            later = fields_read_after(following)
+            if later is None:
+                return None
+            found += [*fields_of(what.predicate), *later]
+        elif isinstance(what, AggregationNode) and what.fields is not None:
+            found += what.fields
+        elif isinstance(what, InputNode) and what.fields is not None:
+            found += [*what.fields, *(name for expr in what.by for name in fields_of(expr))]
+        else:
+            return None
+    return found
 
 
 def needs_retractions(step: Step) -> bool:

@@ -1,0 +1,226 @@
+"""Joins of two streams in the topology, and the arithmetic of their time bounds. Does not import polars."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from datetime import timedelta
+from enum import Enum
+from functools import partial
+from typing import Any, NamedTuple, TypeVar
+
+from moldau.streams.dsl.expression_types import inferred
+from moldau.streams.dsl.expressions import Expr, as_expr
+from moldau.streams.dsl.field_types import DECLARABLE, RECORD_MARK
+from moldau.streams.dsl.schema import FieldType, ValueType, combined_type, type_of
+from moldau.streams.dsl.topology import OperatorInput, OperatorNode, Step, add_operator, fields_read_after
+from moldau.streams.dsl.windows import Tumbling, milliseconds
+
+LEFT, RIGHT = 0, 1
+FOREVER = 1 << 61  # milliseconds: no two timestamps differ by more
+
+JoinKey = str | Expr | Sequence[str | Expr] | None
+Time = TypeVar("Time", bound=Any)  # an int, or an array of them
+
+_OUTER_SIDES = {"inner": (), "left": (LEFT,), "right": (RIGHT,), "outer": (LEFT, RIGHT)}
+
+
+class NotGiven(Enum):
+    """The default of an argument for which None has a meaning."""
+
+    NOT_GIVEN = 0
+
+
+@dataclass(frozen=True, slots=True)
+class JoinBound:
+    """Which times pair. A right record may be `before_ms` before the left one or `after_ms` after it, or else in the
+    same window of `size_ms`."""
+
+    before_ms: int = 0
+    after_ms: int = 0
+    size_ms: int = 1
+    grace_ms: int = 0
+
+    def earliest(self, side: int, time: Time) -> Any:
+        """The earliest time of a partner for a record of `side`."""
+        return self._start(time) - (self.before_ms if side == LEFT else self.after_ms)
+
+    def latest(self, side: int, time: Time) -> Any:
+        return self._start(time) + (self.size_ms - 1 + (self.after_ms if side == LEFT else self.before_ms))
+
+    def deadline(self, time: Time) -> Any:
+        """A record is late at any later stream time."""
+        return self._start(time) + (self.size_ms - 1 + self.grace_ms)
+
+    def closing(self, side: int, time: Time) -> Any:
+        """At any later stream time, every partner of a record would be late."""
+        return self.deadline(self.latest(side, time))
+
+    def first_open(self, stream_time: int) -> Any:
+        """The earliest time that is not late."""
+        return self._start(stream_time - self.grace_ms)
+
+    def _start(self, time: Time) -> Any:
+        return time if self.size_ms == 1 else time // self.size_ms * self.size_ms
+
+
+class JoinSide(NamedTuple):
+    """`is_outer`: a row without a partner is a result. `prefix` precedes its fields in a result."""
+
+    value: ValueType
+    by: Sequence[Expr]
+    prefix: str
+    is_outer: bool
+    is_updating: bool
+
+
+@dataclass(frozen=True, eq=False)
+class StreamJoinNode(OperatorNode):
+    """`is_eager`: it has a time to live instead of a bound, so a row does not wait for a partner."""
+
+    sides: tuple[JoinSide, JoinSide]
+    how: str
+    bound: JoinBound
+    is_eager: bool
+    has_int_key: bool
+    revise_ms: int
+    revise_bytes: int
+    combine: Callable[[Any, Any], Any]
+    output: list[Step] = field(default_factory=list)  # its step, which is created after it
+
+    @property
+    def is_updating(self) -> bool:
+        return any(side.is_outer or side.is_updating for side in self.sides)
+
+    @property
+    def shape(self) -> str:
+        updating = "".join(f", side {index} updating" for index, side in enumerate(self.sides) if side.is_updating)
+        bound = "with a time to live" if self.is_eager else self._bound_text()
+        return f"the {self.how} join on {self._keys_text()}{' (int)' if self.has_int_key else ''} {bound}{updating}"
+
+    def stored_fields(self, side: int) -> list[str] | None:
+        """The fields of a side that later steps read; None if the join needs whole values."""
+        result = self.output[0].value.schema
+        read = fields_read_after(self.output[0])
+        read = None if read is None else [name for name in read if not name.startswith(RECORD_MARK)]
+        if result.is_open or any(name not in result for name in read or ()):
+            return None
+        # A retraction is identified by all its fields.
+        fields = [
+            [name for name in each.value.schema if read is None or each.is_updating or each.prefix + name in read]
+            for each in self.sides
+        ]
+        kinds = [each.value.schema[name] for each, names in zip(self.sides, fields, strict=True) for name in names]
+        return fields[side] if all(kind.is_exact for kind in kinds) else None
+
+    def __str__(self) -> str:
+        kind = "join" if self.how == "inner" else f"{self.how} join"
+        return f"{kind} {self.name}: on {self._keys_text()} {self._bound_text()}"
+
+    def _keys_text(self) -> str:
+        left, right = (", ".join(map(repr, side.by)) or "key" for side in self.sides)
+        return left if left == right else f"{left} = {right}"
+
+    def _bound_text(self) -> str:
+        if self.bound.after_ms == FOREVER:
+            return "at any time"
+        if self.bound.size_ms > 1:
+            return f"in {Tumbling(self.bound.size_ms)!r}"
+        before, after = (timedelta(milliseconds=each) for each in (self.bound.before_ms, self.bound.after_ms))
+        return f"within {before}" if before == after else f"within {before} before and {after} after"
+
+
+def join_bound(
+    within: timedelta | tuple[timedelta, timedelta] | None,
+    window: Tumbling | None,
+    ttl: timedelta | NotGiven | None,
+    grace: timedelta | None,
+) -> JoinBound:
+    if [within is not None, window is not None, not isinstance(ttl, NotGiven)].count(True) != 1:
+        raise ValueError(
+            "a join of two streams needs exactly one of within=timedelta(...), window=tumbling(...), "
+            "ttl=timedelta(...), or ttl=None to keep every record forever"
+        )
+    grace_ms = None if grace is None else milliseconds(grace, "grace")
+    if window is not None:
+        if type(window) is not Tumbling:
+            raise TypeError(f"the window of a join must be tumbling(size), not {window!r}")
+        return JoinBound(size_ms=window.size_ms, grace_ms=grace_ms or 0)
+    if isinstance(within, tuple):
+        if len(within) != 2:
+            raise ValueError(f"within must be a timedelta, or two of them: (before, after); not {within!r}")
+        before_ms, after_ms = (milliseconds(each, "within") for each in within)
+    elif within is not None:
+        before_ms = after_ms = milliseconds(within, "within")
+    elif ttl is not None and not isinstance(ttl, NotGiven):
+        before_ms = after_ms = milliseconds(ttl, "ttl", least=1)
+    elif grace is not None:
+        raise ValueError("with ttl=None no record is late, so grace= has no effect")
+    else:
+        return JoinBound(FOREVER, FOREVER, grace_ms=FOREVER)
+    return JoinBound(before_ms, after_ms, grace_ms=max(before_ms, after_ms) if grace_ms is None else grace_ms)
+
+
+def join_key(on: JoinKey, value: ValueType, like: Sequence[FieldType] = ()) -> tuple[list[Expr], list[FieldType]]:
+    """The expressions of a key and their types; none for the record key. Undeclared fields get the types `like`."""
+    given = [] if on is None else [on] if isinstance(on, str | Expr) else list(on)
+    if on is not None and not given:
+        raise ValueError("a join key needs a field; without on= it is the record key")
+    wanted = [kind.value if kind.value in DECLARABLE else "str" for kind in like] + ["str"] * len(given)
+    exprs = [inferred(as_expr(each), value.schema, kind) for each, kind in zip(given, wanted, strict=False)]
+    kinds = [type_of(expr, value.schema) for expr in exprs]
+    for expr, kind in zip(exprs, kinds, strict=True):
+        if kind is FieldType.FLOAT or kind.family in ("list", "struct"):
+            raise TypeError(f"{expr!r} cannot be a join key: its type is {kind.value}")
+    return exprs, kinds
+
+
+def join_streams(
+    steps: tuple[Step, Step],
+    keys: tuple[JoinKey, JoinKey],
+    name: Callable[[], str],
+    *,
+    how: str,
+    prefix: str,
+    bound: JoinBound,
+    is_eager: bool,
+    revise_for: timedelta,
+    revise_bytes: int,
+) -> Step:
+    """`name` registers the join's name. It is called once the arguments are known to be valid."""
+    if how not in _OUTER_SIDES:
+        raise ValueError(f"how must be 'inner', 'left', 'right' or 'outer', not {how!r}")
+    if not isinstance(revise_bytes, int) or revise_bytes < 0:
+        raise ValueError(f"revise_bytes must be a number of bytes, not {revise_bytes!r}")
+    revise_ms = milliseconds(revise_for, "revise_for")
+    left, right = steps
+    left_by, left_kinds = join_key(keys[0], left.value, join_key(keys[1], right.value)[1])
+    right_by, right_kinds = join_key(keys[1], right.value, left_kinds)
+    _check_comparable((left_kinds, right_kinds), (left.value, right.value))
+    outer = _OUTER_SIDES[how]
+    value, combine = combined_type(
+        left.value, right.value, prefix, left_optional=RIGHT in outer, right_optional=LEFT in outer
+    )
+    sides = (
+        JoinSide(left.value, left_by, "", LEFT in outer, left.is_updating),
+        JoinSide(right.value, right_by, prefix, RIGHT in outer, right.is_updating),
+    )
+    has_int_key = left_kinds == right_kinds == [FieldType.INT]
+    node = StreamJoinNode(name(), sides, how, bound, is_eager, has_int_key, revise_ms, revise_bytes, combine)
+    inputs = [
+        OperatorInput(step, side.by, partial(node.stored_fields, index), side.is_outer, bound.grace_ms != FOREVER)
+        for index, (step, side) in enumerate(zip(steps, sides, strict=True))
+    ]
+    node.output.append(add_operator(node, value, inputs, is_updating=node.is_updating))
+    return node.output[0]
+
+
+def _check_comparable(kinds: tuple[list[FieldType], list[FieldType]], values: tuple[ValueType, ValueType]) -> None:
+    """Keys are compared as the bytes of a record key, so a field can also be compared with one."""
+    left, right = kinds
+    if not left or not right:
+        return
+    is_declared = not any(value.schema.is_open for value in values)
+    if len(left) != len(right) or (is_declared and left != right):
+        first, second = (", ".join(kind.value for kind in each) for each in kinds)
+        raise TypeError(f"the join keys cannot be equal: the left is ({first}) and the right ({second})")

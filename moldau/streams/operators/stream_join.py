@@ -1,0 +1,390 @@
+"""The join of two streams. Each commit's records are looked up in the stored rows of the other side, and then stored.
+
+    "s"        a `StreamJoinState` in msgpack
+    "0", "1"   the rows of the left and of the right side, by their key's code
+    "2", "3"   outer joins: rows without a partner so far, by the time at which they close
+    "4", "5"   outer joins: rows that were emitted without a partner and may have to be retracted, by their key's code
+
+The prefixes are those of `SortedRows`. The code of an int key is the int, so that keys that grow with time stay
+together; that of any other key is its hash.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import msgspec
+import numpy as np
+import polars as pl
+
+from moldau.streams.columnar.batch import CHANGE, KEY, STREAM_TIME, TIME, ChangeKind, concat_rows, internal_columns
+from moldau.streams.columnar.keys import partitions_of
+from moldau.streams.columnar.polars_expressions import DTYPES
+from moldau.streams.dsl.stream_joins import FOREVER, LEFT, RIGHT, StreamJoinNode
+from moldau.streams.engine.error_handling import EXPIRED, LATE
+from moldau.streams.engine.partial_aggregates import OFFSET, PARTITION
+from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
+from moldau.streams.errors import StateMismatch
+from moldau.streams.operators.operator import GROUP_KEY, TOPIC, VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.state.sorted_rows import CODE, SEQUENCE, ChunkCache, Numbers, SortedRows, in_order
+
+_STATE_KEY = b"s"
+_PLACES = (TOPIC, PARTITION, OFFSET)
+_KEY_CODE = "\0key_code"  # of a row whose CODE is the time at which it closes
+_VALUES = ("\0left", "\0right")
+_ORDER = ("\0later", "\0earlier")  # the sequences of a result's two rows
+_OWN = {GROUP_KEY, KEY, TIME, STREAM_TIME, CHANGE, CODE, SEQUENCE, VALUE, *_PLACES}
+_SIDES = (LEFT, RIGHT)
+
+
+class StreamJoinState(msgspec.Struct):
+    sequence: int = 0
+    final: int = UNKNOWN  # the watermark up to which unmatched rows were emitted for good
+    evicted: list[int] = msgspec.field(default_factory=lambda: [UNKNOWN, UNKNOWN])  # each side's latest such time
+    columns: list[dict[str, str]] = msgspec.field(default_factory=lambda: [{}, {}])  # their types, for each side
+
+
+class StreamJoinOperator:
+    def __init__(self, node: StreamJoinNode, context: OperatorContext) -> None:
+        self._node = node
+        self._bound = node.bound
+        self._context = context
+        cache = ChunkCache()
+        stores = [SortedRows(context.store, b"%d" % number, cache) for number in range(6)]
+        self._rows, self._waiting, self._unmatched = stores[:2], stores[2:4], stores[4:]
+        self._kept = context.store.get(_STATE_KEY) or msgspec.msgpack.encode(StreamJoinState())
+        self._state = msgspec.msgpack.decode(self._kept, type=StreamJoinState)
+        self._fields = [node.stored_fields(side) for side in _SIDES]
+        self._columns = [{VALUE: "whole values"} if each is None else each for each in self._typed_fields()]
+        self._check_columns()
+        # Whether any row that was emitted without a partner may get one, not only those that idleness closed.
+        self._always_revises = node.is_eager or any(side.is_updating for side in node.sides)
+        self._keeps_stream_time = node.is_eager and not node.is_updating
+        self._new: tuple[list[pl.DataFrame], list[pl.DataFrame]] = ([], [])
+        self._candidates: tuple[list[pl.DataFrame], list[pl.DataFrame]] = ([], [])  # may have no partner
+        self._retracted: list[pl.DataFrame] = []
+        self._results: list[pl.DataFrame] = []
+
+    def add(self, sender: Sender, frame: pl.DataFrame) -> None:
+        first = self._state.sequence
+        self._state.sequence += frame.height
+        self._new[sender.input].append(frame.hstack([pl.Series(SEQUENCE, np.arange(first, self._state.sequence))]))
+
+    def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
+        time = progress.combined
+        new = [self._accepted(side) for side in _SIDES]
+        for side, frame in enumerate(new):
+            if frame is not None and CHANGE in frame.columns:
+                new[side] = self._retract(side, frame)
+        for side, frame in enumerate(new):
+            if frame is not None and frame.height:
+                self._insert(side, frame)
+        for side in _SIDES:
+            if self._is_outer(side):
+                self._close(side, time)
+        self._emit()
+        if self._bound.grace_ms != FOREVER:
+            self._evict(time, now_ms)
+        if self._state.sequence:
+            self._state.columns = self._columns
+            if (stored := msgspec.msgpack.encode(self._state)) != self._kept:
+                self._kept = stored
+                self._context.store.put(_STATE_KEY, stored)
+        return time._replace(shown=self._output_time(time.shown), closing=self._output_time(time.closing))
+
+    # Input.
+
+    def _accepted(self, side: int) -> pl.DataFrame | None:
+        """The new records of a side that take part in the join, with their codes."""
+        if not self._new[side]:
+            return None
+        frame = concat_rows(self._new[side])
+        self._new[side].clear()
+        times = frame[TIME].to_numpy()
+        deadlines = self._bound.deadline(times)
+        is_late = frame[STREAM_TIME].to_numpy() > deadlines
+        is_expired = self._bound.earliest(side, times) <= self._state.evicted[1 - side]
+        if self._node.is_updating and not self._always_revises:
+            is_expired |= deadlines < self._state.final
+        if is_late.any() or is_expired.any():
+            for reason, is_dropped in ((LATE, is_late), (EXPIRED, is_expired & ~is_late)):
+                if is_dropped.any():
+                    self._context.drop(reason, frame.filter(is_dropped).drop(SEQUENCE))
+            frame = frame.filter(~(is_late | is_expired))
+        if frame[GROUP_KEY].null_count():
+            self._pass_without_key(side, frame.filter(pl.col(GROUP_KEY).is_null()))
+            frame = frame.drop_nulls(GROUP_KEY)
+        if self._node.has_int_key:
+            codes = frame.drop_in_place(GROUP_KEY).cast(pl.String).cast(pl.Int64).alias(CODE)
+        else:
+            codes = pl.Series(CODE, partitions_of(frame[GROUP_KEY], 1 << 31))
+        return frame.hstack([codes])
+
+    def _pass_without_key(self, side: int, frame: pl.DataFrame) -> None:
+        """A record of an outer side without a key can have no partner, so it need not wait."""
+        result = self._alone(side, frame)
+        if CHANGE in frame.columns:
+            kinds = np.where(frame[CHANGE].to_numpy() < 0, ChangeKind.RETRACT, ChangeKind.INSERT)
+            result = result.hstack([pl.Series(CHANGE, kinds, pl.Int8)])
+        self._results.append(result)
+
+    def _stored(self, side: int, frame: pl.DataFrame) -> pl.DataFrame:
+        """The columns that are needed later. Results have the join key, and the headers of their left record."""
+        names = [CODE, TIME, SEQUENCE, *self._columns[side]]
+        names += [] if self._node.has_int_key else [GROUP_KEY]
+        names += [STREAM_TIME] if self._keeps_stream_time else []
+        names += [KEY] if self._node.sides[side].is_updating else []
+        return frame.select(*names, *(_passed_on(frame) if side == LEFT else ()))
+
+    def _insert(self, side: int, frame: pl.DataFrame) -> None:
+        frame, other = in_order(frame), 1 - side
+        if matches := self._partners(side, frame, self._unmatched[other]):
+            matched = self._unmatched[other].remove(matches[1])
+            assert matched is not None
+            self._retracted.append(self._alone(other, matched))
+        stored = self._stored(side, frame)
+        if matches := self._partners(side, frame, self._rows[other]):
+            self._results.append(self._pairs(side, frame[matches[0]], matches[1]))
+        if self._is_outer(side):
+            self._candidates[side].append(_without(stored, matches))
+        self._rows[side].add(stored)
+
+    def _partners(self, side: int, frame: pl.DataFrame, rows: SortedRows) -> tuple[Numbers, pl.DataFrame] | None:
+        """The rows that pair with a row of `frame`, which is `in_order`; and for each, the index of that row."""
+        if not rows.chunks:
+            return None
+        times = frame[TIME].to_numpy()
+        found = rows.find(frame[CODE].to_numpy(), self._bound.earliest(side, times), self._bound.latest(side, times))
+        if found is None or self._node.has_int_key:
+            return found
+        at, partners = found
+        is_equal = (frame[GROUP_KEY][at] == partners[GROUP_KEY]).to_numpy()
+        if is_equal.all():
+            return found
+        return (at[is_equal], partners.filter(is_equal)) if is_equal.any() else None
+
+    # Retractions in the input.
+
+    def _retract(self, side: int, frame: pl.DataFrame) -> pl.DataFrame:
+        """Apply the retractions in `frame`. Returns its other records, without those that are retracted at once."""
+        is_retraction = pl.col(CHANGE) < 0
+        retractions, added = frame.filter(is_retraction), frame.filter(~is_retraction)
+        if not retractions.height:
+            return added
+        codes = np.unique(retractions[CODE].to_numpy())
+        found = self._rows[side].find(codes, np.full(len(codes), UNKNOWN), np.full(len(codes), -UNKNOWN))
+        known = added if found is None else pl.concat([found[1], self._stored(side, added)], how="diagonal")
+        sequences = np.fromiter(self._originals(side, retractions, known), np.int64, retractions.height)
+        if (sequences < 0).any():
+            self._context.drop(EXPIRED, retractions.filter(sequences < 0).drop(SEQUENCE, CODE))
+        if found is not None and (gone := found[1].filter(np.isin(found[1][SEQUENCE].to_numpy(), sequences))).height:
+            self._remove(side, in_order(gone))
+        return added.filter(~np.isin(added[SEQUENCE].to_numpy(), sequences))
+
+    def _originals(self, side: int, retractions: pl.DataFrame, known: pl.DataFrame) -> Iterator[int]:
+        """The sequence of the row that each retraction takes back, or -1.
+
+        That is the latest equal row that is not after it: a table without windows retracts a row at a later time.
+        """
+        names = [CODE, KEY, *self._columns[side]]
+        numbered = retractions.select(names).unique().with_row_index(_ORDER[0])
+        equal: dict[int, list[tuple[int, int]]] = {}
+
+        def identified(frame: pl.DataFrame) -> Iterator[tuple[Any, ...]]:
+            both = frame.join(numbered, on=names, nulls_equal=True, maintain_order="left")
+            return both.select(_ORDER[0], TIME, SEQUENCE).iter_rows()
+
+        for number, time, sequence in identified(known):
+            equal.setdefault(number, []).append((time, sequence))
+        for number, time, sequence in identified(retractions):
+            rows = equal.get(number, [])
+            original = max((each for each in rows if each[0] <= time and each[1] < sequence), default=None)
+            if original is not None:
+                rows.remove(original)
+            yield -1 if original is None else original[1]
+
+    def _remove(self, side: int, rows: pl.DataFrame) -> None:
+        other = 1 - side
+        self._rows[side].remove(rows)
+        if self._is_outer(side):
+            self._waiting[side].remove(self._by_closing(side, rows))
+            if (emitted := self._unmatched[side].remove(rows)) is not None:
+                self._retracted.append(self._alone(side, emitted))
+            candidates = self._candidates[side]
+            candidates[:] = [each.join(rows, on=SEQUENCE, how="anti") for each in candidates]
+        if matches := self._partners(side, rows, self._rows[other]):
+            self._retracted.append(self._pairs(side, rows[matches[0]], matches[1]))
+            if self._is_outer(other):
+                partners = matches[1].unique(SEQUENCE)
+                self._waiting[other].remove(self._by_closing(other, partners))
+                self._candidates[other].append(partners)
+
+    # Rows without a partner.
+
+    def _by_closing(self, side: int, rows: pl.DataFrame) -> pl.DataFrame:
+        closings = self._bound.closing(side, rows[TIME].to_numpy())
+        return rows.rename({CODE: _KEY_CODE}).hstack([pl.Series(CODE, closings)])
+
+    def _close(self, side: int, time: TimeProgress) -> None:
+        """Emit the rows that the time has passed and that have no partner."""
+        due, waiting = [each for each in self._candidates[side] if each.height], self._waiting[side]
+        self._candidates[side].clear()
+        if not self._node.is_eager:
+            taken = waiting.take_before(time.closing)
+            if due:
+                rows = self._by_closing(side, pl.concat(due, how="diagonal"))
+                taken.append(rows.filter(pl.col(CODE) < time.closing))
+                waiting.add(in_order(rows.filter(pl.col(CODE) >= time.closing)))
+            due = [each.drop(CODE).rename({_KEY_CODE: CODE}) for each in taken if each.height]
+            self._state.final = time.shown
+        if not due:
+            return
+        rows = in_order(pl.concat(due, how="diagonal"))
+        rows = _without(rows, self._partners(side, rows, self._rows[1 - side]))
+        self._results.append(self._alone(side, rows))
+        if not self._always_revises:
+            rows = rows.filter(self._bound.closing(side, rows[TIME].to_numpy()) >= time.shown)
+        self._unmatched[side].add(rows)
+
+    # Output.
+
+    def _pairs(self, side: int, own: pl.DataFrame, others: pl.DataFrame) -> pl.DataFrame:
+        """The results of rows of `side` and their partners. A failure is attributed to the former."""
+        left, right = (own, others) if side == LEFT else (others, own)
+        sequences = own[SEQUENCE].to_numpy(), others[SEQUENCE].to_numpy()
+        times = (TIME, STREAM_TIME) if self._keeps_stream_time else (TIME,)
+        return pl.DataFrame(
+            [
+                self._keys(own),
+                *(pl.Series(name, np.maximum(own[name].to_numpy(), others[name].to_numpy())) for name in times),
+                pl.Series(_ORDER[0], np.maximum(*sequences)),
+                pl.Series(_ORDER[1], np.minimum(*sequences)),
+                *(own[name] for name in _PLACES if name in own.columns),
+                *self._values(LEFT, left),
+                *self._values(RIGHT, right),
+                *(left[name] for name in _passed_on(left)),
+            ]
+        )
+
+    def _alone(self, side: int, rows: pl.DataFrame) -> pl.DataFrame:
+        other = self._node.sides[1 - side]
+        nulls = {_VALUES[1 - side]: pl.Binary()}
+        if (fields := self._fields[1 - side]) is not None:
+            nulls = {other.prefix + name: DTYPES[other.value.schema[name]] for name in fields}
+        return pl.DataFrame(
+            [
+                self._keys(rows),
+                rows[TIME],
+                *(rows[SEQUENCE].alias(name) for name in _ORDER),
+                *self._values(side, rows),
+                *(pl.Series(name, dtype=dtype).clear(rows.height) for name, dtype in nulls.items()),
+                *(rows[name] for name in (_passed_on(rows) if side == LEFT else ())),
+            ]
+        )
+
+    def _keys(self, rows: pl.DataFrame) -> pl.Series:
+        keys = rows[GROUP_KEY] if GROUP_KEY in rows.columns else rows[CODE].cast(pl.String).cast(pl.Binary)
+        return keys.alias(KEY)
+
+    def _values(self, side: int, rows: pl.DataFrame) -> list[pl.Series]:
+        if (fields := self._fields[side]) is None:
+            return [rows[VALUE].alias(_VALUES[side])]
+        return [rows[name].alias(self._node.sides[side].prefix + name) for name in fields]
+
+    def _emit(self) -> None:
+        """Retractions come first: they concern only the results of earlier commits."""
+        retraction = pl.lit(int(ChangeKind.RETRACT), pl.Int8).alias(CHANGE)
+        frames = [
+            concat_rows(some).sort(_ORDER).drop(_ORDER)
+            for some in ([each.with_columns(retraction) for each in self._retracted], self._results)
+            if some
+        ]
+        self._retracted, self._results = [], []
+        if not frames:
+            return
+        frame = concat_rows(frames)
+        if None not in self._fields:
+            self._context.emit(frame)
+            return
+        values, failed = [], []
+        for at, pair in enumerate(zip(*(self._whole_values(side, frame) for side in _SIDES), strict=True)):
+            try:
+                values.append(self._node.combine(*pair))
+            except TypeError as error:  # two dicts with the same key
+                row = frame.row(at, named=True)
+                self._context.fail(LEFT, {**row, VALUE: row[_VALUES[LEFT]]}, error)
+                failed.append(at)
+        if failed:
+            frame = frame.filter(~np.isin(np.arange(frame.height), failed))
+        self._context.emit(frame.drop(_VALUES), values)
+
+    def _whole_values(self, side: int, results: pl.DataFrame) -> list[Any]:
+        data = results[_VALUES[side]].alias(VALUE)
+        values = iter(self._context.values(side, data.drop_nulls().to_frame()))
+        return [None if is_null else next(values) for is_null in data.is_null().to_list()]
+
+    def _output_time(self, time: int) -> int:
+        """Later results are not before this. Without a bound they carry their records' stream time instead."""
+        if time == UNKNOWN or self._node.is_eager:
+            return time
+        first = self._bound.first_open(time)
+        return min([first, *(self._bound.earliest(1 - side, first) for side in _SIDES if self._is_outer(side))])
+
+    def _is_outer(self, side: int) -> bool:
+        return self._node.sides[side].is_outer
+
+    # State.
+
+    def _evict(self, time: TimeProgress, now_ms: int) -> None:
+        """Remove the chunks that no record can need, and those that idleness closed, once they exceed a limit."""
+        closed = []
+        for side, rows in enumerate(self._rows):
+            # A row of the other side that waits for a partner looks for it when it closes.
+            is_awaited = self._is_outer(1 - side) and not self._node.is_eager
+            for number, info in list(rows.chunks.items()):
+                needed = self._bound.latest(side, info.last_time)
+                needed = self._bound.closing(1 - side, needed) if is_awaited else self._bound.deadline(needed)
+                if needed < time.shown:
+                    self._drop(side, number)
+                elif needed < time.closing:
+                    closed.append((info.last_time, side, number, info.size, rows.closed_since(number, now_ms)))
+                elif info.closed_ms:
+                    rows.closed_since(number, None)
+        size = 0
+        for _, side, number, chunk_bytes, since_ms in sorted(closed, reverse=True):
+            size += chunk_bytes
+            if size > self._node.revise_bytes or now_ms - since_ms >= self._node.revise_ms:
+                self._drop(side, number)
+        for rows, evicted in zip(self._unmatched, self._state.evicted, strict=True):
+            for number in [number for number, info in rows.chunks.items() if info.last_time <= evicted]:
+                rows.drop(number)
+
+    def _drop(self, side: int, number: int) -> None:
+        self._state.evicted[side] = max(self._state.evicted[side], self._rows[side].chunks[number].last_time)
+        self._rows[side].drop(number)
+
+    def _typed_fields(self) -> Iterator[dict[str, str] | None]:
+        for side, fields in zip(self._node.sides, self._fields, strict=True):
+            yield None if fields is None else {name: side.value.schema[name].value for name in fields}
+
+    def _check_columns(self) -> None:
+        for side, stored, rows in zip(_SIDES, self._state.columns, self._rows, strict=True):
+            needed = self._columns[side].items()
+            lacking = [kind if name == VALUE else name for name, kind in needed if stored.get(name) != kind]
+            if lacking and rows.chunks:
+                which = "left" if side == LEFT else "right"
+                raise StateMismatch(self._node.name, f"the stored rows of its {which} side lack {', '.join(lacking)}")
+
+
+def _passed_on(frame: pl.DataFrame) -> list[str]:
+    """The columns of a record that the join does not use, such as its headers."""
+    return [name for name in internal_columns(frame) if name not in _OWN]
+
+
+def _without(rows: pl.DataFrame, matches: tuple[Numbers, pl.DataFrame] | None) -> pl.DataFrame:
+    if matches is None:
+        return rows
+    is_kept = np.ones(rows.height, np.bool_)
+    is_kept[matches[0]] = False
+    return rows.filter(is_kept)

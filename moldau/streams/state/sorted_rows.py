@@ -1,0 +1,283 @@
+"""Rows in a `KeyedStore`, as immutable columnar chunks that are sorted by an integer code and by time.
+
+    key  prefix "d" id    value  a `ChunkInfo` in msgpack
+    key  prefix "r" id    value  the codes and the times as little-endian int64, then the other columns as Arrow IPC
+
+A commit appends chunks, so it costs a few store entries however many keys it has. Small chunks are merged, and in a
+large state also chunks whose codes overlap, so that a lookup reads a logarithmic number of them. Only the `ChunkInfo`s
+and a bounded cache of decoded chunks are kept in memory.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Iterable
+
+import msgspec
+import numpy as np
+import numpy.typing as npt
+import polars as pl
+
+from moldau.streams.columnar.batch import TIME
+from moldau.streams.state.keyed_store import KeyedStore, key_time, prefix_end, time_key
+from moldau.streams.state.shuffle_format import frame_from_bytes, frame_to_bytes
+
+Numbers = npt.NDArray[np.int64]
+
+CODE = "\0code"
+SEQUENCE = "\0sequence"  # identifies a row
+
+CHUNK_BYTES = 1 << 18
+FANOUT = 8  # chunks that are merged at once
+UNMERGED_CHUNKS = 128  # up to this many, reading them all is cheaper than rewriting them
+_CACHE_BYTES = 16 << 20
+
+
+class ChunkInfo(msgspec.Struct, array_like=True):
+    """`level`: how often its rows were merged for their overlap. `taken`: its first rows that were removed."""
+
+    rows: int
+    size: int
+    first_code: int
+    last_code: int
+    first_time: int
+    last_time: int
+    level: int = 0
+    taken: int = 0
+    closed_ms: int = 0  # see `SortedRows.closed_since`
+
+
+_decode_info = msgspec.msgpack.Decoder(ChunkInfo).decode
+
+
+class ChunkCache:
+    """The most recently used decoded chunks, by their key in the store."""
+
+    def __init__(self) -> None:
+        self._frames: OrderedDict[bytes, tuple[pl.DataFrame, int]] = OrderedDict()
+        self._bytes = 0
+
+    def get(self, key: bytes) -> pl.DataFrame | None:
+        if key not in self._frames:
+            return None
+        self._frames.move_to_end(key)
+        return self._frames[key][0]
+
+    def put(self, key: bytes, frame: pl.DataFrame, size: int) -> None:
+        self._frames[key] = frame, size
+        self._bytes += size
+        while self._bytes > _CACHE_BYTES:
+            self.discard(next(iter(self._frames)))
+
+    def discard(self, key: bytes) -> None:
+        self._bytes -= self._frames.pop(key, (None, 0))[1]
+
+
+class SortedRows:
+    """Frames have the columns CODE, TIME and SEQUENCE, and any others."""
+
+    def __init__(self, store: KeyedStore, prefix: bytes, cache: ChunkCache) -> None:
+        self._store = store
+        self._infos, self._rows = prefix + b"d", prefix + b"r"
+        self._cache = cache
+        stored = store.range(self._infos, prefix_end(self._infos))
+        self.chunks = {key_time(key[len(self._infos) :]): _decode_info(value) for key, value in stored}
+        self._next = max(self.chunks, default=-1) + 1
+
+    def add(self, frame: pl.DataFrame) -> None:
+        """`frame` is `in_order`."""
+        if not frame.height:
+            return
+        before = self._next
+        self._append(frame, 0)
+        merges = self._next - before  # so that a commit rewrites an amount in proportion to what it adds
+        while small := self._small_chunks():
+            self._merge(small, 0)
+        for _ in range(merges):
+            if len(self.chunks) <= UNMERGED_CHUNKS or not (overlapping := self._overlapping_chunks()):
+                break
+            self._merge(overlapping, self.chunks[overlapping[0]].level + 1)
+
+    def find(self, codes: Numbers, earliest: Numbers, latest: Numbers) -> tuple[Numbers, pl.DataFrame] | None:
+        """The rows with one of the ascending `codes` and a time in its range; and for each row, the code's index."""
+        hits = list(self._hits(codes, earliest, latest))
+        if not hits:
+            return None
+        frames = [self._frame(number)[rows] for number, _, rows in hits]
+        return np.concatenate([asked for _, asked, _ in hits]), pl.concat(frames, how="diagonal")
+
+    def remove(self, frame: pl.DataFrame) -> pl.DataFrame | None:
+        """Remove the rows with the code, time and sequence of a row of `frame`. Returns those that were there."""
+        frame = in_order(frame.select(CODE, TIME, SEQUENCE))
+        times, sequences, removed = frame[TIME].to_numpy(), frame[SEQUENCE].to_numpy(), []
+        for number, _, _ in list(self._hits(frame[CODE].to_numpy(), times, times)):
+            info = self.chunks[number]
+            rows = self._frame(number)[info.taken :]
+            is_removed = np.isin(rows[SEQUENCE].to_numpy(), sequences)
+            if is_removed.any():
+                removed.append(rows.filter(is_removed))
+                self.drop(number)
+                self._write(rows.filter(~is_removed), info.level)
+        return pl.concat(removed, how="diagonal") if removed else None
+
+    def take_before(self, code: int) -> list[pl.DataFrame]:
+        """Remove and return the rows with a lower code."""
+        taken = []
+        for number, info in [each for each in self.chunks.items() if each[1].first_code < code]:
+            codes, _ = self._index(number)
+            stop = int(np.searchsorted(codes, code))
+            taken.append(self._frame(number)[info.taken : stop])
+            if stop == info.rows:
+                self.drop(number)
+            else:
+                info.taken, info.first_code = stop, int(codes[stop])
+                self._save(number)
+        return taken
+
+    def closed_since(self, number: int, now_ms: int | None) -> int:
+        """When a chunk was first found to be closed. None for `now_ms`: it is open."""
+        info = self.chunks[number]
+        if (now_ms is None) != (info.closed_ms == 0):
+            info.closed_ms = now_ms or 0
+            self._save(number)
+        return info.closed_ms
+
+    def drop(self, number: int) -> None:
+        del self.chunks[number]
+        self._cache.discard(self._rows + time_key(number))
+        self._store.delete(self._infos + time_key(number))
+        self._store.delete(self._rows + time_key(number))
+
+    def _hits(self, codes: Numbers, earliest: Numbers, latest: Numbers) -> Iterable[tuple[int, Numbers, Numbers]]:
+        """For each chunk with matches: its number, and the index of the code and of the row of each match."""
+        if not self.chunks or not len(codes):
+            return
+        first, last = int(earliest.min()), int(latest.max())
+        near = [
+            (number, info.first_code, info.last_code)
+            for number, info in self.chunks.items()
+            if info.last_time >= first and info.first_time <= last
+        ]
+        numbers, lowest, highest = np.asarray(near, np.int64).reshape(-1, 3).T
+        starts, stops = np.searchsorted(codes, lowest), np.searchsorted(codes, highest, "right")
+        for at in np.flatnonzero(starts < stops).tolist():
+            number, some = int(numbers[at]), slice(starts[at], stops[at])
+            asked, rows = _matches(*self._index(number), codes[some], earliest[some], latest[some])
+            if len(rows):
+                yield number, asked + starts[at], rows
+
+    def _index(self, number: int) -> tuple[Numbers, Numbers]:
+        count = self.chunks[number].rows
+        both = np.frombuffer(self._data(number), "<i8", 2 * count)
+        return both[:count], both[count:]
+
+    def _data(self, number: int) -> bytes:
+        data = self._store.get(self._rows + time_key(number))
+        assert data is not None
+        return data
+
+    def _frame(self, number: int) -> pl.DataFrame:
+        key = self._rows + time_key(number)
+        if (frame := self._cache.get(key)) is None:
+            data, count = self._data(number), self.chunks[number].rows
+            both = np.frombuffer(data[: 16 * count], "<i8")
+            frame = frame_from_bytes(data[16 * count :])
+            frame = frame.hstack([pl.Series(CODE, both[:count]), pl.Series(TIME, both[count:])])
+            self._cache.put(key, frame, len(data))
+        return frame
+
+    def _append(self, frame: pl.DataFrame, level: int) -> None:
+        count = -(-int(frame.estimated_size()) // CHUNK_BYTES)
+        rows = -(-frame.height // count)
+        for start in range(0, frame.height, rows):
+            self._write(frame[start : start + rows], level)
+
+    def _write(self, frame: pl.DataFrame, level: int) -> None:
+        if not frame.height:
+            return
+        rest = frame.clone()
+        codes, times = (rest.drop_in_place(name).to_numpy().astype("<i8", copy=False) for name in (CODE, TIME))
+        data = b"".join([codes.tobytes(), times.tobytes(), frame_to_bytes(rest)])
+        if len(data) > max(2 * CHUNK_BYTES, 1 << 19) and frame.height > 1:  # its rows differ in size
+            self._write(frame[: frame.height // 2], level)
+            self._write(frame[frame.height // 2 :], level)
+            return
+        number, self._next = self._next, self._next + 1
+        size = int(frame.estimated_size())
+        self.chunks[number] = ChunkInfo(
+            frame.height, size, int(codes[0]), int(codes[-1]), int(times.min()), int(times.max()), level
+        )
+        self._store.put(self._rows + time_key(number), data)
+        self._save(number)
+
+    def _save(self, number: int) -> None:
+        self._store.put(self._infos + time_key(number), msgspec.msgpack.encode(self.chunks[number]))
+
+    def _merge(self, numbers: list[int], level: int) -> None:
+        frames = [self._frame(number)[self.chunks[number].taken :] for number in numbers]
+        for number in numbers:
+            self.drop(number)
+        self._append(in_order(pl.concat(frames, how="diagonal")), level)
+
+    def _small_chunks(self) -> list[int]:
+        """FANOUT small chunks of similar size, if there are as many."""
+        tiers: dict[int, list[int]] = {}
+        for number, info in self.chunks.items():
+            if info.size * 4 < CHUNK_BYTES:
+                tiers.setdefault((CHUNK_BYTES // 4 // info.size).bit_length() // 3, []).append(number)
+        return next((each[:FANOUT] for each in tiers.values() if len(each) >= FANOUT), [])
+
+    def _overlapping_chunks(self) -> list[int]:
+        """FANOUT chunks of one level that have a code in common. Those of a single code would gain nothing."""
+        levels: dict[int, list[tuple[int, int, int]]] = {}
+        for number, info in self.chunks.items():
+            if info.first_code < info.last_code:
+                levels.setdefault(info.level, []).append((number, info.first_code, info.last_code))
+        best: list[int] = []
+        for chunks in levels.values():
+            numbers, lowest, highest = np.asarray(chunks, np.int64).T
+            starts = np.sort(lowest)
+            depths = np.arange(1, len(starts) + 1) - np.searchsorted(np.sort(highest), starts)
+            if depths.max() > len(best):
+                code = starts[depths.argmax()]
+                best = numbers[(lowest <= code) & (code <= highest)].tolist()
+        return best[:FANOUT] if len(best) >= FANOUT else []
+
+
+def in_order(frame: pl.DataFrame) -> pl.DataFrame:
+    """Sorted by code, then by time."""
+    if frame.height < 2:
+        return frame
+    codes, times = frame[CODE].to_numpy(), frame[TIME].to_numpy()
+    lowest, first = int(codes.min()), int(times.min())
+    span = int(times.max()) - first + 1
+    if (int(codes.max()) - lowest + 1) * span < 1 << 63:  # sorting one number is several times as fast
+        return frame[np.argsort((codes - lowest) * span + (times - first))]
+    return frame[np.lexsort((times, codes))]
+
+
+def _matches(
+    codes: Numbers, times: Numbers, wanted: Numbers, earliest: Numbers, latest: Numbers
+) -> tuple[Numbers, Numbers]:
+    """The index in `wanted` and in `codes` of each match."""
+    starts = np.searchsorted(codes, wanted)
+    asked = np.flatnonzero(codes.take(starts, mode="clip") == wanted)
+    starts, stops = starts[asked], np.searchsorted(codes, wanted[asked], "right")
+    if (stops - starts).sum() > 4 * len(asked) + len(codes):  # the rows of a frequent key, times its records
+        starts = _bisected(times, earliest[asked], starts, stops)
+        stops = _bisected(times, latest[asked] + 1, starts, stops)
+    counts = stops - starts
+    rows = np.arange(counts.sum()) + np.repeat(stops - np.cumsum(counts), counts)
+    asked = np.repeat(asked, counts)
+    found = times[rows]
+    is_near = (earliest[asked] <= found) & (found <= latest[asked])
+    return asked[is_near], rows[is_near]
+
+
+def _bisected(times: Numbers, wanted: Numbers, starts: Numbers, stops: Numbers) -> Numbers:
+    """For each range of `times`, the first index whose time is at least the wanted one."""
+    for _ in range(int((stops - starts).max()).bit_length()):
+        middles = (starts + stops) >> 1
+        is_after = (times.take(middles, mode="clip") < wanted) & (starts < stops)
+        starts, stops = np.where(is_after, middles + 1, starts), np.where(is_after, stops, middles)
+    return starts
