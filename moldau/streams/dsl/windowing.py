@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from datetime import timedelta
 
-from moldau.streams.dsl.expressions import fields_of
 from moldau.streams.dsl.schema import ValueType
 from moldau.streams.dsl.topology import (
     AggregationNode,
@@ -37,7 +36,7 @@ class DynamicWindowNode(OperatorNode):
 
     @property
     def calls_functions(self) -> bool:
-        return self.aggregation.reduces
+        return self.aggregation.calls_functions
 
     def __str__(self) -> str:
         return str(self.aggregation)
@@ -88,9 +87,7 @@ def window_step(source: Step, what: AggregationNode, value: ValueType) -> Step:
     if source.is_updating:
         raise ValueError(f"{what.name} cannot put updated results into {window!r}: write them into a topic first")
     node = (SessionNode if isinstance(window, Session) else SlidingNode)(what.name, what)
-    exprs = [*what.group.by.values(), *(each.of for each in what.aggregates.values() if each.of is not None)]
-    fields = None if what.reduces else list(dict.fromkeys(name for expr in exprs for name in fields_of(expr)))
-    sent = OperatorInput(source, list(what.group.by.values()), fields, is_timed=not window.by_clock)
+    sent = OperatorInput(source, list(what.group.by.values()), what.fields, is_timed=not window.by_clock)
     return add_operator(node, value, [sent], is_updating=True)
 
 

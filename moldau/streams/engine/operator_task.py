@@ -45,6 +45,7 @@ class OperatorTask:
     ) -> None:
         self.partition = partition
         self.clock = clock
+        self.has_idleness = any(policy.source.idle_ms is not None for policy in policies)
         self.store = KeyedStore()
         self._plan = self.plan = plan
         self.has_backlog = False  # the last commit's time was up before its work was done

@@ -10,12 +10,15 @@ from moldau.streams.dsl.merging import DeduplicationNode, MergeNode
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.stream_joins import StreamJoinNode
 from moldau.streams.dsl.topology import OperatorNode
+from moldau.streams.dsl.windowing import SessionNode, SlidingNode
 from moldau.streams.operators.async_calls import AsyncOperator
 from moldau.streams.operators.deduplication import DeduplicationOperator
 from moldau.streams.operators.merge import MergeOperator
 from moldau.streams.operators.operator import Operator, OperatorContext
 from moldau.streams.operators.processor import ProcessOperator
 from moldau.streams.operators.stream_join import StreamJoinOperator
+from moldau.streams.operators.windows.sessions import Sessions
+from moldau.streams.operators.windows.sliding import SlidingWindows
 
 # Each class takes its node and the context.
 OPERATORS: dict[type[OperatorNode], Callable[[Any, OperatorContext], Operator]] = {
@@ -23,6 +26,8 @@ OPERATORS: dict[type[OperatorNode], Callable[[Any, OperatorContext], Operator]] 
     DeduplicationNode: DeduplicationOperator,
     MergeNode: MergeOperator,
     ProcessNode: ProcessOperator,
+    SessionNode: Sessions,
+    SlidingNode: SlidingWindows,
     StreamJoinNode: StreamJoinOperator,
 }
 

@@ -64,6 +64,7 @@ class OperatorContext(Protocol):
     store: KeyedStore
     partition: int
     clock: EngineClock
+    has_idleness: bool  # false if every input has `idle=None`
     plan: OperatorPlan
 
     def values(self, input: int, frame: pl.DataFrame) -> list[Any]:

@@ -1,0 +1,344 @@
+"""What sessions and sliding windows share: dropping records, timers, retention, and emitting results.
+
+A batch is sorted and aggregated in columns. Python code runs per key and window, not per record.
+"""
+
+from __future__ import annotations
+
+import logging
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator, Sequence
+from typing import NamedTuple, TypeVar
+
+import numpy as np
+import polars as pl
+
+from moldau.streams.columnar.batch import (
+    CHANGE,
+    HEADERS,
+    KEY,
+    ORIGIN,
+    ROW,
+    STREAM_TIME,
+    TIME,
+    ChangeKind,
+    ColumnBatch,
+    concat_rows,
+    row_numbers,
+)
+from moldau.streams.columnar.polars_expressions import DTYPES, to_polars
+from moldau.streams.columnar.serde import Broken, ValueSerde
+from moldau.streams.dsl.expressions import fields_of
+from moldau.streams.dsl.schema import FieldType
+from moldau.streams.dsl.topology import REDUCED, WINDOW_END, WINDOW_START
+from moldau.streams.dsl.windowing import DynamicWindowNode
+from moldau.streams.dsl.windows import DynamicWindow
+from moldau.streams.engine.error_handling import EXPIRED, LATE
+from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress, Timestamps
+from moldau.streams.engine.window_assignment import Mask, late_records
+from moldau.streams.errors import StateMismatch
+from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
+from moldau.streams.operators.windows.numbered_parts import ID, NumberedParts, Numbers, StoredRows
+from moldau.streams.operators.windows.timelines import (
+    CLOSE_TIMERS,
+    DELETE_TIMERS,
+    EARLY_TIMERS,
+    NEVER,
+    KeyTimers,
+    Retention,
+    Timeline,
+    Timelines,
+)
+
+logger = logging.getLogger("moldau.streams")
+
+T = TypeVar("T")
+R = TypeVar("R")
+
+ENTRY_BYTES = 100  # what an entry costs besides its key and parts
+_WARN_AGAIN_MS = 60_000
+_BUFFERED_ROWS = 1 << 18
+_KEY_TYPES = (FieldType.STR, FieldType.INT, FieldType.BYTES)  # a single such value can be read from its key
+
+# Key, `Timeline.group`, start, end, parts, change and headers.
+WindowResult = tuple[bytes, bytes, int, int, bytes, ChangeKind, bytes | None]
+
+
+class SortedRecords(NamedTuple):
+    """`batch.frame[order]` is sorted by key and time. `numbers` (places in `keys`) and `times` are in that order."""
+
+    batch: ColumnBatch
+    keys: list[bytes]
+    groups: list[bytes]
+    order: Numbers
+    numbers: Numbers
+    times: Timestamps
+
+
+class DynamicWindows(ABC):
+    """`_END_OFFSET`: from a window's end to its last millisecond, which is the timestamp of its result."""
+
+    _END_OFFSET: int
+
+    def __init__(self, node: DynamicWindowNode, context: OperatorContext) -> None:
+        self._what = what = node.aggregation
+        self._group = group = what.group
+        assert isinstance(group.window, DynamicWindow)
+        self._window = group.window
+        self._context = context
+        self._parts = NumberedParts(what)
+        self._timelines = Timelines(context.store)
+        self._close_timers = KeyTimers(context.store, CLOSE_TIMERS)
+        self._delete_timers = KeyTimers(context.store, DELETE_TIMERS)
+        self._early_timers = KeyTimers(context.store, EARLY_TIMERS)
+        self._retention = Retention.load(context.store)
+        self._by = [to_polars(expr, what.of.schema).alias(name) for name, expr in group.by.items()]
+        self._schema = {name: DTYPES[kind] for name, kind in group.kinds.items()}
+        kinds = list(group.kinds.values())
+        self._groups = None if len(kinds) == 1 and kinds[0] in _KEY_TYPES else StoredRows(self._schema, kinds)
+        self._serde = ValueSerde(what.of)
+        self._new: list[pl.DataFrame] = []
+        self._results: list[WindowResult] = []
+        self._warned_ms = UNKNOWN
+
+    @abstractmethod
+    def _is_expired(self, times: Timestamps) -> Mask:
+        """Whether records need state that has been deleted."""
+
+    @abstractmethod
+    def _prepare(self, records: SortedRecords) -> Callable[[], None]:
+        """Aggregate records, which may raise and changes nothing. The result applies them to the timelines."""
+
+    @abstractmethod
+    def _close(self, keys: list[bytes], until: int) -> Iterator[tuple[int, int]]:
+        """Close the windows that end up to a time, and set the keys' timers. Yields their ends and sizes."""
+
+    @abstractmethod
+    def _emit_early(self, keys: list[bytes]) -> None:
+        """Emit the open windows from `Timeline.changed` on."""
+
+    @abstractmethod
+    def _stored(self, key: bytes, since: int, until: int) -> list[WindowResult]:
+        """The windows of a key that end from `since` to `until`."""
+
+    @property
+    @abstractmethod
+    def _final_delay_ms(self) -> int:
+        """How long after its close a window can be changed by a record that is not late."""
+
+    @property
+    @abstractmethod
+    def _entry_life_ms(self) -> int:
+        """How long after its time the last window that depends on an entry ends."""
+
+    # Queries. They change nothing, and see the state as of the last commit.
+
+    def keys(self, start: bytes = b"", stop: bytes | None = None) -> Iterator[bytes]:
+        """The group keys that have state, in the order of their bytes."""
+        return self._timelines.keys(start, stop)
+
+    def windows(self, key: bytes, since: int = UNKNOWN, until: int = FUTURE) -> pl.DataFrame:
+        """The open and kept windows of a key that end from `since` to `until`, as rows of a table's results."""
+        return self._finished(self._stored(key, max(since, self._retention.horizon + 1), until))
+
+    # As an operator.
+
+    def add(self, sender: Sender, frame: pl.DataFrame) -> None:  # noqa: ARG002 - there is one input
+        if self._window.by_clock:
+            now = pl.lit(self._clock_time(self._context.clock.now_ms), pl.Int64)
+            frame = frame.with_columns(now.alias(TIME), now.alias(STREAM_TIME))
+        self._new.append(frame)
+        # A user's function runs at once, so that the worker sees what it costs.
+        if self._what.calls_functions or sum(each.height for each in self._new) >= _BUFFERED_ROWS:
+            self._take_new()
+
+    def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
+        self._take_new()
+        time, group, retention = progress.combined, self._group, self._retention
+        if self._window.by_clock:
+            time = TimeProgress(self._clock_time(now_ms), self._clock_time(now_ms))
+        passed, until = (each - group.grace_ms - self._END_OFFSET - 1 for each in time[:2])
+        delay_ms = 0 if self._window.by_clock else self._final_delay_ms
+        if not self._context.has_idleness:  # every result must be final
+            until -= delay_ms
+        until = max(until, retention.horizon)
+        has_changed = self._close_due(until, passed, now_ms)
+        while keys := self._early_timers.take(now_ms):
+            self._emit_early(keys)
+            self._flush()
+        steps = len(retention.revisable)
+        retention.advance(passed - max(delay_ms, group.keep_ms), now_ms, group.revise_ms, group.revise_bytes)
+        if self._delete_due() or has_changed or steps != len(retention.revisable):
+            retention.save(self._context.store)
+        self._flush()
+        for timers in (self._close_timers, self._delete_timers, self._early_timers):
+            timers.flush()
+        shown = UNKNOWN if time.shown == UNKNOWN else passed - delay_ms
+        return time._replace(shown=shown, closing=UNKNOWN if time.closing == UNKNOWN else max(shown, until))
+
+    def _clock_time(self, now_ms: int) -> int:
+        """A clock that was set back, or another host's, reopens no window."""
+        return max(now_ms, self._retention.closed + self._END_OFFSET + 1, self._retention.horizon + 1)
+
+    def _close_due(self, until: int, passed: int, now_ms: int) -> bool:
+        """Windows that end after `passed` close only because of idleness. Returns whether any has closed."""
+        has_closed = False
+        while keys := self._close_timers.take(until):
+            if closed := list(self._close(keys, until)):
+                has_closed, latest = True, max(closed)[0]
+                self._retention.closed = max(self._retention.closed, latest)
+                if latest > passed:
+                    size = sum(size for end, size in closed if end > passed)
+                    self._retention.add(now_ms, latest, size, self._group.revise_ms, self._group.revise_bytes)
+            self._flush_if_large(keys)
+        return has_closed
+
+    def _delete_due(self) -> bool:
+        until, has_deleted = self._retention.horizon - self._entry_life_ms, False
+        self._close_due(self._retention.horizon, self._retention.horizon, 0)  # nothing is deleted without a result
+        while keys := self._delete_timers.take(until):
+            for key, line in zip(keys, self._timelines.load(keys), strict=True):
+                self._timelines.trim(key, line, until)
+            has_deleted = True
+            self._flush_if_large(keys)
+        return has_deleted
+
+    def _flush_if_large(self, keys: list[bytes]) -> None:
+        if len(keys) > _BUFFERED_ROWS // 16:
+            self._flush()
+
+    def _flush(self) -> None:
+        self._timelines.flush()
+        results, self._results = self._results, []
+        if results:
+            for some, frame in self._attempt(results, self._finished):
+                self._emit(some, frame)
+
+    def _changed(self, key: bytes, line: Timeline, since: int) -> None:
+        """Note that open windows that end from a time on need an early result."""
+        if line.changed == NEVER:
+            interval_ms = self._group.early_ms
+            due = (self._context.clock.now_ms // interval_ms + 1) * interval_ms if interval_ms else UNKNOWN
+            self._early_timers.added.append((due, key))
+        line.changed = min(line.changed, since)
+
+    # Input.
+
+    def _take_new(self) -> None:
+        if not self._new:
+            return
+        frame, self._new = concat_rows(self._new), []
+        times = frame[TIME].to_numpy()
+        is_late = late_records(self._window, self._group.grace_ms, times, frame[STREAM_TIME].to_numpy())
+        is_dropped = is_late | self._is_expired(times)
+        if is_dropped.any():
+            self._context.drop(LATE, frame.filter(pl.Series(is_late)))
+            self._expired(frame.filter(pl.Series(is_dropped & ~is_late)))
+            frame = frame.filter(pl.Series(~is_dropped))
+        if frame.height:
+            rows = self._context.values(0, frame) if self._what.fields is None else ()
+            frame = frame.with_columns(row_numbers(ROW, frame.height), row_numbers(ORIGIN, frame.height))
+            self._aggregate(ColumnBatch(frame, self._what.of, rows))
+
+    def _expired(self, frame: pl.DataFrame) -> None:
+        if not frame.height:
+            return
+        self._context.drop(EXPIRED, frame)
+        if self._context.clock.now_ms - self._warned_ms >= _WARN_AGAIN_MS:
+            self._warned_ms = self._context.clock.now_ms
+            logger.warning(
+                "table %s: %d records expired: the windows that end up to %d can no longer be corrected. "
+                "window(revise_for=, revise_bytes=) keeps the state of windows that idleness closed for longer",
+                *(self._what.name, frame.height, self._retention.horizon),
+            )
+
+    def _aggregate(self, batch: ColumnBatch) -> None:
+        """If an aggregate raises, bisect to find the record."""
+        try:
+            apply = self._prepare(self._sorted(batch))
+        except Exception as error:  # noqa: BLE001 - a user's function may raise anything
+            if len(batch) == 1:
+                self._context.fail(0, batch.frame.row(0, named=True), self._explained(error))
+                return
+        else:
+            apply()
+            return
+        self._aggregate(batch.having(batch.frame[: len(batch) // 2]))
+        self._aggregate(batch.having(batch.frame[len(batch) // 2 :]))
+
+    def _sorted(self, batch: ColumnBatch) -> SortedRecords:
+        frame = batch.with_fields(name for expr in self._group.by.values() for name in fields_of(expr))
+        firsts = frame.with_row_index(ID).select(pl.first(ID).over(GROUP_KEY)).to_series().to_numpy()
+        places = np.flatnonzero(firsts == np.arange(len(firsts)))
+        numbering = np.empty(len(firsts), np.uint16 if len(places) <= 1 << 16 else np.int64)  # numpy's radix sort
+        numbering[places] = np.arange(len(places))
+        numbers, times = numbering[firsts], frame[TIME].to_numpy()
+        order = np.argsort(times, kind="stable")
+        order = order[np.argsort(numbers[order], kind="stable")]
+        keys = frame[GROUP_KEY].gather(places)
+        if not self._by:
+            try:
+                keys.cast(pl.String)
+            except pl.exceptions.PolarsError:
+                raise ValueError("group_by_key needs a key in UTF-8") from None
+        groups = [b""] * len(keys) if self._groups is None else self._groups.encode(frame[places].select(self._by))
+        return SortedRecords(batch, keys.to_list(), groups, order, numbers[order].astype(np.int64), times[order])
+
+    def _partial(self, records: SortedRecords, is_first: Mask) -> list[bytes]:
+        """The parts of the runs of sorted records that begin where `is_first` is true."""
+        frame, numbers = records.batch.frame, np.cumsum(is_first) - 1
+        if self._what.reduces:  # in the order of time
+            return self._parts.partial(records.batch.having(frame[records.order].with_columns(pl.Series(ID, numbers))))
+        unsorted = np.empty_like(numbers)
+        unsorted[records.order] = numbers
+        return self._parts.partial(records.batch.having(frame.with_columns(pl.Series(ID, unsorted))))
+
+    # Output.
+
+    def _attempt(self, items: Sequence[T], compute: Callable[[Sequence[T]], R]) -> Iterator[tuple[Sequence[T], R]]:
+        """Compute results. One that raises fails alone. An item is a tuple that starts with its key."""
+        try:
+            found = compute(items)
+        except Exception as error:  # noqa: BLE001 - a user's function may raise anything
+            if len(items) == 1:
+                self._context.fail(0, {GROUP_KEY: items[0][0]}, self._explained(error))  # type: ignore[index]
+                return
+        else:
+            yield items, found
+            return
+        yield from self._attempt(items[: len(items) // 2], compute)
+        yield from self._attempt(items[len(items) // 2 :], compute)
+
+    def _explained(self, error: Exception) -> Exception:
+        if isinstance(error, Broken):
+            raise StateMismatch(self._what.name, f"a stored value has another type: {error}") from None
+        if not self._what.calls_functions and isinstance(error, pl.exceptions.InvalidOperationError):
+            return OverflowError(f"an aggregate of table {self._what.name} overflows 64 bits")
+        return error
+
+    def _finished(self, results: Sequence[WindowResult]) -> pl.DataFrame:
+        keys, groups, starts, ends, parts = ([each[at] for each in results] for at in range(5))
+        if self._groups is None:
+            ((name, dtype),) = self._schema.items()
+            column = pl.Series(name, keys, pl.Binary)
+            frame = (column if dtype == pl.Binary else column.cast(pl.String).cast(dtype)).to_frame()
+        else:
+            frame = self._groups.decode(groups)  # type: ignore[arg-type]
+        bounds = [pl.Series(WINDOW_START, starts, pl.Int64), pl.Series(WINDOW_END, ends, pl.Int64)]
+        return frame.hstack([*bounds, *self._parts.finish(parts)])  # type: ignore[arg-type]
+
+    def _emit(self, results: Sequence[WindowResult], frame: pl.DataFrame) -> None:
+        keys, _, _, _, _, changes, headers = zip(*results, strict=True)
+        own = [pl.Series(KEY, keys, pl.Binary), (frame[WINDOW_END] + self._END_OFFSET).alias(TIME)]
+        if min(changes) != ChangeKind.INSERT:
+            own.append(pl.Series(CHANGE, np.asarray(changes, np.int8)))
+        if any(headers):
+            own.append(pl.Series(HEADERS, headers, pl.Binary))
+        if not self._what.reduces:
+            self._context.emit(frame.hstack(own))
+            return
+        try:
+            values = self._serde.decode(frame[REDUCED].to_list())
+        except Broken as error:
+            raise StateMismatch(self._what.name, f"a stored value has another type: {error}") from None
+        self._context.emit(pl.DataFrame(own), values)

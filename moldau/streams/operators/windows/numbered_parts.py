@@ -1,0 +1,108 @@
+"""Partial aggregates that are identified by a number instead of a group and a window, and stored as bytes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+import msgspec
+import numpy as np
+import numpy.typing as npt
+import polars as pl
+
+from moldau.streams.columnar.batch import ColumnBatch
+from moldau.streams.columnar.serde import stored_row
+from moldau.streams.dsl.expressions import FieldExpr
+from moldau.streams.dsl.schema import FieldType
+from moldau.streams.dsl.topology import AggregationNode, Grouping
+from moldau.streams.engine.partial_aggregates import WINDOW, Aggregator
+
+ID = "\0id"
+Numbers = npt.NDArray[np.int64]
+
+_DIRECT_ROWS = 20_000  # up to this many, merging every range on its own takes fewer polars calls
+_encode = msgspec.msgpack.Encoder().encode
+
+
+class StoredRows:
+    """Rows of columns, each as a msgpack array."""
+
+    def __init__(self, schema: dict[str, Any], kinds: Sequence[FieldType]) -> None:
+        self._schema = schema
+        self._decode = msgspec.msgpack.Decoder(list[stored_row(kinds)]).decode  # type: ignore[misc]
+
+    def encode(self, frame: pl.DataFrame) -> list[bytes]:
+        return list(map(_encode, frame.select(list(self._schema)).iter_rows()))
+
+    def decode(self, rows: Sequence[bytes]) -> pl.DataFrame:
+        array = b"".join([b"\xdd", len(rows).to_bytes(4, "big"), *rows])
+        return pl.DataFrame(self._decode(array), schema=self._schema, orient="row")
+
+
+class NumberedParts:
+    """Numbers run from 0 without gaps, and results come in their order. Methods raise what an aggregate raises."""
+
+    def __init__(self, what: AggregationNode) -> None:
+        group = Grouping({ID: FieldExpr(ID)}, {ID: FieldType.INT}, None, 0)
+        self._aggregator = aggregator = Aggregator(replace(what, group=group))
+        schema = {part.name: aggregator.schema[part.name] for part in aggregator.parts}
+        self._rows = StoredRows(schema, [part.kind for part in aggregator.parts])
+        self._empty = pl.DataFrame(schema=aggregator.schema)
+
+    def partial(self, batch: ColumnBatch) -> list[bytes]:
+        """The parts of a batch whose frame has the column ID."""
+        return self._rows.encode(self._aggregator.partial(batch).frame.sort(ID))
+
+    def merge(self, parts: Sequence[bytes], numbers: Sequence[int]) -> list[bytes]:
+        return self._rows.encode(self._merged(self._rows.decode(parts), np.asarray(numbers, np.int64))) if parts else []
+
+    def finish(self, parts: Sequence[bytes]) -> pl.DataFrame:
+        """A column for each aggregate."""
+        return self._aggregator.finish(self._numbered(self._rows.decode(parts), np.arange(len(parts)))).drop(ID)
+
+    def merge_ranges(self, parts: Sequence[bytes], numbers: Numbers, first: Numbers, after: Numbers) -> list[bytes]:
+        """For each number, the merge of its ranges `parts[first:after]`, from left to right.
+
+        Long ranges overlap, so they are put together from shared blocks of 2, 4, 8, ... parts, as in a segment tree.
+        """
+        leaves, lengths = self._rows.decode(parts), after - first
+        if lengths.sum() <= _DIRECT_ROWS:
+            places = np.arange(lengths.sum()) + np.repeat(first - np.cumsum(lengths) + lengths, lengths)
+            return self._rows.encode(self._merged(leaves[places], np.repeat(numbers, lengths)))
+        used = _blocks(numbers, first, after)
+        needed = [np.unique(used[-1][1])]
+        for _, blocks in reversed(used[:-1]):
+            needed.insert(0, np.union1d(blocks, _halves(needed[0])))
+        level, pieces, starts = leaves[needed[0]], [], []
+        for height, (_, blocks) in enumerate(used):
+            if height:
+                halves = level[np.searchsorted(needed[height - 1], _halves(needed[height]))]
+                level = self._merged(halves, np.arange(halves.height) // 2).select(leaves.columns)
+            pieces.append(level[np.searchsorted(needed[height], blocks)])
+            starts.append(blocks << height)
+        order = np.argsort(np.concatenate(starts), kind="stable")
+        owners = np.concatenate([each for each, _ in used])
+        return self._rows.encode(self._merged(pl.concat(pieces)[order], owners[order]))
+
+    def _merged(self, parts: pl.DataFrame, numbers: Numbers) -> pl.DataFrame:
+        return self._aggregator.merge([self._empty, self._numbered(parts, numbers)]).sort(ID)
+
+    def _numbered(self, parts: pl.DataFrame, numbers: Numbers) -> pl.DataFrame:
+        return pl.DataFrame([pl.Series(ID, numbers), pl.Series(WINDOW, np.zeros_like(numbers)), *parts])
+
+
+def _blocks(numbers: Numbers, first: Numbers, after: Numbers) -> list[tuple[Numbers, Numbers]]:
+    """By height: the number and index of the blocks that make up the ranges. Block i has the parts from i << height."""
+    found = []
+    while len(numbers):
+        left, right = first % 2 == 1, after % 2 == 1
+        found.append((np.concatenate([numbers[left], numbers[right]]), np.concatenate([first[left], after[right] - 1])))
+        first, after = (first + 1) // 2, after // 2
+        is_left = first < after
+        numbers, first, after = numbers[is_left], first[is_left], after[is_left]
+    return found
+
+
+def _halves(blocks: Numbers) -> Numbers:
+    return np.stack([2 * blocks, 2 * blocks + 1], axis=1).ravel()

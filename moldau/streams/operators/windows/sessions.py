@@ -1,0 +1,148 @@
+"""Session windows. Each entry of a key's timeline is one session.
+
+A record is late when the session that it would form alone has closed. So for one gap after a session has closed, a
+record that is not late can still join it. The session is then retracted, as after a close by idleness. Without idleness
+results are final, and wait for that further gap.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterator
+from functools import partial
+from operator import attrgetter
+
+import numpy as np
+
+from moldau.streams.columnar.batch import ChangeKind
+from moldau.streams.engine.result_headers import EARLY, revision_headers
+from moldau.streams.engine.stream_time import Timestamps
+from moldau.streams.engine.window_assignment import Mask
+from moldau.streams.operators.windows.dynamic_windows import ENTRY_BYTES, DynamicWindows, SortedRecords, WindowResult
+from moldau.streams.operators.windows.timelines import NEVER, Emitted, Entry, Timeline, entry_time
+
+_start = attrgetter("start")
+
+# Key, timeline, the place from which its entries are replaced, their replacement, and the end of the first new one.
+_Change = tuple[bytes, Timeline, int, list[Entry], int]
+_Join = tuple[bytes, Timeline, Entry, list[Entry]]  # a session, and those that it is made of
+
+
+class Sessions(DynamicWindows):
+    _END_OFFSET = -1
+
+    @property
+    def _final_delay_ms(self) -> int:
+        return self._window.reach_ms
+
+    @property
+    def _entry_life_ms(self) -> int:
+        return 0
+
+    def _is_expired(self, times: Timestamps) -> Mask:
+        return times < self._retention.horizon
+
+    def _prepare(self, records: SortedRecords) -> Callable[[], None]:
+        gap_ms, times = self._window.reach_ms, records.times
+        is_new_key = np.diff(records.numbers, prepend=-1) != 0
+        is_first = is_new_key | (np.diff(times, prepend=0) >= gap_ms)
+        first = np.flatnonzero(is_first)
+        ends = times[np.append(first[1:], len(times)) - 1] + gap_ms
+        sessions = list(map(Entry, ends.tolist(), times[first].tolist(), self._partial(records, is_first)))
+        bounds = [*np.flatnonzero(is_new_key[first]).tolist(), len(sessions)]
+        changes: list[_Change] = []
+        joins: list[_Join] = []
+        for at, (key, line) in enumerate(zip(records.keys, self._timelines.load(records.keys), strict=True)):
+            new = sessions[bounds[at] : bounds[at + 1]]
+            line.group, end = line.group or records.groups[at], new[0].time
+            if line.pages:
+                self._timelines.unfold(key, line, new[0].start + 1)
+            place = bisect_right(line.entries, new[0].start, key=entry_time)
+            if place < len(line.entries):
+                new = _joined(key, line, sorted([*line.entries[place:], *new], key=_start), joins)
+            changes.append((key, line, place, new, end))
+        pieces = [member.parts for _, _, _, members in joins for member in members]
+        numbers = [number for number, join in enumerate(joins) for _ in join[3]]
+        for join, parts in zip(joins, self._parts.merge(pieces, numbers), strict=True):
+            join[2].parts = parts
+        return partial(self._apply, changes, joins)
+
+    def _apply(self, changes: list[_Change], joins: list[_Join]) -> None:
+        for key, line, session, members in joins:
+            for member in members:
+                if member.emitted or member.revision or member.replaces:
+                    self._absorb(key, line, session, member)
+        for key, line, place, entries, end in changes:
+            line.entries[place:] = entries
+            if end < line.due:
+                line.due = end
+                self._close_timers.added.append((end, key))
+            if self._group.early_ms is not None:
+                self._changed(key, line, end)
+
+    def _absorb(self, key: bytes, line: Timeline, session: Entry, member: Entry) -> None:
+        session.revision = max(session.revision, member.revision + (member.emitted is Emitted.CLOSED))
+        session.replaces += member.replaces
+        if member.emitted is Emitted.EARLY:
+            session.replaces += ((member.start, member.time, member.parts),)
+        elif member.emitted is Emitted.CLOSED:  # at once, while later windows can still take it back
+            self._results.append((key, line.group, member.start, member.time, member.parts, ChangeKind.RETRACT, None))
+
+    def _close(self, keys: list[bytes], until: int) -> Iterator[tuple[int, int]]:
+        for key, line in zip(keys, self._timelines.load(keys), strict=True):
+            if line.due <= until:
+                if line.pages:
+                    self._timelines.unfold(key, line, line.due)
+                entries, place, line.due = line.entries, bisect_left(line.entries, line.due, key=entry_time), NEVER
+                for session in entries[place:]:
+                    if session.emitted is Emitted.CLOSED:
+                        continue
+                    if session.time > until:
+                        line.due = session.time
+                        break
+                    self._publish(key, line, session, Emitted.CLOSED)
+                    self._delete_timers.added.append((session.time, key))
+                    yield session.time, ENTRY_BYTES + len(key) + len(session.parts)
+            if line.due != NEVER:
+                self._close_timers.added.append((line.due, key))
+
+    def _emit_early(self, keys: list[bytes]) -> None:
+        for key, line in zip(keys, self._timelines.load(keys), strict=True):
+            self._timelines.unfold(key, line, line.changed)
+            line.changed = NEVER
+            for session in line.entries:
+                if session.emitted is Emitted.NOTHING:
+                    self._publish(key, line, session, Emitted.EARLY)
+
+    def _publish(self, key: bytes, line: Timeline, session: Entry, kind: Emitted) -> None:
+        results, group = self._results, line.group
+        for start, end, parts in session.replaces:
+            results.append((key, group, start, end, parts, ChangeKind.RETRACT, EARLY))
+        if session.emitted is Emitted.EARLY:
+            results.append((key, group, session.start, session.time, session.parts, ChangeKind.UPDATE_BEFORE, EARLY))
+        headers = EARLY if kind is Emitted.EARLY else revision_headers(session.revision)
+        results.append((key, group, session.start, session.time, session.parts, ChangeKind.INSERT, headers))
+        session.emitted, session.replaces = kind, ()
+
+    def _stored(self, key: bytes, since: int, until: int) -> list[WindowResult]:
+        line = self._timelines.read(key, since)
+        wanted = (each for each in line.entries if since <= each.time <= until)
+        return [(key, line.group, each.start, each.time, each.parts, ChangeKind.INSERT, None) for each in wanted]
+
+
+def _joined(key: bytes, line: Timeline, sessions: list[Entry], joins: list[_Join]) -> list[Entry]:
+    """Replace each run of overlapping sessions by a new one, and add that to `joins`."""
+    found, members = [sessions[0]], None
+    for session in sessions[1:]:
+        last = found[-1]
+        if session.start >= last.time:
+            found.append(session)
+            members = None
+            continue
+        if members is None:
+            members = [last]
+            last = found[-1] = Entry(last.time, last.start, b"")
+            joins.append((key, line, last, members))
+        members.append(session)
+        last.time = max(last.time, session.time)
+    return found

@@ -1,0 +1,179 @@
+"""Sliding windows. A key's timeline has the parts of each timestamp; a window is computed when it is emitted.
+
+A window is identified by its end, which it includes. A record with timestamp t is in the windows that end from t to
+t + size, so a window ends wherever the content changes: at t, and at t + size + 1 unless that one is empty. If the
+record's partition has passed t already, the first window that is still open takes the place of the one that ends at t.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+
+import numpy as np
+
+from moldau.streams.columnar.batch import STREAM_TIME, ChangeKind
+from moldau.streams.dsl.windowing import DynamicWindowNode
+from moldau.streams.dsl.windows import Sliding
+from moldau.streams.engine.result_headers import EARLY, revision_headers
+from moldau.streams.engine.stream_time import Timestamps
+from moldau.streams.engine.window_assignment import Mask
+from moldau.streams.operators.operator import OperatorContext
+from moldau.streams.operators.windows.dynamic_windows import ENTRY_BYTES, DynamicWindows, SortedRecords, WindowResult
+from moldau.streams.operators.windows.timelines import NEVER, Entry, Timeline, entry_time
+
+_Ranges = list[tuple[int, int]]  # of entries
+# Key, group, end, entries, the ranges of them that the window has, and the change and headers of each of its results.
+_Request = tuple[bytes, bytes, int, list[Entry], _Ranges, Sequence[tuple[ChangeKind, bytes | None]]]
+
+_INSERT, _BEFORE = ChangeKind.INSERT, ChangeKind.UPDATE_BEFORE
+
+
+class SlidingWindows(DynamicWindows):
+    _END_OFFSET = 0
+
+    def __init__(self, node: DynamicWindowNode, context: OperatorContext) -> None:
+        super().__init__(node, context)
+        assert isinstance(self._window, Sliding)
+        self._size_ms, self._per_record = self._window.size_ms, self._window.per_record
+
+    @property
+    def _final_delay_ms(self) -> int:
+        return 0
+
+    @property
+    def _entry_life_ms(self) -> int:
+        return self._size_ms + 1
+
+    def _is_expired(self, times: Timestamps) -> Mask:
+        return times + self._size_ms <= self._retention.horizon
+
+    def _prepare(self, records: SortedRecords) -> Callable[[], None]:
+        times, stream_times = records.times, records.batch.frame[STREAM_TIME].to_numpy()[records.order]
+        since = np.maximum(np.maximum(times, stream_times - self._group.grace_ms), self._retention.horizon + 1)
+        is_new_key = np.diff(records.numbers, prepend=-1) != 0
+        is_first = is_new_key | (np.diff(times, prepend=0) != 0) | (np.diff(since, prepend=0) != 0)
+        entries = list(map(Entry, since[is_first].tolist(), times[is_first].tolist(), self._partial(records, is_first)))
+        return partial(self._apply, records, entries, [*np.flatnonzero(is_new_key[is_first]).tolist(), len(entries)])
+
+    def _apply(self, records: SortedRecords, entries: list[Entry], bounds: list[int]) -> None:
+        requests: list[_Request] = []
+        for at, (key, line) in enumerate(zip(records.keys, self._timelines.load(records.keys), strict=True)):
+            new = entries[bounds[at] : bounds[at + 1]]
+            line.group, first = line.group or records.groups[at], min(map(entry_time, new))
+            is_visible = first <= line.closed or self._group.early_ms == 0
+            self._timelines.unfold(key, line, first - self._entry_life_ms if is_visible else first)
+            old, line.entries = line.entries, sorted([*line.entries, *new], key=entry_time)
+            if is_visible:
+                requests += self._updates(key, line, old, first)
+            if first <= line.closed:
+                self._delete_timers.added += [(each.time, key) for each in new if each.time <= line.closed]
+            if (due := self._next_end(new, line.closed)) < line.due:
+                line.due = due
+                self._close_timers.added.append((due, key))
+            if self._group.early_ms:
+                self._changed(key, line, first)
+        self._request(requests)
+
+    def _updates(self, key: bytes, line: Timeline, old: list[Entry], first: int) -> Iterator[_Request]:
+        """The corrections, and the early results after each update, for entries that were added from `first` on."""
+        until = NEVER if self._group.early_ms == 0 else line.closed
+        known = dict(self._windows(old, first, until))
+        line.revision += first <= line.closed
+        for end, ranges in self._windows(line.entries, first, until):
+            if end in known and _length(known[end]) == _length(ranges):
+                continue
+            headers = EARLY if end > line.closed else revision_headers(line.revision if end in known else 0)
+            if end in known:
+                yield key, line.group, end, old, known[end], [(_BEFORE, headers)]
+            yield key, line.group, end, line.entries, ranges, [(_INSERT, headers)]
+
+    def _close(self, keys: list[bytes], until: int) -> Iterator[tuple[int, int]]:
+        requests: list[_Request] = []
+        results = [(_BEFORE, EARLY), (_INSERT, None)] if self._group.early_ms == 0 else [(_INSERT, None)]
+        for key, line in zip(keys, self._timelines.load(keys), strict=True):
+            if line.due <= until:
+                self._timelines.unfold(key, line, line.due - self._entry_life_ms)
+                entries = line.entries
+                for end, ranges in self._windows(entries, line.due, until):
+                    requests.append((key, line.group, end, entries, ranges, results))
+                begun = [each for each in entries if line.due <= each.time <= until]
+                line.closed = max(self._ends(entries, line.due, until, self._entry_life_ms))
+                line.due = self._next_end(entries, until)
+                if begun:
+                    self._delete_timers.added.append((begun[-1].time, key))
+                yield line.closed, sum(ENTRY_BYTES + len(each.parts) for each in begun)
+            if line.due != NEVER:
+                self._close_timers.added.append((line.due, key))
+        self._request(requests)
+
+    def _emit_early(self, keys: list[bytes]) -> None:
+        requests: list[_Request] = []
+        for key, line in zip(keys, self._timelines.load(keys), strict=True):
+            since, line.changed = max(line.changed, line.closed + 1), NEVER
+            self._timelines.unfold(key, line, since - self._entry_life_ms)
+            for end, ranges in self._windows(line.entries, since, NEVER):
+                requests.append((key, line.group, end, line.entries, ranges, [(_INSERT, EARLY)]))
+        self._request(requests)
+
+    def _stored(self, key: bytes, since: int, until: int) -> list[WindowResult]:
+        line = self._timelines.read(key, since - self._entry_life_ms)
+        windows = self._windows(line.entries, since, until)
+        return self._computed([(key, line.group, end, line.entries, each, [(_INSERT, None)]) for end, each in windows])
+
+    def _next_end(self, entries: list[Entry], after: int) -> int:
+        return min(self._ends(entries, after + 1, NEVER, self._entry_life_ms), default=NEVER)
+
+    @staticmethod
+    def _ends(entries: list[Entry], since: int, until: int, life_ms: int | None) -> set[int]:
+        """Where entries enter the window, and with `life_ms` where they leave it."""
+        ends = {each.time for each in entries}
+        if life_ms is not None:
+            ends.update(each.start + life_ms for each in entries)
+        return {end for end in ends if since <= end <= until}
+
+    def _windows(self, entries: list[Entry], since: int, until: int) -> Iterator[tuple[int, _Ranges]]:
+        """The end and content of the windows that are not empty."""
+        times = list(map(entry_time, entries))
+        delayed = [at for at, each in enumerate(entries) if each.time > each.start]
+        longest = max((entries[at].time - entries[at].start for at in delayed), default=0)
+        for end in sorted(self._ends(entries, since, until, None if self._per_record else self._entry_life_ms)):
+            start = end - self._size_ms
+            first, after, ranges = bisect_left(times, start), bisect_right(times, end), []
+            if delayed:  # those near the start may have left already
+                near = min(after, bisect_left(times, start + longest))
+                for at in delayed[bisect_left(delayed, first) : bisect_left(delayed, near)]:
+                    if entries[at].start < start:
+                        ranges += [(first, at)] if first < at else []
+                        first = at + 1
+            ranges += [(first, after)] if first < after else []
+            if ranges:
+                yield end, ranges
+
+    def _request(self, requests: list[_Request]) -> None:
+        for _, results in self._attempt(requests, self._computed):
+            self._results += results
+
+    def _computed(self, requests: Sequence[_Request]) -> list[WindowResult]:
+        if not requests:
+            return []
+        parts: list[bytes] = []
+        offsets: dict[int, int] = {}  # of each list of entries in `parts`
+        rows = []
+        for number, (_, _, _, entries, ranges, _) in enumerate(requests):
+            offset = offsets.get(id(entries))
+            if offset is None:
+                offset = offsets[id(entries)] = len(parts)
+                parts += [each.parts for each in entries]
+            rows += [(number, offset + first, offset + after) for first, after in ranges]
+        merged = self._parts.merge_ranges(parts, *np.asarray(rows, np.int64).T)
+        return [
+            (key, group, end - self._size_ms, end, window, change, headers)
+            for (key, group, end, _, _, results), window in zip(requests, merged, strict=True)
+            for change, headers in results
+        ]
+
+
+def _length(ranges: _Ranges) -> int:
+    return sum(after - first for first, after in ranges)

@@ -1,0 +1,213 @@
+"""The stored state of sessions and sliding windows, in msgpack. These are the keys in the operator's store:
+
+    "k" + group key                          a `Timeline`, with the key's latest entries
+    "p" + key_prefix(group key) + time       a page of its earlier entries, up to that time
+    "c", "d" or "e" + time + group key       up to 256 pairs of time and group key, from that pair on: when to close
+                                             windows, to delete entries, and (by the clock) to emit early results
+    "r"                                      the `Retention`
+
+Most keys have one small record. Pages bound the cost of updating a key with a long history. Timers are stored in bulk,
+because a changelog record costs more than the rest of a session's handling.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
+from enum import IntEnum
+from operator import attrgetter, itemgetter
+
+import msgspec
+
+from moldau.streams.engine.stream_time import FUTURE, UNKNOWN
+from moldau.streams.state.keyed_store import KeyedStore, key_prefix, time_key
+
+NEVER = FUTURE
+CLOSE_TIMERS, DELETE_TIMERS, EARLY_TIMERS = b"c", b"d", b"e"
+
+_HEAD, _AFTER_HEADS, _PAGE, _RETENTION = b"k", b"l", b"p", b"r"
+_PAGE_ENTRIES = 64
+_TIMERS_PER_RECORD = 256
+_TIMERS_AT_ONCE = 50_000
+_RETENTION_STEPS = 64
+
+
+class Emitted(IntEnum):
+    NOTHING = 0
+    EARLY = 1
+    CLOSED = 2
+
+
+class Entry(msgspec.Struct, array_like=True, gc=False):
+    """A session [start, time); or the records with timestamp `start` in the sliding windows that end from `time` on.
+
+    `replaces`: start, end and parts of the early results that its next result retracts.
+    """
+
+    time: int
+    start: int
+    parts: bytes
+    emitted: Emitted = Emitted.NOTHING
+    revision: int = 0
+    replaces: tuple[tuple[int, int, bytes], ...] = ()
+
+
+class Timeline(msgspec.Struct, array_like=True, gc=False):
+    """The entries of a key, ordered by time. `group`: its values, unless the key tells them."""
+
+    entries: list[Entry]
+    due: int = NEVER  # the end of its first open window; a close timer is set for no later than this
+    group: bytes = b""
+    pages: list[int] = []
+    changed: int = NEVER  # windows that end from here on wait for an early timer
+    closed: int = UNKNOWN  # sliding windows that end up to here have a result
+    revision: int = 0  # of its last corrected sliding window
+
+
+entry_time = attrgetter("time")
+_encode = msgspec.msgpack.Encoder().encode
+_decode_timeline = msgspec.msgpack.Decoder(Timeline).decode
+_decode_page = msgspec.msgpack.Decoder(list[Entry]).decode
+_decode_timers = msgspec.msgpack.Decoder(list[tuple[int, bytes]]).decode
+
+
+class Timelines:
+    """Callers change what `load` returns, and then `flush`."""
+
+    def __init__(self, store: KeyedStore) -> None:
+        self._store = store
+        self._loaded: dict[bytes, tuple[Timeline, bytes | None]] = {}
+        self._unfolded: dict[bytes, bytes] = {}  # pages that are now among the entries of a loaded timeline
+
+    def load(self, keys: Sequence[bytes]) -> list[Timeline]:
+        loaded = self._loaded
+        missing = [key for key in keys if key not in loaded]
+        for key, data in zip(missing, self._store.get_many([_HEAD + key for key in missing]), strict=True):
+            loaded[key] = Timeline([]) if data is None else _decode_timeline(data), data
+        return [loaded[key][0] for key in keys]
+
+    def unfold(self, key: bytes, line: Timeline, since: int) -> None:
+        """Make `line.entries` complete from a time on."""
+        earlier = []
+        while line.pages and line.pages[-1] >= since:
+            place = _page_key(key, line.pages.pop())
+            data = self._unfolded[place] = self._store.get(place) or b""
+            earlier.append(_decode_page(data))
+        if earlier:
+            line.entries[:0] = [entry for page in reversed(earlier) for entry in page]
+
+    def trim(self, key: bytes, line: Timeline, until: int) -> None:
+        """Delete the entries up to a time, except for those that share a page with later ones."""
+        while line.pages and line.pages[0] <= until:
+            self._store.delete(_page_key(key, line.pages.pop(0)))
+        del line.entries[: bisect_right(line.entries, until, key=entry_time)]
+
+    def flush(self) -> None:
+        store = self._store
+        for key, (line, stored) in self._loaded.items():
+            if len(line.entries) > 2 * _PAGE_ENTRIES:
+                self._fold(key, line)
+            if line.entries or line.pages:
+                if (data := _encode(line)) != stored:
+                    store.put(_HEAD + key, data)
+            elif stored is not None:
+                store.delete(_HEAD + key)
+        for place in self._unfolded:
+            store.delete(place)
+        self._loaded, self._unfolded = {}, {}
+
+    def _fold(self, key: bytes, line: Timeline) -> None:
+        entries, first = line.entries, 0
+        while len(entries) - first > 2 * _PAGE_ENTRIES:
+            last = entries[first + _PAGE_ENTRIES - 1].time
+            after = bisect_right(entries, last, first, key=entry_time)
+            place, data = _page_key(key, last), _encode(entries[first:after])
+            if self._unfolded.pop(place, None) != data:
+                self._store.put(place, data)
+            line.pages.append(last)
+            first = after
+        del entries[:first]
+
+    def read(self, key: bytes, since: int) -> Timeline:
+        """A copy as of the last `flush`, with at least the entries from a time on."""
+        data = self._store.get(_HEAD + key)
+        line = Timeline([]) if data is None else _decode_timeline(data)
+        pages = (self._store.get(_page_key(key, last)) for last in line.pages if last >= since)
+        line.entries[:0] = [entry for page in pages if page is not None for entry in _decode_page(page)]
+        return line
+
+    def keys(self, start: bytes, stop: bytes | None) -> Iterator[bytes]:
+        return (key[1:] for key, _ in self._store.range(_HEAD + start, _AFTER_HEADS if stop is None else _HEAD + stop))
+
+
+def _page_key(key: bytes, last: int) -> bytes:
+    return _PAGE + key_prefix(key) + time_key(last)
+
+
+class KeyTimers:
+    """Times at which to look at a key again. They cannot be cancelled, so the caller checks what is due."""
+
+    def __init__(self, store: KeyedStore, prefix: bytes) -> None:
+        self._store = store
+        self._prefix = prefix
+        self.added: list[tuple[int, bytes]] = []
+
+    def take(self, time: int) -> list[bytes]:
+        """Remove timers up to a time, and return their keys. Call it until it returns none."""
+        timers, self.added = self.added, []
+        limit = len(timers) + _TIMERS_AT_ONCE
+        for place, data in self._store.range(self._prefix, self._prefix + time_key(time + 1)):
+            timers += _decode_timers(data)
+            self._store.delete(place)
+            if len(timers) >= limit:
+                break
+        timers.sort()
+        due = bisect_right(timers, time, key=itemgetter(0))
+        self.added = timers[due:]
+        return list(dict.fromkeys(map(itemgetter(1), timers[:due])))
+
+    def flush(self) -> None:
+        timers, self.added = sorted(self.added), []
+        for first in range(0, len(timers), _TIMERS_PER_RECORD):
+            some = timers[first : first + _TIMERS_PER_RECORD]
+            place = self._prefix + time_key(some[0][0]) + some[0][1]
+            if (known := self._store.get(place)) is not None:
+                some = sorted({*some, *_decode_timers(known)})
+            self._store.put(place, _encode(some))
+
+
+class Retention(msgspec.Struct, array_like=True):
+    """How long closed windows can be corrected.
+
+    The state of the windows that end up to `horizon` is deleted. `closed`: the latest end that has a result.
+    `revisable`: clock time, latest end and bytes of the windows that idleness has closed, in a bounded number of steps.
+    """
+
+    horizon: int = UNKNOWN
+    closed: int = UNKNOWN
+    revisable: list[tuple[int, int, int]] = []
+
+    @staticmethod
+    def load(store: KeyedStore) -> Retention:
+        data = store.get(_RETENTION)
+        return Retention() if data is None else msgspec.msgpack.decode(data, type=Retention)
+
+    def save(self, store: KeyedStore) -> None:
+        store.put(_RETENTION, _encode(self))
+
+    def add(self, now_ms: int, end: int, size: int, limit_ms: int, limit_bytes: int) -> None:
+        if self.revisable:
+            closed_ms, known_end, known_size = self.revisable[-1]
+            if now_ms - closed_ms < limit_ms // _RETENTION_STEPS and known_size < limit_bytes // _RETENTION_STEPS:
+                self.revisable[-1] = closed_ms, max(end, known_end), size + known_size
+                return
+        self.revisable.append((now_ms, end, size))
+
+    def advance(self, final: int, now_ms: int, limit_ms: int, limit_bytes: int) -> None:
+        """Move the horizon to `final`, and further where the oldest revisable windows exceed a limit."""
+        self.horizon = max(self.horizon, final)
+        size = sum(step[2] for step in self.revisable)
+        while self.revisable and (size > limit_bytes or now_ms - self.revisable[0][0] > limit_ms):
+            _, end, freed = self.revisable.pop(0)
+            self.horizon, size = max(self.horizon, end), size - freed
+        self.revisable = [step for step in self.revisable if step[1] > self.horizon]
