@@ -17,6 +17,7 @@ from moldau.serialization.structs.registry import StructRegistry
 from moldau.streams.columnar.headers import pack_headers, unpack_headers
 from moldau.streams.columnar.records import from_lists
 from moldau.streams.columnar.serde import ValueSerde, schema_id, to_json
+from moldau.streams.columnar.struct_mirror import StructMirror
 from moldau.streams.dsl.app import App
 from moldau.streams.dsl.schema import value_type
 from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS
@@ -204,7 +205,7 @@ class TestDriver:
             return value.encode() if isinstance(value, str) else to_json(value)
         form, declared = self._declared[topic]
         if isinstance(value, dict):
-            value = msgspec.convert(value, declared.type)
+            value = msgspec.convert(value, StructMirror(declared.type, is_read=True).struct)
         key = topic, type(value)
         if key not in self._encoders:
             self._encoders[key] = wait_for_registry(lambda: self._formats.new_encoder(topic, form, value_type(key[1])))

@@ -177,7 +177,6 @@ def _connect(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
 def _streams(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     from moldau.cli.services.streams import load, run
     from moldau.client.config import Connection
-    from moldau.streams.dsl.topology import SinkNode, SourceNode, steps
     from moldau.streams.errors import require_streams_extra
     from moldau.streams.runtime.config import split_settings
 
@@ -192,9 +191,7 @@ def _streams(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     if "state.dir" not in app.settings:
         settings.setdefault("state.dir", os.path.join(spec.state, "streams"))
     _check_client_settings(spec, split_settings(Connection("", settings))[1].settings)
-    nodes = [step.what for _, step in steps([root for roots in plan.sources.values() for root in roots])]
-    outputs = [each.topic for each in nodes if isinstance(each, SinkNode)]
-    outputs += [each.dead_letters for each in nodes if isinstance(each, SourceNode) and each.dead_letters]
+    outputs = [*plan.outputs, *plan.dead_letters]
     inputs = [*plan.sources, *(join.what.table.topic for join in plan.joins.values())]
     found = CheckResult(inputs=inputs, outputs=outputs)
     return found, _runner(run, [*flags, program], spec, settings)

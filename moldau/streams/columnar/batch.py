@@ -8,6 +8,7 @@ only indexed.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 from enum import IntEnum
 from typing import Any
 
@@ -36,6 +37,17 @@ class ChangeKind(IntEnum):
     UPDATE_BEFORE = -1  # an INSERT with the same key follows, so topics do not get this one
     RETRACT = -2  # written with the header `moldau.retraction`, because its key does not identify it
     DELETE = -3  # written as a tombstone
+
+
+@dataclass(frozen=True, slots=True)
+class LazyValues:
+    """The `rows` of a batch, which `decode` gives for some indexes. After a filter, the others are never decoded."""
+
+    decode: Callable[[Sequence[int]], list[Any]]
+    size: int
+
+    def __call__(self) -> list[Any]:
+        return self.decode(range(self.size))
 
 
 class ColumnBatch:
@@ -67,6 +79,8 @@ class ColumnBatch:
 
     def selected(self) -> list[Any]:
         """The value of each record, in order."""
+        if isinstance(self._rows, LazyValues) and len(self) < self._rows.size:
+            return self._rows.decode(self.frame[ROW].to_list())
         rows = self.rows
         return [rows[index] for index in self.frame[ROW].to_list()]
 
@@ -91,6 +105,10 @@ class ColumnBatch:
         return ColumnBatch(
             self.frame.with_columns(row_numbers(ROW, len(self))), self.value, self.value.copies(self.selected())
         )
+
+    def materialized(self) -> ColumnBatch:
+        """The same records with their values as objects, so that later steps see what a function does to them."""
+        return ColumnBatch(self.frame, self.value, self.rows)
 
     def having(self, frame: pl.DataFrame) -> ColumnBatch:
         """A batch with the same rows and a filtered `frame`."""

@@ -23,6 +23,15 @@ def write_external(value: Any) -> Any:
     return _adapter(type(value)).dump_python(value, mode="json", by_alias=True)
 
 
+def read_typed(cls: Any, value: Any) -> Any:
+    """As `read_external`, for the formats that have bytes and times of their own."""
+    return _adapter(cls).validate_python(value)
+
+
+def write_typed(value: Any) -> Any:
+    return value.model_dump(by_alias=True) if is_model(type(value)) else write_external(value)
+
+
 def read_internal(cls: Any, value: Any) -> Any:
     if not is_model(cls) or not isinstance(value, dict):
         return read_external(cls, value)

@@ -6,6 +6,7 @@ The columns equal those from decoding whole values. Anything the kernels do not 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from datetime import datetime
 from functools import cache
 from types import ModuleType
 from typing import Any
@@ -14,6 +15,8 @@ import msgspec
 import numpy as np
 import polars as pl
 
+from moldau.streams.columnar.columns import DTYPES
+from moldau.streams.dsl.field_annotations import without_none
 from moldau.streams.dsl.field_types import RECORD_MARK
 from moldau.streams.dsl.schema import FieldType, ValueType
 from moldau.streams.dsl.topology import SourceNode, Step, fields_read_after
@@ -21,24 +24,30 @@ from moldau.streams.dsl.topology import SourceNode, Step, fields_read_after
 _MAX_FIELDS = 60  # the fields seen are bits of one integer
 _LONGEST_PAUSE = 64  # batches
 
-_INTEGER, _TEXT = FieldType.INT, FieldType.STR
+_CLASSES = (int, str, float, bool, datetime, Any)
 
 
 class JsonProjection:
     """Created by `projection_of`."""
 
     def __init__(self, value: ValueType, needed: Iterable[str], kernels: ModuleType) -> None:
-        kinds = {int: kernels.INTEGER, str: kernels.TEXT, float: kernels.FRACTION, bool: kernels.LITERAL}
+        codes = (kernels.INTEGER, kernels.TEXT, kernels.FRACTION, kernels.LITERAL, kernels.INSTANT, kernels.ANYTHING)
+        kinds = dict(zip(_CLASSES, codes, strict=True))
         fields = msgspec.structs.fields(value.type)
         self._kernels = kernels
-        self._integers = [name for name in needed if value.schema[name] is _INTEGER]
-        self._texts = [name for name in needed if value.schema[name] is _TEXT]
+        self._columns = {name: value.schema[name] for name in needed}
         names = [field.encode_name.encode() for field in fields]
-        self._names = np.frombuffer(b"".join(names), np.uint8)
-        self._name_ends = np.cumsum([len(name) for name in names])
-        self._kinds = np.asarray([kinds[field.type] for field in fields], np.int64)
-        columns = {name: place for group in (self._integers, self._texts) for place, name in enumerate(group)}
-        self._places = np.asarray([columns.get(field.name, -1) for field in fields], np.int64)
+        places = {name: place for place, name in enumerate(self._columns)}
+        # A missing field is read as null, so it must occur if its default is anything else.
+        required = [field.required or (field.name in places and field.default is not None) for field in fields]
+        self._schema = (
+            np.frombuffer(b"".join(names), np.uint8),
+            np.cumsum([0, *map(len, names)]),
+            np.asarray([kinds[without_none(field.type)] for field in fields], np.int64),
+            np.asarray([places.get(field.name, -1) for field in fields], np.int64),
+            sum(each << place for place, each in enumerate(required)),
+            sum((without_none(field.type) != field.type) << place for place, field in enumerate(fields)),
+        )
         self._pause = self._paused = 0
 
     def read(self, lines: Any, count: int) -> dict[str, pl.Series] | None:
@@ -52,28 +61,33 @@ class JsonProjection:
         return found
 
     def _read(self, data: Any, count: int) -> dict[str, pl.Series] | None:
-        integers = np.empty((len(self._integers), count), np.int64)
-        begins, ends = (np.empty((len(self._texts), count), np.int64) for _ in range(2))
-        schema = (self._names, self._name_ends, self._kinds, self._places)
-        if not count or not self._kernels.project(data, *schema, integers, begins, ends):
+        shape = (len(self._columns), count)
+        found = np.zeros(shape, np.int64), np.zeros(shape, np.int64), np.zeros(shape, np.bool_)
+        if not count or not self._kernels.project(data, *self._schema, *found):
             return None
         try:
             data.tobytes().decode()
         except UnicodeDecodeError:
             return None
-        found = {name: pl.Series(name, column) for name, column in zip(self._integers, integers, strict=True)}
-        for name, first, last in zip(self._texts, begins, ends, strict=True):
-            found[name] = self._text(name, data, first, last)
-        return found
+        columns = zip(self._columns.items(), *found, strict=True)
+        return {name: self._column(name, kind, data, *parts) for (name, kind), *parts in columns}
 
-    def _text(self, name: str, data: Any, begins: Any, ends: Any) -> pl.Series:
+    def _column(self, name: str, kind: FieldType, data: Any, numbers: Any, ends: Any, present: Any) -> pl.Series:
         import pyarrow as pa
 
-        texts = np.empty(int((ends - begins).sum()), np.uint8)
-        text_ends = np.zeros(len(begins) + 1, np.int64)
-        self._kernels.gather(data, begins, ends, texts, text_ends)
-        array = pa.LargeStringArray.from_buffers(len(begins), pa.py_buffer(text_ends), pa.py_buffer(texts))
-        return pl.Series(name, array)
+        validity = None if present.all() else pa.py_buffer(np.packbits(present, bitorder="little"))
+        if kind in (FieldType.STR, FieldType.FLOAT):
+            texts, text_ends = np.empty(int((ends - numbers).sum()), np.uint8), np.zeros(len(ends) + 1, np.int64)
+            self._kernels.gather(data, numbers, ends, texts, text_ends)
+            array = pa.LargeStringArray.from_buffers(len(ends), pa.py_buffer(text_ends), pa.py_buffer(texts), validity)
+        else:
+            array = (
+                numbers
+                if validity is None
+                else pa.Array.from_buffers(pa.int64(), len(ends), [validity, pa.py_buffer(numbers)])
+            )
+        column = pl.Series(name, array)
+        return column if kind in (FieldType.INT, FieldType.STR) else column.cast(DTYPES[kind])
 
 
 def projection_of(root: Step) -> JsonProjection | None:
@@ -82,7 +96,7 @@ def projection_of(root: Step) -> JsonProjection | None:
     needed = needed_fields(root)
     if kernels is None or needed is None or not _is_flat(root.value):
         return None
-    if any(root.value.schema[name] not in (_INTEGER, _TEXT) for name in needed):
+    if any(root.value.schema[name] is FieldType.ANY for name in needed):
         return None
     return JsonProjection(root.value, needed, kernels)
 
@@ -92,7 +106,7 @@ def needed_fields(root: Step) -> list[str] | None:
     assert isinstance(root.what, SourceNode)
     needed = fields_read_after(root)
     timestamp, schema = root.what.timestamp, root.value.schema
-    if needed is None or callable(timestamp) or (timestamp and schema.get(timestamp) is _TEXT):
+    if needed is None or callable(timestamp) or (timestamp and schema.get(timestamp) is FieldType.STR):
         return None
     needed = [name for name in (*needed, timestamp) if name and not name.startswith(RECORD_MARK)]
     return list(dict.fromkeys(needed)) if all(name in schema for name in needed) else None
@@ -109,7 +123,7 @@ def _is_flat(value: ValueType) -> bool:
         plain
         and not any(hooks)
         and 0 < len(fields) <= _MAX_FIELDS
-        and all(field.type in (int, str, float, bool) for field in fields)
+        and all(without_none(field.type) in _CLASSES for field in fields)
     )
 
 

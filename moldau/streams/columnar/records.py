@@ -71,6 +71,14 @@ class RecordColumns:
             self._packed = np.frombuffer(bytearray(b"\n").join([*values, b""]), np.uint8), ends
         return self._packed
 
+    def values_at(self, places: Sequence[int]) -> list[bytes]:
+        """Some values, of which none is null, without an object for each of the others."""
+        data, ends = self.packed()
+        at, view = np.asarray(places, np.int64), data.data
+        return [
+            bytes(view[begin:end]) for begin, end in zip(ends[at].tolist(), (ends[at + 1] - 1).tolist(), strict=True)
+        ]
+
     def slice(self, start: int, stop: int) -> RecordColumns:
         at = slice(start, stop)
         return self._taken(at, self.values[at])
@@ -98,6 +106,7 @@ def from_lists(
         values,
         np.asarray(timestamps, np.int64),
         np.asarray(offsets, np.int64),
+        None if any(each is None or b"\n" in each for each in values) else b"\n".join([*values, b""]),  # type: ignore[list-item]
         headers=headers_column(list(map(pack_headers, headers))) if any(headers) else None,
     )
 

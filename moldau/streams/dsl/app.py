@@ -100,7 +100,7 @@ class App:
             *times,
             checked_format(format),
         )
-        root = Step(source, found)
+        root = Step(source, found, has_source_keys=True)
         self._roots.append(root)
         return Stream(root, self._register)
 

@@ -139,6 +139,16 @@ class ExecutionPlan:
         return [step for _, step in steps([root for roots in self.sources.values() for root in roots])]
 
     @property
+    def outputs(self) -> list[str]:
+        """The output topics, without dead letter topics. Those of a route are known only if it declares them."""
+        return list(dict.fromkeys(step.what.topic for step in self.steps if isinstance(step.what, SinkNode)))
+
+    @property
+    def dead_letters(self) -> list[str]:
+        found = (self.stream_of(root).dead_letters for roots in self.sources.values() for root in roots)
+        return list(dict.fromkeys(filter(None, found)))
+
+    @property
     def formats(self) -> list[tuple[str, str, ValueType]]:
         """Topic, format and value type of each joined table, stream and output."""
         tables = (join.what.table for join in self.joins.values())
@@ -185,7 +195,7 @@ class ExecutionPlan:
                 if join.repartition:
                     self._add(following, following, join.repartition, by_key=True)
                     continue
-            self._add(following, root, source, by_key=by_key)
+            self._add(following, root, source, by_key=by_key and following.is_keyed)
 
     def _operator(self, step: Step) -> OperatorPlan:
         what = step.what

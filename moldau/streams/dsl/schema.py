@@ -66,6 +66,16 @@ class ValueType:
             return [ValueField(name, name, kind.python) for name, kind in self.schema.items()]
         return fields_of_class(self.type) or ()
 
+    @property
+    def json_names(self) -> list[str]:
+        """The names of its fields in JSON, if their columns alone determine the JSON of a value; else empty."""
+        config = self.type.__struct_config__ if self.is_struct else None
+        if config is None or config.tag is not None or config.array_like or config.omit_defaults:
+            return []
+        if hasattr(self.type, "__post_init__") or self.is_nested or FieldType.BYTES in self.schema.values():
+            return []
+        return [each.encode_name for each in self.fields]
+
     def is_datetime(self, name: str) -> bool:
         return self.schema.get(name) is FieldType.DATETIME
 
@@ -151,12 +161,12 @@ def column_name(field: str, value: ValueType) -> str:
     return value.schema.split(field)[0][-1]
 
 
-def struct_type(name: str, fields: Sequence[ValueField]) -> ValueType:
+def struct_type(name: str, fields: Sequence[ValueField], **options: Any) -> ValueType:
     """A generated Struct. Its defaults only go into derived schemas, so that a new field is a compatible change."""
     stated = {shapes.SCHEMA_DEFAULTS: {each.name: each.default for each in fields}}
     names = {each.name: each.encode_name for each in fields}
     columns = [(each.name, each.type) for each in fields]
-    return value_type(msgspec.defstruct(name, columns, rename=names, namespace=stated))
+    return value_type(msgspec.defstruct(name, columns, rename=names, namespace=stated, **options))
 
 
 class CombinedType(typing.NamedTuple):

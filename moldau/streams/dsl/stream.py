@@ -8,7 +8,7 @@ Fields, types and names are checked here, before the program runs. Does not impo
 from __future__ import annotations
 
 import typing
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from datetime import timedelta
 from functools import partial
 from typing import Any, Unpack
@@ -17,7 +17,7 @@ import msgspec
 
 from moldau.serialization.structs import shapes
 from moldau.streams.dsl.aggregates import Aggregate
-from moldau.streams.dsl.async_steps import AsyncOptions, StepKind, add_async_step, is_async
+from moldau.streams.dsl.async_steps import AsyncOptions, is_async
 from moldau.streams.dsl.expression_types import inferred
 from moldau.streams.dsl.expressions import Expr, as_expr
 from moldau.streams.dsl.merging import add_deduplication, add_merge, registered_name
@@ -30,6 +30,16 @@ from moldau.streams.dsl.schema import (
     combined_type,
     type_of,
     value_type,
+)
+from moldau.streams.dsl.stateless import (
+    Selector,
+    StreamRecord,
+    add_branches,
+    add_key,
+    add_peek,
+    add_record_map,
+    add_select,
+    add_sink,
 )
 from moldau.streams.dsl.stream_joins import JoinKey, NotGiven, join_bound, join_streams
 from moldau.streams.dsl.topology import (
@@ -46,11 +56,9 @@ from moldau.streams.dsl.topology import (
     JoinNode,
     MapNode,
     OperatorNode,
-    SinkNode,
     Step,
     TableSource,
     TopologyNode,
-    checked_format,
     checked_name,
     function_name,
 )
@@ -92,6 +100,38 @@ class Stream:
         if is_async(function, options):
             return self._async("flat_map", function, _result_type(function, value, many=True), options)
         return self._then(MapNode(function, many=True), _result_type(function, value, many=True))
+
+    def map_record(self, function: Callable[[StreamRecord[Any]], Any], *, value: Any = None) -> Stream:
+        """Transform key, value, timestamp and headers: `function` returns a `StreamRecord`, or a list of any number.
+
+        `value` is the type of the new values; by default that of the annotation `StreamRecord[X]`, else the old one.
+        The timestamp can be changed only if no stateful step follows.
+        """
+        return Stream(add_record_map(self._step, function, value), self._register)
+
+    def select(self, /, *fields: str, **expressions: object) -> Stream:
+        """Values with only these fields and named expressions. As in polars, a string names a field."""
+        return Stream(add_select(self._step, fields, expressions, keeps_others=False), self._register)
+
+    def with_columns(self, /, **expressions: object) -> Stream:
+        """Add fields, or replace them."""
+        return Stream(add_select(self._step, (), expressions, keeps_others=True), self._register)
+
+    def with_key(self, key: str | Selector) -> Stream:
+        """Replace the record key with a field, an expression, or the result of a function of the value."""
+        return Stream(add_key(self._step, key), self._register)
+
+    def branch(self, *conditions: Selector) -> list[Stream]:
+        """A stream for each condition, and a last one for the rest. A record goes to the first that it matches."""
+        return [Stream(step, self._register) for step in add_branches(self._step, conditions)]
+
+    def peek(self, function: Callable[[Any], object]) -> Stream:
+        """Call a function with each value. After a failure, it may be called again with the same one."""
+        return Stream(add_peek(self._step, function), self._register)
+
+    def foreach(self, function: Callable[[Any], object]) -> None:
+        """`peek` at the end of a stream."""
+        self.peek(function)
 
     def group_by(self, *fields: str, **named: Expr) -> Grouped:
         """Group by fields or by named expressions. Records where one of them is null are dropped and counted."""
@@ -182,12 +222,16 @@ class Stream:
         """
         return Stream(add_deduplication(self._step, by, within, name, self._register), self._register)
 
-    def to(self, topic: str, *, format: str = JSON) -> None:
-        """Write the records into a topic. `format` is as for `App.stream`; a schema is derived and registered."""
-        self._step.then(SinkNode(checked_name(topic, "a topic"), checked_format(format)), self._step.value)
+    def to(
+        self, topic: str | Selector, *, format: str = JSON, topics: Sequence[str] = (), tombstones: bool = False
+    ) -> None:
+        """Write the records into a topic. `format` is as for `App.stream`; a schema is derived and registered.
 
-    def _async(self, kind: StepKind, function: Callable[[Any], Any], value: ValueType, options: AsyncOptions) -> Stream:
-        return Stream(add_async_step(self._step, kind, function, value, options, self._register), self._register)
+        `topic` may be an expression or a function of the value, which chooses a topic for each record. If `topics`
+        lists the choices, a record with any other fails. `tombstones`: also write the source's records that have no
+        value, whatever the filters say.
+        """
+        add_sink(self._step, topic, format, topics, tombstones=tombstones)
 
     def _then(self, what: TopologyNode, value: ValueType) -> Stream:
         return Stream(self._step.then(what, value), self._register)

@@ -53,6 +53,7 @@ class Step:
     input_count: int = 1
     number: int = field(default_factory=count().__next__)
     follows: str = ""  # the `label` of the step before it
+    has_source_keys: bool = False  # only stateless steps that keep the key lie between a source and this one
 
     @property
     def label(self) -> str:
@@ -62,7 +63,10 @@ class Step:
         return self.what.name if isinstance(self.what, AggregationNode | JoinNode | OperatorNode) else self.follows
 
     def then(self, what: TopologyNode, value: ValueType) -> Step:
-        step = Step(what, value, is_updating=self.is_updating, is_keyed=self.is_keyed, follows=self.label)
+        keeps_key = not isinstance(what, StatelessNode) or what.keeps_key
+        step = Step(what, value, is_updating=self.is_updating, is_keyed=self.is_keyed and keeps_key, follows=self.label)
+        if keeps_key and isinstance(what, FilterNode | MapNode | StatelessNode):
+            step.has_source_keys = self.has_source_keys
         self.next.append(step)
         return step
 
@@ -187,9 +191,27 @@ class AggregationNode:
 
 
 @dataclass(frozen=True, eq=False)
+class StatelessNode:
+    """Base class of the steps in `stateless`."""
+
+    @property
+    def calls_functions(self) -> bool:
+        return False
+
+    @property
+    def keeps_key(self) -> bool:
+        return True
+
+    def fields_read(self, _given: ValueType, _result: ValueType, later: list[str] | None, /) -> list[str] | None:
+        """`fields_read_after` the step before it, if `later` is that of its own. It calls no function."""
+        return later
+
+
+@dataclass(frozen=True, eq=False)
 class SinkNode:
     topic: str
     format: str = JSON
+    tombstones: bool = False  # it also gets those of the source
 
     def __str__(self) -> str:
         return f"write {self.topic}{_as(self.format)}"
@@ -274,7 +296,16 @@ class OperatorInput(NamedTuple):
 
 
 TopologyNode = (
-    SourceNode | FilterNode | LateNode | MapNode | AggregationNode | JoinNode | SinkNode | OperatorNode | InputNode
+    SourceNode
+    | FilterNode
+    | LateNode
+    | MapNode
+    | AggregationNode
+    | JoinNode
+    | StatelessNode
+    | SinkNode
+    | OperatorNode
+    | InputNode
 )
 
 
@@ -303,7 +334,7 @@ def calls_functions(step: Step) -> bool:
     return any(
         isinstance(what, MapNode)
         or (isinstance(what, FilterNode) and not isinstance(what.predicate, Expr))
-        or (isinstance(what, AggregationNode | OperatorNode) and what.calls_functions)
+        or (isinstance(what, AggregationNode | OperatorNode | StatelessNode) and what.calls_functions)
         for what in (each.what for _, each in steps([step]))
     )
 
@@ -318,10 +349,18 @@ def fields_read_after(step: Step) -> list[str] | None:
             if later is None:
                 return None
             found += [*fields_of(what.predicate), *later]
+        elif isinstance(what, StatelessNode) and not what.calls_functions:
+            later = what.fields_read(step.value, following.value, fields_read_after(following))
+            if later is None:
+                return None
+            found += later
+        elif isinstance(what, SinkNode) and what.format == JSON and step.value.json_names:
+            found += step.value.schema
         elif isinstance(what, AggregationNode) and what.fields is not None:
             found += what.fields
-        elif isinstance(what, InputNode) and what.fields is not None:
-            found += [*what.fields, *(name for expr in what.by for name in fields_of(expr))]
+        elif isinstance(what, InputNode) and (what.fields is not None or step.value.json_names):
+            sent = step.value.schema if what.fields is None else what.fields
+            found += [*sent, *(name for expr in what.by for name in fields_of(expr))]
         else:
             return None
     return found

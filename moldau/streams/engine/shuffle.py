@@ -19,6 +19,7 @@ from moldau.streams.columnar.batch import (
     concat_rows,
     internal_columns,
 )
+from moldau.streams.columnar.json_encoder import json_values
 from moldau.streams.columnar.keys import group_keys, partitions_of
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import ValueSerde, to_json
@@ -97,7 +98,9 @@ class ShuffleWriter:
         keys = group_keys(frame.select(self._by)) if self._by else frame[KEY]
         added = [keys.alias(GROUP_KEY)]
         if self._what.fields is None:
-            added.append(pl.Series(VALUE, list(map(self._encode, batch.selected())), dtype=pl.Binary))
+            added.append(
+                pl.Series(VALUE, json_values(batch) or list(map(self._encode, batch.selected())), dtype=pl.Binary)
+            )
         return frame.select([*internal_columns(frame), *(self._what.fields or ())]).with_columns(added)
 
     def _without_future(self, frame: pl.DataFrame, rejections: DroppedRecords) -> pl.DataFrame:

@@ -5,11 +5,12 @@ A record that fails is reported and the others continue. A user's function runs 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from types import CoroutineType
-from typing import Any
+import re
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import replace
+from enum import Enum
+from functools import partial
 
-import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.batch import (
@@ -22,16 +23,14 @@ from moldau.streams.columnar.batch import (
     TIME,
     ChangeKind,
     ColumnBatch,
-    internal_columns,
     row_numbers,
 )
-from moldau.streams.columnar.headers import unpack_headers
-from moldau.streams.columnar.polars_expressions import to_polars
-from moldau.streams.columnar.serde import ValueSerde, key_of
-from moldau.streams.dsl.expressions import Expr, fields_of
-from moldau.streams.dsl.schema import ValueType
+from moldau.streams.columnar.keys import group_keys
+from moldau.streams.columnar.serde import ValueSerde
+from moldau.streams.dsl.stateless import BranchArm, BranchNode, KeyNode, PeekNode, RecordMapNode, RouteNode, SelectNode
 from moldau.streams.dsl.topology import (
     REDUCED,
+    REGISTRY_FORMATS,
     WINDOW_END,
     AggregationNode,
     FilterNode,
@@ -40,16 +39,19 @@ from moldau.streams.dsl.topology import (
     LateNode,
     MapNode,
     SinkNode,
+    StatelessNode,
     Step,
     calls_functions,
     needs_retractions,
+    steps,
 )
-from moldau.streams.engine.error_handling import DroppedRecords, Headers, RecordWriter
+from moldau.streams.engine.error_handling import NULL_VALUE, DroppedRecords, RecordWriter
+from moldau.streams.engine.sink_writer import SinkWriter
 from moldau.streams.engine.topic_formats import TopicFormats
+from moldau.streams.engine.transforms import Evaluator, mapped, mapped_records, peeked
 from moldau.streams.engine.window_assignment import late_records
-from moldau.streams.errors import WriteFailed
 
-RETRACTION = "moldau.retraction"
+_TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}")
 
 
 class StepRunner:
@@ -58,10 +60,10 @@ class StepRunner:
     def __init__(
         self, write: RecordWriter, hand_over: Callable[[Step, ColumnBatch, DroppedRecords], None], formats: TopicFormats
     ) -> None:
-        self._write = write
+        self.sinks = SinkWriter(write, formats)
         self._forward = hand_over
         self._formats = formats
-        self._conditions: dict[int, pl.Expr] = {}  # cached by the id of their source object
+        self._evaluator = Evaluator()
 
     def run(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         """Run the steps after `step` on its output `batch`."""
@@ -74,93 +76,107 @@ class StepRunner:
             if CHANGE in own.frame.columns and not needs_retractions(following):
                 own = own.having(own.frame.filter(pl.col(CHANGE) != ChangeKind.UPDATE_BEFORE))
             if isinstance(what, FilterNode):
-                for kept in self._filtered(what.predicate, own, rejections):
+                for kept in self._evaluator.filtered(what.predicate, own, rejections):
                     self.run(following, kept, rejections)
             elif isinstance(what, LateNode):
                 times = (own.frame[name].to_numpy() for name in (TIME, STREAM_TIME))
                 late = own.frame.filter(pl.Series(late_records(what.window, what.delay_ms, *times)))
                 self.run(following, own.having(late), rejections)
             elif isinstance(what, MapNode):
-                self.run(following, _mapped(what, following.value, own, rejections), rejections)
+                self.run(following, mapped(what, following.value, own, rejections), rejections)
             elif isinstance(what, AggregationNode | JoinNode | InputNode):
                 self._forward(following, own, rejections)
             elif isinstance(what, SinkNode):
-                self._send(what, own, rejections)
+                self.sinks.send(what, own, rejections)
+            elif isinstance(what, StatelessNode):
+                self._stateless(following, own, rejections)
 
-    def _send(self, sink: SinkNode, batch: ColumnBatch, rejections: DroppedRecords) -> None:
-        topic, encode = sink.topic, self._formats.encoder(sink)
-        keys, times = batch.frame[KEY].to_list(), batch.frame[TIME].to_list()
-        changes = batch.frame[CHANGE].to_list() if CHANGE in batch.frame.columns else None
-        cells = batch.frame[HEADERS].to_list() if HEADERS in batch.frame.columns else None
-        for place, (key, value, time) in enumerate(zip(keys, batch.selected(), times, strict=True)):
-            headers: Headers | None = None if cells is None else [*unpack_headers(cells[place])]
-            try:
-                if changes is None or changes[place] == ChangeKind.INSERT:
-                    self._write(topic, key, encode(value), time, -1, headers)
-                elif changes[place] == ChangeKind.DELETE:
-                    self._write(topic, key, None, time, -1, headers)
-                else:
-                    self._write(topic, key, encode(value), time, -1, [*(headers or ()), (RETRACTION, b"true")])
-            except WriteFailed:
-                raise
-            except Exception as error:  # noqa: BLE001 - the value cannot be encoded, or the broker will never accept it
-                rejections.fail(batch.frame[ORIGIN][place], error)
+    def _stateless(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
+        what = step.what
+        if isinstance(what, SelectNode):
+            for selected in rejections.attempt(batch, partial(self._evaluator.selected, what, step.value)):
+                self.run(step, selected, rejections)
+        elif isinstance(what, KeyNode):
+            for keyed in self._evaluator.keyed(what.key, batch, rejections):
+                self.run(step, keyed, rejections)
+        elif isinstance(what, PeekNode):
+            self.run(step, peeked(what.function, batch, rejections), rejections)
+        elif isinstance(what, BranchNode):
+            self._branch(step.next, batch, rejections)
+        elif isinstance(what, RouteNode):
+            self._route(what, step, batch, rejections)
+        else:
+            assert isinstance(what, RecordMapNode)
+            self._map_records(what, step, batch, rejections)
 
-    def _filtered(self, predicate: Any, batch: ColumnBatch, rejections: DroppedRecords) -> Iterator[ColumnBatch]:
-        if not isinstance(predicate, Expr):
-            kept = _called(lambda value: _truth(predicate(value)), batch, rejections)
-            return iter([batch.having(batch.frame.filter(pl.Series([each is True for each in kept])))])
-        condition = self._conditions.get(id(predicate))
-        if condition is None:
-            condition = self._conditions[id(predicate)] = to_polars(predicate, batch.value.schema)
-        fields = dict.fromkeys(fields_of(predicate))
-        return rejections.attempt(batch, lambda some: some.having(some.with_fields(fields).filter(condition)))
+    def _branch(self, arms: Sequence[Step], batch: ColumnBatch, rejections: DroppedRecords) -> None:
+        arm = arms[0].what
+        assert isinstance(arm, BranchArm)
+        if arm.condition is None:
+            self.run(arms[0], batch, rejections)
+            return
+        for matching, others in self._evaluator.split(arm.condition, batch, rejections):
+            # After a flat_map, records of two arms may be one object.
+            self.run(arms[0], matching.copied() if calls_functions(arms[0]) else matching, rejections)
+            self._branch(arms[1:], others, rejections)
+
+    def _route(self, what: RouteNode, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
+        sinks = {each.what.topic: each.what for each in step.next if isinstance(each.what, SinkNode)}
+        for some, topics in self._evaluator.evaluated(what.topic, batch, rejections, _topic_name, pl.String):
+            problems = {topic: self._route_problem(topic, sinks) for topic in topics.unique()}
+            if any(problems.values()):
+                for origin, topic in zip(some.frame[ORIGIN], topics, strict=True):
+                    if problems[topic]:
+                        rejections.fail(origin, ValueError(problems[topic]))
+                is_valid = pl.Series([not problems[topic] for topic in topics])
+                some, topics = some.having(some.frame.filter(is_valid)), topics.filter(is_valid)
+            if what.format not in REGISTRY_FORMATS:
+                encode = self._formats.new_encoder("", what.format, step.value)
+                self.sinks.send_to(topics.to_list(), what.format, encode, some, rejections)
+                continue
+            for topic in topics.unique(maintain_order=True):  # each has its own schema
+                self.sinks.send(sinks[topic], some.having(some.frame.filter(topics == topic)), rejections)
+
+    def _route_problem(self, topic: str | None, declared: Collection[str]) -> str:
+        if declared:
+            return "" if topic in declared else f"the topic {topic!r} is not one of topics={sorted(declared)}"
+        if topic is None or not _TOPIC.fullmatch(topic) or topic in (".", ".."):
+            return f"{topic!r:.300} is not a valid name for a topic"
+        return (
+            f"{topic} is an internal topic" if topic in self._formats.internal_topics or topic.startswith("__") else ""
+        )
+
+    def _map_records(self, what: RecordMapNode, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
+        """Only a sink that follows directly gets the function's tombstones."""
+        is_timed = any(isinstance(each.what, AggregationNode | JoinNode | InputNode) for _, each in steps([step]))
+        found = mapped_records(what, step.value, batch, rejections, is_timed=is_timed)
+        has_value = pl.Series([each is not None for each in found.rows], dtype=pl.Boolean)
+        if has_value.all():
+            self.run(step, found, rejections)
+            return
+        sinks = [each for each in step.next if isinstance(each.what, SinkNode)]
+        self.run(replace(step, next=sinks), found, rejections)
+        if not sinks:
+            rejections.count(NULL_VALUE, found.frame[ORIGIN].filter(~has_value).to_numpy())
+        frame = found.frame.filter(has_value).drop([] if CHANGE in batch.frame.columns else CHANGE)
+        self.run(replace(step, next=[each for each in step.next if each not in sinks]), found.having(frame), rejections)
 
 
-_FAILED = object()
-
-
-def _truth(result: object) -> bool:
-    if type(result) is CoroutineType:  # of a lambda around an `async def`; it would always be true
-        result.close()
-        raise TypeError("the function of filter must be a plain function, but it returned a coroutine")
-    return bool(result)
-
-
-def _called(function: Callable[[Any], Any], batch: ColumnBatch, rejections: DroppedRecords) -> list[Any]:
-    """The function's result for each value, or _FAILED."""
-    results: list[Any] = []
-    for value in batch.selected():
-        try:
-            results.append(function(value))
-        except Exception as error:  # noqa: BLE001 - a user's function may raise anything
-            rejections.fail(batch.frame[ORIGIN][len(results)], error)
-            results.append(_FAILED)
-    return results
-
-
-def _mapped(what: MapNode, value: ValueType, batch: ColumnBatch, rejections: DroppedRecords) -> ColumnBatch:
-    own = batch.frame.select(internal_columns(batch.frame))
-    if what.many:
-        lists = _called(lambda each: list(what.function(each)), batch, rejections)
-        results = [each for found in lists if found is not _FAILED for each in found]
-        own = own[np.repeat(np.arange(len(lists)), [0 if found is _FAILED else len(found) for found in lists])]
-    else:
-        found = _called(what.function, batch, rejections)
-        results = [each for each in found if each is not _FAILED]
-        if len(results) < len(found):
-            own = own.filter(pl.Series([each is not _FAILED for each in found]))
-    return ColumnBatch(own.with_columns(row_numbers(ROW, len(results))), value, results)
+def _topic_name(result: object) -> str:
+    name = result.value if isinstance(result, Enum) else result
+    if not isinstance(name, str):
+        raise TypeError(f"the function of to must return the name of a topic, not {result!r:.60}")
+    return name
 
 
 def result_batch(results: pl.DataFrame, table: Step, now: int) -> ColumnBatch:
     """A table's results as records: the key is the group, the timestamp the window's last millisecond."""
     what = table.what
     assert isinstance(what, AggregationNode)
-    keys = [key_of(row) for row in results.select(list(what.group.kinds)).iter_rows()]
+    keys = group_keys(results.select(list(what.group.kinds)))
     times = pl.Series(results[WINDOW_END] - 1 if what.group.window is not None else [now] * len(keys), dtype=pl.Int64)
     own = [
-        pl.Series(KEY, keys, dtype=pl.Binary),
+        keys.alias(KEY),
         times.alias(TIME),
         times.alias(STREAM_TIME),  # a result is never late
         row_numbers(ROW, len(keys)),

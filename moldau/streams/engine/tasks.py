@@ -20,12 +20,22 @@ import msgspec
 import numpy as np
 import polars as pl
 
-from moldau.streams.columnar.batch import HEADERS, KEY, ORIGIN, ROW, STREAM_TIME, TIME, ColumnBatch, row_numbers
+from moldau.streams.columnar.batch import (
+    HEADERS,
+    KEY,
+    ORIGIN,
+    ROW,
+    STREAM_TIME,
+    TIME,
+    ColumnBatch,
+    LazyValues,
+    row_numbers,
+)
 from moldau.streams.columnar.headers import headers_column
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.timestamps import event_times
-from moldau.streams.dsl.topology import Step
+from moldau.streams.dsl.topology import SinkNode, Step, steps
 from moldau.streams.engine.error_handling import (
     LATE,
     NULL_KEY,
@@ -78,6 +88,7 @@ class Subtopology:
         self.root = root
         self.policy = policy
         self._runner = StepRunner(write, self._forward, formats)
+        self.sinks = self._runner.sinks
         self._targets: dict[int, Target] = {}  # by the id of their step
         self._places: tuple[Timestamps, Timestamps]
         self._topics: pl.Series | None = None
@@ -160,6 +171,8 @@ class StreamReader:
         self._times = None if self._field is None else event_times(self._field, flow.root.value)
         self._format = flow.formats.decoder(flow.policy.source.format, flow.root.value)
         self._projection = flow.formats.projection(flow.root)
+        ends = (step.what for _, step in steps([flow.root]))
+        self._tombstone_sinks = [each for each in ends if isinstance(each, SinkNode) and each.tombstones]
         self._warned = warned  # topics whose timestamps look like seconds
 
     def feed(self, records: RecordColumns) -> None:
@@ -175,6 +188,7 @@ class StreamReader:
                 batch.frame = batch.frame.with_columns(records.headers.gather(batch.frame[ORIGIN]).alias(HEADERS))
             partitions = np.broadcast_to(np.int64(self._place[1]), len(records))
             self.flow.run(batch, rejections, partitions, records.offsets)
+        self.flow.sinks.flush_tombstones(rejections)
 
     def _projected(self, records: RecordColumns) -> ColumnBatch | None:
         """A batch with only the columns that the steps need; None if whole values must be decoded."""
@@ -190,7 +204,9 @@ class StreamReader:
         if not _are_valid(timestamps):
             return None
         frame = self._frame(records.keys, timestamps).hstack(list(columns.values()))
-        return ColumnBatch(frame, self.flow.root.value, lambda: self._format.decode(records.values))  # type: ignore[arg-type]
+        return ColumnBatch(
+            frame, self.flow.root.value, LazyValues(lambda at: self._format.decode(records.values_at(at)), len(records))
+        )
 
     def _decoded(self, records: RecordColumns) -> ColumnBatch | None:
         """A batch of whole values; None if a record is invalid."""
@@ -223,7 +239,10 @@ class StreamReader:
                 continue
             rows.append(row)
             places.append(place)
-        rejections.count(NULL_VALUE, nulls)
+        if self._tombstone_sinks:
+            self.flow.sinks.hold_tombstones(self._tombstone_sinks, nulls)
+        else:
+            rejections.count(NULL_VALUE, nulls)
         if not rows:
             return None
         frame = self._frame(records.keys[places], np.asarray(times, np.int64))

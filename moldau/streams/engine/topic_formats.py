@@ -13,9 +13,11 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import polars as pl
 
+from moldau.streams.columnar.model_hooks import read_typed, write_typed
 from moldau.streams.columnar.projection import needed_fields, projection_of
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import ValueDecoder, ValueSerde, format_hint
+from moldau.streams.columnar.struct_mirror import StructMirror
 from moldau.streams.columnar.value_decoders import KERNEL_RECORDS, RecordDecoder, schema_ids
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.schema import ValueType
@@ -34,6 +36,7 @@ class TopicFormats:
 
     def __init__(self, plan: ExecutionPlan, registry: StructRegistry | None = None) -> None:
         self._registry = registry
+        self.internal_topics = frozenset(plan.internal_topics)
         self._sinks = {step.what: step.value for step in plan.steps if isinstance(step.what, SinkNode)}
         self._encoders: dict[SinkNode, ValueEncoder] = {}
         self._with_schemas = {
@@ -63,16 +66,22 @@ class TopicFormats:
 
     def new_encoder(self, topic: str, form: str, value: ValueType) -> ValueEncoder:
         if form in REGISTRY_FORMATS:
-            return self.registry.writer(topic, REGISTRY_FORMATS[form], value.type)
-        return ValueSerde(value, is_external=True).encode if form == JSON else msgspec.msgpack.encode
+            mirror = StructMirror(value.type, is_read=False)
+            return mirror.writer(self.registry.writer(topic, REGISTRY_FORMATS[form], mirror.struct))
+        return (
+            ValueSerde(value, is_external=True).encode
+            if form == JSON
+            else msgspec.msgpack.Encoder(enc_hook=write_typed).encode
+        )
 
     def decoder(self, form: str, value: ValueType) -> ValueDecoder:
         if form in REGISTRY_FORMATS:
-            read = self.registry.reader(REGISTRY_FORMATS[form], value.type)
+            mirror = StructMirror(value.type, is_read=True)
+            read = mirror.reader(self.registry.reader(REGISTRY_FORMATS[form], mirror.struct))
             return RecordDecoder(read, self._avro(value, None) if form == "avro" else None)
         if form == JSON:
             return ValueSerde(value, is_external=True)
-        return RecordDecoder(partial(_from_msgpack, msgspec.msgpack.Decoder(value.type).decode))
+        return RecordDecoder(partial(_from_msgpack, msgspec.msgpack.Decoder(value.type, dec_hook=read_typed).decode))
 
     def projection(self, root: Step) -> Projection:
         """Reads the columns that a source's steps need. It gives None if whole values must be decoded."""
@@ -87,7 +96,7 @@ class TopicFormats:
     def _avro(self, value: ValueType, needed: list[str] | None) -> AvroProjection | None:
         from moldau.streams.columnar.avro_projection import avro_projection
 
-        return avro_projection(value.type, needed, self.registry.avro_type)
+        return avro_projection(value.type, needed, self.registry.avro_type) if value.is_struct else None
 
 
 def _from_msgpack(decode: Callable[[bytes], Any], value: bytes) -> Any:

@@ -4,15 +4,12 @@ from __future__ import annotations
 
 from moldau.client.diagnostics.permission_check import GROUP, TOPIC, TRANSACTIONAL_ID, RequiredAcl
 from moldau.streams.dsl.plan import ExecutionPlan
-from moldau.streams.dsl.topology import SinkNode, SourceNode, steps
 
 
 def required_acls(plan: ExecutionPlan, transactional_id: str) -> list[RequiredAcl]:
     """Outputs and dead letter topics are not vital, because they may never get a record."""
     prefix = f"{plan.app}-"
-    parts = [step.what for _, step in steps([root for roots in plan.sources.values() for root in roots])]
-    outputs = [part.topic for part in parts if isinstance(part, SinkNode)]
-    outputs += [part.dead_letters for part in parts if isinstance(part, SourceNode) and part.dead_letters]
+    outputs = [*plan.outputs, *plan.dead_letters]
     inputs = [*plan.sources, *(join.what.table.topic for join in plan.joins.values())]
     internal = [topic for topic in plan.inputs if topic not in inputs]
     internal += plan.changelogs

@@ -86,8 +86,8 @@ def described(plan: ExecutionPlan) -> ProgramReport:
         tables=[_table(plan, table) for table in plan.tables.values()],
         inputs=plan.inputs,
         lookups=list(dict.fromkeys(join.table for join in plan.joins.values())),
-        outputs=list(dict.fromkeys(step.topic for step in found if step.kind == "sink")),
-        dead_letters=list(dict.fromkeys(filter(None, (plan.stream_of(root).dead_letters for root in roots)))),
+        outputs=plan.outputs,
+        dead_letters=plan.dead_letters,
         internal_topics=plan.internal_topics,
     )
 

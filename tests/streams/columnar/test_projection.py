@@ -3,14 +3,21 @@
 from __future__ import annotations
 
 import json
+import random
+from contextlib import nullcontext
+from datetime import datetime, timedelta, timezone
+from functools import cache
 from typing import Any
+from unittest import mock
 
 import msgspec
+import numpy as np
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from moldau.streams import App, col, count, sum
+from moldau.streams import App, TestDriver, col, count, sum
+from moldau.streams.columnar.batch import ColumnBatch
 from moldau.streams.columnar.projection import JsonProjection, projection_of
 from moldau.streams.dsl.topology import Step
 from tests.support.scale import amount
@@ -120,7 +127,7 @@ def test_plain_objects_are_taken(line: bytes) -> None:
 
 def test_values_of_another_kind_are_tried_less_often() -> None:
     found = projection()
-    strange, good = b'{"user":"\\n","at":1,"share":1.5,"known":true}\n', GOOD + b"\n"
+    strange, good = b'{"user" :"a","at":1,"share":1.5,"known":true}\n', GOOD + b"\n"
     assert [found.read(lines, 1) is None for lines in (strange, good, good)] == [True, True, False]
 
 
@@ -140,5 +147,121 @@ def test_other_values_are_decoded_as_a_whole(value: Any) -> None:
 def test_steps_that_take_whole_values_have_them() -> None:
     app = App("test")
     views = app.stream("views", value=View)
-    views.filter(col("at") > 0).to("copies")
+    views.filter(col("at") > 0).to("copies", format="msgpack")
     assert projection_of(views._step) is None
+
+
+class Wide(msgspec.Struct):
+    text: str | None
+    number: int | None = None
+    share: float | None = None
+    known: bool = True
+    at: datetime | None = None
+    unread: str = ""
+    anything: Any = None
+
+
+TIMES = st.builds(
+    lambda time, minutes, places: time.replace(tzinfo=timezone(timedelta(minutes=minutes))).isoformat(timespec=places),
+    st.datetimes(),
+    st.integers(-1439, 1439),
+    st.sampled_from(["seconds", "milliseconds", "microseconds"]),
+).map(lambda text: text.replace("+00:00", "Z"))
+NESTED = st.recursive(
+    SCALARS,
+    lambda inner: st.lists(inner, max_size=2) | st.dictionaries(st.text(max_size=1), inner, max_size=2),
+    max_leaves=4,
+)
+WIDE_LINES = st.builds(
+    lambda value, separators, ascii: json.dumps(value, separators=separators, ensure_ascii=ascii).encode(),
+    st.fixed_dictionaries(
+        {"text": st.none() | st.text(max_size=5), "known": st.booleans()},
+        optional={
+            "number": st.none() | st.integers(-(1 << 63), 1 << 63),
+            "share": st.none() | st.floats(-1e99, 1e99) | st.integers(-(1 << 63), 1 << 63),
+            "at": st.none() | TIMES,
+            "unread": st.text(max_size=3),
+            "anything": NESTED,
+            "extra": NESTED,
+        },
+    ),
+    st.sampled_from([(",", ":"), (", ", ": ")]),
+    st.booleans(),
+)
+WIDE_FIELDS = ("text", "number", "share", "known", "at")
+WIDE_GOOD = (
+    b'{"text":"\\ud83d\\ude00\\u00e9\\u20ac\\n","number":1234567890123456789,"share":-1.5e-7,"known":false,'
+    b'"at":"2024-02-29T23:59:59.25-01:30","extra":{"a":[1,{},"]"],"b":null}}'
+)
+
+
+def is_read_as_by_msgspec(line: bytes) -> bool:
+    """Whether the line is taken. If it is, its columns must be right."""
+    columns = wide_projection()._read(np.frombuffer(line + b"\n", np.uint8), 1)
+    if columns is not None:
+        row = msgspec.json.decode(line, type=Wide)
+        assert [columns[name][0] for name in WIDE_FIELDS] == [getattr(row, name) for name in WIDE_FIELDS]
+        assert repr(columns["share"][0]) == repr(row.share)
+    return columns is not None
+
+
+@cache
+def wide_projection() -> JsonProjection:
+    values = App("test").stream("in", value=Wide)
+    values.group_by(*WIDE_FIELDS).aggregate("n", n=count())
+    found = projection_of(values._step)
+    assert found is not None
+    return found
+
+
+@pytest.mark.slow
+@settings(max_examples=amount("wide projections", test=200, prove=20_000), deadline=None)
+@given(WIDE_LINES | st.builds(changed, WIDE_LINES, st.integers(0, 200), st.integers(32, 255)))
+def test_optional_and_escaped_fields_are_what_msgspec_decodes(line: bytes) -> None:
+    is_read_as_by_msgspec(line)
+
+
+def test_no_changed_byte_is_read_differently() -> None:
+    assert is_read_as_by_msgspec(WIDE_GOOD)
+    for place in range(len(WIDE_GOOD)):
+        assert not is_read_as_by_msgspec(WIDE_GOOD[:place])
+        for octet in b'039 ",:]}[\\e-':
+            is_read_as_by_msgspec(changed(WIDE_GOOD, place, octet))
+
+
+@pytest.mark.parametrize("seed", range(amount("projected programs", test=2, prove=50)))
+def test_steps_on_columns_write_the_bytes_of_steps_on_objects(seed: int) -> None:
+    class Bid(msgspec.Struct, rename="camel"):
+        item_id: int
+        price: float | None
+        url: str
+        is_new: bool
+
+    rng = random.Random(seed)
+    limit = 30 if seed % 2 else 14
+    bids = [
+        Bid(
+            rng.randrange(-(1 << 62), 1 << 62),
+            rng.choice([None, 0.0, -0.0, 2.0, rng.uniform(-1, 1) * 10.0 ** rng.randint(-30, limit)]),
+            "".join(rng.choices('a\n\\"/\0\x1f\x7f\u2028é😀', k=3)),
+            rng.random() < 0.5,
+        )
+        for _ in range(300)
+    ]
+    outputs = []
+    for uses_objects in (False, True):
+        app = App("test")
+        source = app.stream("in", value=Bid)
+        given = source.filter(lambda _: True) if uses_objects else source
+        given.to("out")
+        given.filter(col("item_id") % 50 == 0).to("out")
+        for part in given.with_key("item_id").branch(col("is_new")):
+            part.select("item_id", "url", half=col("price") / 2, link="url").select("half", "item_id").to("out")
+        assert (projection_of(source._step) is None) == uses_objects
+        driver = TestDriver(app)
+        for bid in bids:
+            driver.put("in", bid)
+        with mock.patch.object(ColumnBatch, "has_rows", True) if uses_objects else nullcontext():
+            driver.run()
+        outputs.append(driver.read("out"))
+    assert outputs[0] == outputs[1]

@@ -6,8 +6,8 @@ import dataclasses
 from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
 from enum import Enum
-from typing import Annotated, Any, TypedDict
-from uuid import UUID
+from typing import Annotated, Any, NotRequired, TypedDict
+from uuid import UUID, uuid4
 
 import msgspec
 import pydantic
@@ -174,3 +174,43 @@ def test_a_dicts_fields_get_their_type_from_their_use_or_fail() -> None:
     driver.run()
     assert driver.read("out")[-1].json() == {"page": "/", "n": 1 << 56, "known": 1}
     assert driver.dropped == {"broken": 4}
+
+
+@dataclasses.dataclass
+class DataCart:
+    orders: list[DataOrder]
+    blob: bytes
+    id: UUID = dataclasses.field(default_factory=uuid4)
+    note: str | None = None
+
+
+class DictCart(TypedDict):
+    orders: list[DictOrder]
+    blob: bytes
+    note: NotRequired[str]
+
+
+class ModelCart(pydantic.BaseModel):
+    orders: list[ModelOrder] = pydantic.Field(alias="lines")
+    blob: bytes
+    note: str | None = None
+
+
+@pytest.mark.parametrize("form", ["msgpack", "avro", "protobuf", "json-schema"])
+@pytest.mark.parametrize(
+    ("kind", "cart"),
+    [
+        (DataCart, DataCart([DataOrder(UUID(int=1), Decimal("1.5"))], b"\xff")),
+        (DictCart, DictCart(orders=[DictOrder(user=UUID(int=1), price=Decimal("1.5"))], blob=b"\xff", note="a")),
+        (ModelCart, ModelCart(lines=[ModelOrder(user=UUID(int=1), price=Decimal("1.5"))], blob=b"\xff")),
+    ],
+)
+def test_each_kind_of_value_is_written_and_read_in_each_format(form: str, kind: Any, cart: Any) -> None:
+    app = App("test")
+    app.stream("in", value=int).map(lambda _: cart, value=kind).to("carts", format=form)
+    carts = app.stream("carts", value=kind, format=form)
+    carts.select("orders", price=col("orders").list.get(0).field("price")).to("out", format=form)
+    driver = TestDriver(app)
+    driver.send("in", 1)
+    assert driver.read("carts")[0].decode(kind) == cart
+    assert Decimal(driver.read("out")[0].json()["price"]) == Decimal("1.5")

@@ -1,0 +1,88 @@
+"""Lets dataclasses, TypedDicts and pydantic models use the registry formats, whose codecs know only Structs."""
+
+from __future__ import annotations
+
+import dataclasses
+import types
+import typing
+from collections.abc import Callable
+from datetime import date, datetime, time
+from decimal import Decimal
+from functools import cache, partial
+from typing import Annotated, Any
+from uuid import UUID
+
+import msgspec
+
+from moldau.core.base.errors import ConfigError
+from moldau.streams.columnar.model_hooks import read_typed, write_typed
+from moldau.streams.dsl.value_classes import ValueField, fields_of_class, is_model
+
+_NATIVE = (bytes, datetime, date, time, UUID, Decimal)
+_to_builtins = partial(msgspec.to_builtins, builtin_types=_NATIVE, enc_hook=write_typed)
+
+
+class StructMirror:
+    """`struct` is a Struct with the fields of `kind`, or `kind` itself if it has only Structs.
+
+    `is_read`: a model's fields are named by their validation aliases, else by their serialization aliases.
+    """
+
+    def __init__(self, kind: Any, *, is_read: bool) -> None:
+        self._kind = kind
+        self.struct = _mirrored(kind, is_read, ())
+
+    def reader(self, read: Callable[[bytes], Any]) -> Callable[[bytes], Any]:
+        if self.struct is self._kind:
+            return read
+        return lambda data: msgspec.convert(_to_builtins(read(data)), self._kind, dec_hook=read_typed)
+
+    def writer(self, write: Callable[[Any], bytes]) -> Callable[[Any], bytes]:
+        if self.struct is self._kind:
+            return write
+        return lambda value: write(msgspec.convert(_to_builtins(value), self.struct))
+
+
+def _mirrored(kind: Any, is_read: bool, within: tuple[type, ...]) -> Any:
+    origin, arguments = typing.get_origin(kind), typing.get_args(kind)
+    if origin is None:
+        return _mirrored_class(kind, is_read, within) if isinstance(kind, type) else kind
+    inner = tuple(_mirrored(each, is_read, within) for each in arguments)
+    if all(new is old for new, old in zip(inner, arguments, strict=True)):
+        return kind
+    return (Annotated if origin is Annotated else typing.Union if origin is types.UnionType else origin)[inner]
+
+
+@cache
+def _mirrored_class(cls: type, is_read: bool, within: tuple[type, ...]) -> Any:
+    is_struct = issubclass(cls, msgspec.Struct)
+    if cls in within and not is_struct:
+        raise ConfigError(f"{cls.__name__} contains itself; for a schema, only a msgspec.Struct may")
+    fields = None if cls in within else fields_of_class(cls)
+    if fields is None:
+        return str if cls.__module__.startswith("pydantic") else cls  # URLs and the like
+    kinds = [_mirrored(each.type, is_read, (*within, cls)) for each in fields]
+    if is_struct and all(kind is each.type for kind, each in zip(kinds, fields, strict=True)):
+        return cls
+    columns = [(each.name, kind, _default(cls, each, kind)) for each, kind in zip(fields, kinds, strict=True)]
+    names = {each.name: _read_name(cls, each) if is_read else each.encode_name for each in fields}
+    # Defaults are left out of what is read, so that the class applies its own.
+    return msgspec.defstruct(cls.__name__, columns, rename=names, kw_only=True, omit_defaults=True)
+
+
+def _read_name(cls: Any, field: ValueField) -> str:
+    alias = cls.model_fields[field.name].validation_alias if is_model(cls) else field.encode_name
+    return alias if isinstance(alias, str) else field.name
+
+
+def _default(cls: Any, field: ValueField, kind: Any) -> Any:
+    declared = cls.model_fields if is_model(cls) else getattr(cls, "__dataclass_fields__", {})
+    factory = getattr(declared.get(field.name), "default_factory", None)
+    if factory not in (None, dataclasses.MISSING):
+        return msgspec.field(default_factory=factory)
+    default = field.default
+    if default is msgspec.NODEFAULT or default is None or (kind is field.type and type(default).__hash__):
+        return msgspec.field(default=default)
+    if isinstance(default, list | dict | set) and not default:
+        return msgspec.field(default_factory=type(default))
+    return msgspec.field(default_factory=lambda: msgspec.convert(_to_builtins(default), kind))
