@@ -3,5 +3,5 @@
 columns     count, sum, min, max and mean of records that are never retracted, as polars expressions
 summaries   the other functions as mergeable states, one per group; `sketches` has the approximate ones
 elements    values as bytes in the order that a function needs
-multisets   every function with retractions, and those that grow, over an ordered store
+tallies     every function with retractions, and those that grow, over an ordered store
 """

@@ -22,6 +22,7 @@ from moldau.streams.dsl.expression_types import inferred
 from moldau.streams.dsl.expressions import Expr, as_expr
 from moldau.streams.dsl.merging import add_deduplication, add_merge, registered_name
 from moldau.streams.dsl.processors import Context, add_processor
+from moldau.streams.dsl.regrouping import exploder
 from moldau.streams.dsl.schema import (
     PYTHON_TYPES,
     FieldType,
@@ -132,6 +133,11 @@ class Stream:
     def foreach(self, function: Callable[[Any], object]) -> None:
         """`peek` at the end of a stream."""
         self.peek(function)
+
+    def explode(self, field: str) -> Stream:
+        """A record for each item of the list `field`, such as the result of `top` or `collect`."""
+        items, value = exploder(self._step.value, field)
+        return self._then(MapNode(items, many=True), value)
 
     def group_by(self, *fields: str, **named: Expr) -> Grouped:
         """Group by fields or by named expressions. Records where one of them is null are dropped and counted."""
@@ -319,8 +325,6 @@ class Grouped:
         return Cogrouped([(each._step, each._group) for each in (self, *others)], self._register)
 
     def _table(self, what: AggregationNode, value: ValueType) -> Table:
-        if self._step.is_updating:
-            raise ValueError(f"{what.name} cannot aggregate results that are updated: write them into a topic first")
         self._register(checked_name(what.name, "a table"))
         step = window_step(self._step, what, value)
         return Table(step, self._register, lambda: late_step(self._step, self._group))

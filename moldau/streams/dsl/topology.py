@@ -54,6 +54,10 @@ class Step:
     number: int = field(default_factory=count().__next__)
     follows: str = ""  # the `label` of the step before it
     has_source_keys: bool = False  # only stateless steps that keep the key lie between a source and this one
+    has_event_time: bool = True  # and a retraction has the timestamp of the record that it takes back
+    becomes_final: bool = False  # a record is never retracted once the watermark has passed its stream time
+    is_table: bool = False  # a record's key identifies the row that it replaces
+    has_deletes: bool = False  # of a table: a row that leaves a filter is deleted
 
     @property
     def label(self) -> str:
@@ -67,6 +71,9 @@ class Step:
         step = Step(what, value, is_updating=self.is_updating, is_keyed=self.is_keyed and keeps_key, follows=self.label)
         if keeps_key and isinstance(what, FilterNode | MapNode | StatelessNode):
             step.has_source_keys = self.has_source_keys
+            if not (isinstance(what, MapNode) and what.many):
+                step.is_table, step.has_deletes = self.is_table, self.has_deletes
+        step.has_event_time, step.becomes_final = self.has_event_time, self.becomes_final
         self.next.append(step)
         return step
 
@@ -134,6 +141,7 @@ class Grouping:
     revise_bytes: int = REVISE_BYTES
     is_keyed: bool = True  # of the input
     early_ms: int | None = None  # the time between results of an open window; 0: after every update
+    ttl_ms: int | None = None
 
     @property
     def fixed_window(self) -> FixedWindow:
@@ -312,6 +320,7 @@ TopologyNode = (
 def add_operator(what: OperatorNode, value: ValueType, inputs: Sequence[OperatorInput], *, is_updating: bool) -> Step:
     """A step that reads `inputs`. It follows the first of them in `next`, so that a traversal finds it once."""
     operator = Step(what, value, is_updating=is_updating, is_keyed=False, input_count=len(inputs))
+    operator.has_event_time = all(each.step.has_event_time for each in inputs)
     for index, (step, *options) in enumerate(inputs):
         sending = step.then(InputNode(operator, index, *options), step.value)  # type: ignore[arg-type]
         if index == 0:

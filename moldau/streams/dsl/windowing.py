@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from datetime import timedelta
 
+from moldau.streams.dsl.regrouping import StoredAggregationNode, needs_store, stored_aggregation
 from moldau.streams.dsl.schema import ValueType
 from moldau.streams.dsl.topology import (
     AggregationNode,
@@ -80,9 +81,13 @@ def windowed(
 def window_step(source: Step, what: AggregationNode, value: ValueType) -> Step:
     """The step that aggregates `source`: an operator for sessions and sliding windows, else a table."""
     window = what.group.window
+    if needs_store(source, what):
+        return stored_aggregation(source, what, value)
     if not isinstance(window, DynamicWindow):
         step = source.then(what, value)
         step.is_updating, step.is_keyed = True, False
+        step.has_event_time = step.becomes_final = window is not None
+        step.is_table = window is None
         return step
     if source.is_updating:
         raise ValueError(f"{what.name} cannot put updated results into {window!r}: write them into a topic first")
@@ -95,12 +100,14 @@ def late_step(source: Step, group: Grouping) -> Step:
     """The records of `source` that `group` drops as late."""
     if group.window is None or group.window.by_clock:
         raise ValueError("only a table with windows of event time has late records")
+    if source.is_updating:
+        raise ValueError("results that are updated are never late")
     return source.then(LateNode(group.window, group.grace_ms), source.value)
 
 
 def early_interval_of(step: Step) -> int | None:
     """The `Grouping.early_ms` of a step that aggregates."""
-    what = step.what.aggregation if isinstance(step.what, DynamicWindowNode) else step.what
+    what = step.what.aggregation if isinstance(step.what, DynamicWindowNode | StoredAggregationNode) else step.what
     return what.group.early_ms if isinstance(what, AggregationNode) else None
 
 

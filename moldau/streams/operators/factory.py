@@ -8,6 +8,7 @@ from typing import Any
 from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.merging import DeduplicationNode, MergeNode
 from moldau.streams.dsl.processors import ProcessNode
+from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.stream_joins import StreamJoinNode
 from moldau.streams.dsl.topology import OperatorNode
 from moldau.streams.dsl.windowing import SessionNode, SlidingNode
@@ -16,6 +17,7 @@ from moldau.streams.operators.deduplication import DeduplicationOperator
 from moldau.streams.operators.merge import MergeOperator
 from moldau.streams.operators.operator import Operator, OperatorContext
 from moldau.streams.operators.processor import ProcessOperator
+from moldau.streams.operators.stored_aggregation import StoredAggregation
 from moldau.streams.operators.stream_join import StreamJoinOperator
 from moldau.streams.operators.windows.sessions import Sessions
 from moldau.streams.operators.windows.sliding import SlidingWindows
@@ -28,6 +30,7 @@ OPERATORS: dict[type[OperatorNode], Callable[[Any, OperatorContext], Operator]] 
     ProcessNode: ProcessOperator,
     SessionNode: Sessions,
     SlidingNode: SlidingWindows,
+    StoredAggregationNode: StoredAggregation,
     StreamJoinNode: StreamJoinOperator,
 }
 

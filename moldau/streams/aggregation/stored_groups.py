@@ -1,0 +1,168 @@
+"""The groups of a stored aggregation in one partition, and how batches change them.
+
+    "g" + group                                     msgpack [the group's values, its row count, each tally's state...]
+    "m" + group + tally + element                   the element's count, in decimal digits
+    "f" + time + size + group + tally + element     the part of that count that is final once the watermark passes time
+
+`group` is the `time_key` of its window's start, or of 0, and the `key_prefix` of its key; `size` is its length (u32).
+`tally` is the aggregate's number (u16).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+import msgspec
+
+from moldau.streams.aggregation.elements import GroupedRows
+from moldau.streams.aggregation.tallies import NEVER, ElementTally, Multiset, create_tally
+from moldau.streams.columnar.serde import stored_row
+from moldau.streams.dsl.regrouping import StoredAggregationNode
+from moldau.streams.state.keyed_store import KeyedStore, key_prefix, key_time, prefix_end, time_key
+
+_GROUP, _MEMBER, _FINAL = b"g", b"m", b"f"
+_STATES = 2  # the place of the first state in a group's row
+
+_encode = msgspec.msgpack.encode
+_decode = msgspec.msgpack.decode
+
+
+class GroupChange(NamedTuple):
+    """`number`: its GROUP in the batch. `cells`: its values. `rows`: the sum of its signs."""
+
+    group: bytes
+    number: int
+    cells: Sequence[Any]
+    rows: int
+
+
+class PreparedBatch(NamedTuple):
+    """The stored row of each group before, and after the tallies without entries; and what each tally has to apply."""
+
+    groups: Sequence[GroupChange]
+    old: list[list[Any] | None]
+    new: list[list[Any]]
+    changes: list[Mapping[int, Any]]
+
+
+def group_id(window: int, key: bytes) -> bytes:
+    return time_key(window) + key_prefix(key)
+
+
+class StoredGroups:
+    def __init__(self, node: StoredAggregationNode, store: KeyedStore) -> None:
+        what = node.aggregation
+        self._store = store
+        self._row = node.row.type
+        self._window = None if what.group.window is None else what.group.fixed_window
+        self._kinds = list(what.group.kinds.values())
+        self._are_exact = all(kind.is_exact for kind in self._kinds)
+        self._decode_cells = msgspec.msgpack.Decoder(stored_row(self._kinds)).decode
+        self._tallies = [create_tally(each, node) for each in what.aggregates.values()]
+        self._numbered = [(_STATES + at, at.to_bytes(2), tally) for at, tally in enumerate(self._tallies)]
+        self._has_entries = any(tally.has_entries for tally in self._tallies)
+
+    def prepare(self, groups: Sequence[GroupChange], rows: GroupedRows) -> PreparedBatch:
+        """All that may raise because of a record. It changes nothing."""
+        changes = [tally.changes(rows) for tally in self._tallies]
+        stored = self._store.get_many([_GROUP + each.group for each in groups])
+        old = [None if each is None else _decode(each) for each in stored]
+        empty = [None] * len(self._tallies)
+        new = [
+            [_encode(each.cells), each.rows, *empty] if row is None else [row[0], row[1] + each.rows, *row[_STATES:]]
+            for each, row in zip(groups, old, strict=True)
+        ]
+        unused = Multiset(self._store, b"")
+        for (place, _, tally), found in zip(self._numbered, changes, strict=True):
+            if not tally.has_entries:
+                for each, row in zip(groups, new, strict=True):
+                    if row[1] > 0 and (change := found.get(each.number)) is not None:
+                        row[place] = tally.updated(row[place], change, unused)
+        return PreparedBatch(groups, old, new, changes)
+
+    def apply(self, batch: PreparedBatch, expires_ms: int | None) -> None:
+        """A group without rows is deleted."""
+        for (place, number, tally), found in zip(self._numbered, batch.changes, strict=True):
+            if tally.has_entries:
+                for each, row in zip(batch.groups, batch.new, strict=True):
+                    if (change := found.get(each.number)) is not None:
+                        row[place] = tally.updated(
+                            row[place], change, Multiset(self._store, _MEMBER + each.group + number)
+                        )
+                        if isinstance(tally, ElementTally):
+                            self._schedule(each.group, number, change)
+        for each, old, row in zip(batch.groups, batch.old, batch.new, strict=True):
+            if row[1] <= 0:
+                self._store.delete(_GROUP + each.group)
+                self._delete_entries(each.group)
+            elif row != old or expires_ms is not None:
+                self._store.put(_GROUP + each.group, _encode(row), expires_ms)
+
+    def _schedule(self, group: bytes, number: bytes, change: Mapping[int | None, Mapping[bytes, int]]) -> None:
+        for time, counts in change.items():
+            if time is not None and time != NEVER:
+                Multiset(self._store, _FINAL + time_key(time) + len(group).to_bytes(4) + group + number).add(counts)
+
+    def finalize(self, watermark: int, expires_ms: int | None) -> None:
+        """Keep only the best of the elements that can no longer be retracted. No result changes."""
+        due: dict[tuple[bytes, bytes], dict[bytes, int]] = {}
+        for key, count in self._store.range(_FINAL, _FINAL + time_key(watermark)):
+            self._store.delete(key)
+            end = 13 + int.from_bytes(key[9:13])
+            counts = due.setdefault((key[13:end], key[end : end + 2]), {})
+            counts[key[end + 2 :]] = counts.get(key[end + 2 :], 0) - int(count)
+        for (group, number), counts in due.items():
+            if (stored := self._store.get(_GROUP + group)) is not None:
+                row, (place, _, tally) = _decode(stored), self._numbered[int.from_bytes(number)]
+                assert isinstance(tally, ElementTally)
+                row[place] = tally.finalized(row[place], counts, Multiset(self._store, _MEMBER + group + number))
+                self._store.put(_GROUP + group, _encode(row), expires_ms)
+
+    def result(self, group: bytes, row: list[Any] | None) -> Any:
+        """The result for a stored row, or None. The multisets must be those of that row."""
+        if row is None or row[1] <= 0:
+            return None
+        store, prefix = self._store, _MEMBER + group
+        values = [tally.result(row[at], Multiset(store, prefix + number)) for at, number, tally in self._numbered]
+        cells = self._decode_cells(row[0])
+        if not self._are_exact:
+            cells = [kind.from_cells([cell])[0] for kind, cell in zip(self._kinds, cells, strict=True)]
+        if self._window is None:
+            return self._row(*cells, *values)
+        start = key_time(group)
+        return self._row(*cells, start, self._window.end(start), *values)
+
+    def get(self, group: bytes) -> Any:
+        stored = self._store.get(_GROUP + group)
+        return None if stored is None else self.result(group, _decode(stored))
+
+    def results(self, window: int) -> Iterator[tuple[bytes, Any]]:
+        """Each group of a window with its result, in the order of their keys."""
+        for key, stored in self._store.range(_GROUP + time_key(window), _GROUP + time_key(window + 1)):
+            yield key[1:], self.result(key[1:], _decode(stored))
+
+    def windows(self) -> Iterator[int]:
+        start = _GROUP
+        while found := next(self._store.range(start, prefix_end(_GROUP)), None):
+            yield (window := key_time(found[0][1:]))
+            start = _GROUP + time_key(window + 1)
+
+    def delete_windows(self, start: int, stop: int) -> None:
+        for kind in (_GROUP, _MEMBER):
+            self._store.delete_range(kind + time_key(start), kind + time_key(stop))
+
+    def expire(self, now_ms: int) -> list[tuple[bytes, Any]]:
+        """Delete the groups whose time to live has passed, and return their last results."""
+        found = [(key[1:], self.result(key[1:], _decode(stored))) for key, stored in self._store.expire(now_ms)]
+        for group, _ in found:
+            self._delete_entries(group)
+        return found
+
+    def _delete_entries(self, group: bytes) -> None:
+        if self._has_entries:
+            self._store.delete_range(_MEMBER + group, prefix_end(_MEMBER + group))
+
+
+def key_of_group(group: bytes) -> bytes:
+    return group[8:-2].replace(b"\0\xff", b"\0")

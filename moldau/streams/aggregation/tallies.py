@@ -1,0 +1,338 @@
+"""Aggregates over an ordered store: they can take retractions, and may keep an entry for each value.
+
+A tally has a small state in its group's row, and a `Multiset`. No update reads more of the multiset than its result
+needs. A retraction of a value that is not there is ignored.
+
+    count                       the count
+    sum, mean                   [count, mantissa, exponent, NaNs, infinities, negative ones]: the exact sum
+    count_distinct              the number of entries
+    quantile                    [count, the entry of the result, the count before it]
+    min, max, first, top, ...   [the best of the final elements, the count in the multiset]
+    collect                     as these, with every element in the multiset
+    the others                  the state of their `Summary`
+"""
+
+from __future__ import annotations
+
+import math
+from abc import ABC, abstractmethod
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from decimal import Decimal
+from heapq import merge
+from itertools import groupby
+from operator import itemgetter
+from typing import Any, NamedTuple
+
+import numpy as np
+import polars as pl
+
+from moldau.streams.aggregation.columns import argument
+from moldau.streams.aggregation.elements import (
+    ARRIVAL,
+    GROUP,
+    SIGN,
+    Arguments,
+    Counts,
+    Elements,
+    GroupedRows,
+    interpolated,
+    key_float,
+    value_counts,
+)
+from moldau.streams.aggregation.summaries import Accumulation, added, create_summary
+from moldau.streams.columnar.batch import TIME
+from moldau.streams.dsl.aggregates import Aggregate
+from moldau.streams.dsl.regrouping import StoredAggregationNode
+from moldau.streams.dsl.schema import ValueType
+from moldau.streams.state.keyed_store import KeyedStore, prefix_end
+
+FINAL_AT = "\0final_at"  # the watermark after which a row cannot be retracted; null if it cannot now
+NEVER = 1 << 62
+
+_MANTISSA_BITS = 53
+
+
+class Multiset(NamedTuple):
+    """The entries under one prefix: a count for each element."""
+
+    store: KeyedStore
+    prefix: bytes
+
+    def add(self, counts: Mapping[bytes, int]) -> list[tuple[bytes, int, int]]:
+        """Returns each changed element with its old and its new count."""
+        store, prefix, changed = self.store, self.prefix, []
+        keys = [prefix + element for element in counts]
+        for (element, count), key, stored in zip(counts.items(), keys, store.get_many(keys), strict=True):
+            old = 0 if stored is None else int(stored)
+            if (new := max(0, old + count)) != old:
+                changed.append((element, old, new))
+                if new:
+                    store.put(key, b"%d" % new)
+                else:
+                    store.delete(key)
+        return changed
+
+    def add_new(self, elements: Sequence[bytes]) -> int:
+        """Add those that are missing, and return how many were."""
+        keys = [self.prefix + element for element in elements]
+        new = [key for key, stored in zip(keys, self.store.get_many(keys), strict=True) if stored is None]
+        for key in new:
+            self.store.put(key, b"1")
+        return len(new)
+
+    def since(self, element: bytes = b"") -> Iterator[tuple[bytes, int]]:
+        return self._counts(self.store.range(self.prefix + element, prefix_end(self.prefix)))
+
+    def before(self, element: bytes) -> Iterator[tuple[bytes, int]]:
+        """In descending order."""
+        return self._counts(self.store.range(self.prefix, self.prefix + element, reverse=True))
+
+    def _counts(self, entries: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, int]]:
+        size = len(self.prefix)
+        return ((key[size:], int(count)) for key, count in entries)
+
+
+class Tally(ABC):
+    """A state starts as None. `has_entries`: `updated` writes to the multiset, and must not raise."""
+
+    has_entries = False
+
+    @abstractmethod
+    def changes(self, rows: GroupedRows) -> Mapping[int, Any]:
+        """What a batch means for each group."""
+
+    @abstractmethod
+    def updated(self, state: Any, change: Any, entries: Multiset, /) -> Any: ...
+
+    @abstractmethod
+    def result(self, state: Any, entries: Multiset, /) -> Any: ...
+
+
+def create_tally(aggregate: Aggregate, node: StoredAggregationNode) -> Tally:
+    kind, value = aggregate.kind, node.aggregation.of
+    if kind == "count":
+        return CountTally(aggregate, value)
+    if kind in ("sum", "mean"):
+        return SumTally(aggregate, value)
+    if kind == "count_distinct" or (kind == "approx_count_distinct" and node.takes_retractions):
+        return DistinctTally(aggregate, value, is_counted=node.takes_retractions)
+    if kind == "quantile":
+        return QuantileTally(aggregate, value)
+    if kind == "accumulate":
+        return AccumulatorTally(aggregate, value)
+    if kind.startswith("approx"):
+        return SketchTally(aggregate, value)
+    tiebreak = ARRIVAL if not node.takes_retractions else (TIME,) if node.has_event_time else ()
+    return ElementTally(Elements(aggregate, value, tiebreak), keeps_all=kind == "collect")
+
+
+class CountTally(Tally):
+    def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
+        is_all = aggregate.of is None and aggregate.where is None
+        self._signs = pl.col(SIGN) if is_all else pl.col(SIGN) * argument(aggregate, value.schema).is_not_null()
+
+    def changes(self, rows: GroupedRows) -> Mapping[int, int]:
+        return dict(rows.frame.select(GROUP, self._signs).group_by(GROUP).sum().iter_rows())
+
+    def updated(self, state: int | None, change: int, _entries: Multiset) -> int:
+        return max(0, (state or 0) + change)
+
+    def result(self, state: int | None, _entries: Multiset) -> int:
+        return state or 0
+
+
+class SumTally(Tally):
+    """Every float is an integer times a power of two, so their sum is exact, and a retraction leaves no rest."""
+
+    def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
+        self._of = argument(aggregate, value.schema).alias("value")
+        self._is_mean = aggregate.kind == "mean"
+        self._kind = Aggregate("sum", aggregate.of).result(value.schema)
+
+    def changes(self, rows: GroupedRows) -> Mapping[int, Any]:
+        """Lists of (exponent, mantissa, count). The exponents from NEVER on stand for NaN, inf and -inf."""
+        frame = rows.frame.select(GROUP, SIGN, self._of).drop_nulls("value")
+        mantissas, exponents = frame["value"].to_physical(), np.zeros(frame.height, np.int64)
+        if mantissas.dtype.is_float():
+            numbers = mantissas.to_numpy()
+            fractions, powers = np.frexp(np.where(np.isfinite(numbers), numbers, 0.0))
+            mantissas = pl.Series(np.ldexp(fractions, _MANTISSA_BITS).astype(np.int64))
+            special = [np.isnan(numbers), numbers == np.inf, numbers == -np.inf]
+            exponents = np.select(special, [NEVER, NEVER + 1, NEVER + 2], powers.astype(np.int64) - _MANTISSA_BITS)
+        frame = frame.with_columns(value=mantissas.cast(pl.Int128) * frame[SIGN], exponent=exponents)
+        found = defaultdict(list)
+        for group, *term in frame.group_by(GROUP, "exponent").agg(pl.sum("value"), pl.sum(SIGN)).iter_rows():
+            found[group].append(term)
+        return found
+
+    def updated(self, state: Any, change: Any, _entries: Multiset) -> Any:
+        count, digits, least, *special = state or (0, "0", 0, 0, 0, 0)
+        total = int(digits, 16)
+        for exponent, mantissa, more in change:
+            count += more
+            if exponent >= NEVER:
+                special[exponent - NEVER] += more
+                continue
+            if exponent < least:
+                total, least = total << (least - exponent), exponent
+            total += mantissa << (exponent - least)
+        return [count, f"{total:x}", least, *special] if count > 0 else None
+
+    def result(self, state: Any, _entries: Multiset) -> Any:
+        if state is None and self._is_mean:
+            return None
+        count, digits, least, nans, infinite, negative = state or (0, "0", 0, 0, 0, 0)
+        total, kind = int(digits, 16), self._kind
+        if nans or infinite or negative:
+            return math.nan if nans or (infinite and negative) else math.inf if infinite else -math.inf
+        if not self._is_mean and kind.family != "float":
+            return total if kind.family == "int" else kind.from_cells([Decimal(f"{total}E-{kind.scale}")])[0]
+        try:
+            return total / ((count if self._is_mean else 1) * 10**kind.scale << -least)
+        except OverflowError:
+            return math.inf if total > 0 else -math.inf
+
+
+class DistinctTally(Tally):
+    """Without retractions, a value that is known already writes nothing."""
+
+    has_entries = True
+
+    def __init__(self, aggregate: Aggregate, value: ValueType, *, is_counted: bool) -> None:
+        self._arguments = Arguments(aggregate, value)
+        self._is_counted = is_counted
+
+    def changes(self, rows: GroupedRows) -> Mapping[int, Counts]:
+        return value_counts(self._arguments, rows, as_floats=False)
+
+    def updated(self, state: int | None, change: Counts, entries: Multiset) -> int:
+        if not self._is_counted:
+            return (state or 0) + entries.add_new(list(change))
+        return (state or 0) + sum(bool(new) - bool(old) for _, old, new in entries.add(change))
+
+    def result(self, state: int | None, _entries: Multiset) -> int:
+        return state or 0
+
+
+class QuantileTally(Tally):
+    """A cursor stays at the result, so an update moves it by no more entries than it has changed."""
+
+    has_entries = True
+
+    def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
+        assert aggregate.q is not None
+        self._arguments = Arguments(aggregate, value)
+        self._q = aggregate.q
+
+    def changes(self, rows: GroupedRows) -> Mapping[int, Counts]:
+        return value_counts(self._arguments, rows, as_floats=True)
+
+    def updated(self, state: Any, change: Counts, entries: Multiset) -> Any:
+        total, cursor, before = state or (0, b"", 0)
+        for element, old, new in entries.add(change):
+            total += new - old
+            before += new - old if element < cursor else 0
+        place = math.floor(self._q * (total - 1))
+        if total and place < before:
+            for element, count in entries.before(cursor):
+                if (before := before - count) <= place:
+                    return [total, element, before]
+        for element, count in entries.since(cursor):
+            if before + count > place:
+                return [total, element, before]
+            before += count
+        return None
+
+    def result(self, state: Any, entries: Multiset) -> float | None:
+        if state is None:
+            return None
+        total, cursor, before = state
+        place, following = self._q * (total - 1), entries.since(cursor)
+        low, count = next(following)
+        high = low if before + count > math.ceil(place) else next(following)[0]
+        return interpolated(key_float(low), key_float(high), place % 1)
+
+
+class ElementTally(Tally):
+    """Only elements that can still be retracted go into the multiset; of the others, the best are enough."""
+
+    has_entries = True
+
+    def __init__(self, elements: Elements, *, keeps_all: bool) -> None:
+        self._elements = elements
+        self._keeps_all = keeps_all
+
+    def changes(self, rows: GroupedRows) -> Mapping[int, dict[int | None, Counts]]:
+        """The counts of each group, by FINAL_AT."""
+        frame = rows.frame
+        if self._keeps_all:
+            return {group: {NEVER: each} for group, each in self._elements.counts(rows, best_only=False).items()}
+        found: dict[int, dict[int | None, Counts]] = defaultdict(dict)
+        is_final = frame[FINAL_AT].is_null()
+        if is_final.any():
+            final = rows._replace(frame=frame.filter(is_final))
+            for group, counts in self._elements.counts(final, best_only=True).items():
+                found[group][None] = counts
+        if not is_final.all():
+            frame = frame.filter(~is_final)
+            times, places = np.unique(frame[FINAL_AT].to_numpy(), return_inverse=True)
+            numbers = pl.Series(GROUP, frame[GROUP].to_numpy().astype(np.int64) * len(times) + places)
+            split = rows._replace(frame=frame.with_columns(numbers))
+            for number, counts in self._elements.counts(split, best_only=False).items():
+                found[number // len(times)][int(times[number % len(times)])] = counts
+        return found
+
+    def updated(self, state: Any, change: Mapping[int | None, Counts], entries: Multiset) -> Any:
+        best, size = state or ({}, 0)
+        for time, counts in change.items():
+            if time is None:
+                best = self._elements.best(added([best, counts]))
+            else:
+                size += sum(new - old for _, old, new in entries.add(counts))
+        return [best, size]
+
+    def finalized(self, state: Any, taken: Counts, entries: Multiset) -> Any:
+        """Move elements from the multiset to the final ones. `taken` has negative counts."""
+        best, size = state or ({}, 0)
+        moved = {element: old - new for element, old, new in entries.add(taken)}
+        return [self._elements.best(added([best, moved])), size - sum(moved.values())]
+
+    def result(self, state: Any, entries: Multiset) -> Any:
+        best, size = state or ({}, 0)
+        if size:
+            ordered = entries.since()
+            best = self._elements.best(_combined(merge(best.items(), ordered)) if best else ordered)
+        return self._elements.result(best)
+
+
+def _combined(ordered: Iterator[tuple[bytes, int]]) -> Iterator[tuple[bytes, int]]:
+    return ((element, sum(count for _, count in same)) for element, same in groupby(ordered, itemgetter(0)))
+
+
+class SketchTally(Tally):
+    def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
+        self._summary = create_summary(aggregate, value)
+
+    def changes(self, rows: GroupedRows) -> Mapping[int, bytes]:
+        return self._summary.partial(rows)
+
+    def updated(self, state: bytes | None, change: bytes, _entries: Multiset) -> bytes:
+        return change if state is None else self._summary.merge([state, change])
+
+    def result(self, state: bytes | None, _entries: Multiset) -> Any:
+        return self._summary.result(state)
+
+
+class AccumulatorTally(Tally):
+    def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
+        self._accumulation = Accumulation(aggregate, value)
+
+    def changes(self, rows: GroupedRows) -> Mapping[int, Any]:
+        return self._accumulation.changes(rows)
+
+    def updated(self, state: bytes | None, change: Any, _entries: Multiset) -> bytes:
+        return self._accumulation.applied(state, change)
+
+    def result(self, state: bytes | None, _entries: Multiset) -> Any:
+        return self._accumulation.result(state)

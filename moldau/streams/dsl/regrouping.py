@@ -1,0 +1,102 @@
+"""Builds the aggregations that partial aggregates cannot compute: of updated results, or with an entry per value."""
+
+from __future__ import annotations
+
+import typing
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from moldau.streams.dsl.field_annotations import annotation_of, without_none
+from moldau.streams.dsl.schema import ValueType, value_type
+from moldau.streams.dsl.topology import AggregationNode, OperatorInput, OperatorNode, Step, add_operator
+from moldau.streams.dsl.windows import DynamicWindow
+
+
+@dataclass(frozen=True, eq=False)
+class StoredAggregationNode(OperatorNode):
+    """`row` is the type of its results. The other fields describe its input, as those of `Step` do."""
+
+    aggregation: AggregationNode
+    row: ValueType
+    takes_retractions: bool
+    has_event_time: bool
+    becomes_final: bool
+
+    @property
+    def shape(self) -> str:
+        what = self.aggregation
+        groups = ", ".join(f"{name}: {kind.value}" for name, kind in what.group.kinds.items())
+        by = ", ".join(map(repr, what.group.by.values())) or "key"
+        # The type of a list of records may change, as long as it can read the stored ones.
+        kinds = {
+            name: kind.value if kind.is_exact or kind.scale else kind.family for name, kind in self.row.schema.items()
+        }
+        columns = ", ".join(f"{name}={each!r}: {kinds[name]}" for name, each in what.aggregates.items())
+        window = "" if what.group.window is None else f" in {what.group.window!r}"
+        early = " with early results" if what.group.early_ms == 0 else ""
+        updates = ("", " of updates", " of timed updates")[self.takes_retractions * (1 + self.has_event_time)]
+        return f"{columns} by ({groups}) from ({by}){window}{early}{updates}"
+
+    @property
+    def calls_functions(self) -> bool:
+        return self.aggregation.calls_functions
+
+    def __str__(self) -> str:
+        return str(self.aggregation)
+
+
+def needs_store(source: Step, what: AggregationNode) -> bool:
+    if isinstance(what.group.window, DynamicWindow):
+        return False
+    return source.is_updating or any(each.grows for each in what.aggregates.values())
+
+
+def stored_aggregation(source: Step, what: AggregationNode, row: ValueType) -> Step:
+    """Raises ValueError for what cannot be computed from `source`."""
+    window = what.group.window
+    if source.is_updating:
+        _check_retractable(source, what)
+    node = StoredAggregationNode(what.name, what, row, source.is_updating, source.has_event_time, source.becomes_final)
+    is_timed = window is not None and not window.by_clock
+    by = list(what.group.by.values())
+    step = add_operator(node, row, [OperatorInput(source, by, what.fields, is_timed=is_timed)], is_updating=True)
+    step.has_event_time = step.becomes_final = window is not None
+    step.is_table = step.has_deletes = window is None
+    return step
+
+
+def _check_retractable(source: Step, what: AggregationNode) -> None:
+    name, window = what.name, what.group.window
+    if what.reduces:
+        raise ValueError(f"{name} cannot reduce updated results: use accumulate() with an accumulator that can retract")
+    if window is not None and window.by_clock:
+        raise ValueError(f"{name} cannot put updated results into windows of processing time")
+    if window is not None and not source.has_event_time:
+        raise ValueError(f"{name} cannot have windows: its input is a table without event time")
+    for column, each in what.aggregates.items():
+        if each.accumulator is not None and not hasattr(each.accumulator, "retract"):
+            raise ValueError(f"{name} aggregates updated results, so {column}={each!r} needs a method retract")
+        if each.kind in ("first", "last") and not source.has_event_time:
+            raise ValueError(
+                f"{column}={each!r} needs event time, which the input of {name} lacks: use top or bottom with by="
+            )
+
+
+def exploder(value: ValueType, field: str) -> tuple[Callable[[Any], Any], ValueType]:
+    """A function that returns the items of a list field, and their type."""
+    annotation = annotation_of(value, field)
+    if value.schema[field].family != "list":
+        raise TypeError(f"explode needs a list, but {field!r} is {value.schema[field].value}")
+
+    def items(each: Any) -> Any:
+        return [item for item in value.field_values(field, [each])[0] or () if item is not None]
+
+    items.__name__ = field
+    return items, value_type(_item_annotation(annotation))
+
+
+def _item_annotation(annotation: Any) -> Any:
+    while typing.get_origin(annotation) is typing.Annotated:
+        annotation = typing.get_args(annotation)[0]
+    return without_none(typing.get_args(annotation)[0])
