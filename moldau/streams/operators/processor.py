@@ -87,6 +87,7 @@ class ProcessOperator:
         due, outputs, most, fence = ctx.due, ctx.outputs, self._most_outputs, self._fence[0]
         seconds, deadline_s = budget.seconds, budget.deadline_s
         call, on_record = self._call_or_undo if self._is_tolerant else self._call, self._node.on_record
+        is_plain = not self._is_tolerant and self._node.ttl_ms is None
         columns = keys, input_values(self._context, rows), rows.frame[TIME].to_list(), rows.times.tolist()
         for row, (key, value, time, stream_time) in enumerate(zip(*columns, strict=True)):
             if (due and due[0][0] <= stream_time and not self._fire_due(stream_time)) or stream_time >= fence:
@@ -96,7 +97,17 @@ class ProcessOperator:
             while time > stream_time and entry.timers and min(entry.timers.values())[0] <= time:
                 self._fire(key, entry, stream_time)
             ctx.row, ctx.time, ctx.stream_time = row, time, stream_time
-            call(key, entry, on_record, (value, ctx))
+            if is_plain:  # `_call`, without the cost of calling it
+                ctx.group, ctx.entry, ctx.state = key, entry, entry.state
+                entry.expires = NEVER
+                try:
+                    if (result := on_record(value, ctx)) is not None:
+                        sync_result(result, "on_record")
+                except Exception as error:  # noqa: BLE001 - a user's function may raise anything
+                    self._fail(error)
+                entry.state = ctx.state
+            else:
+                call(key, entry, on_record, (value, ctx))
             if len(outputs) >= most or seconds() > deadline_s:
                 return row + 1
         return len(keys)

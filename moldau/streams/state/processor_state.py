@@ -28,7 +28,9 @@ EVENT_TIMERS, WALL_TIMERS, EXPIRIES = _INDEXES = b"t", b"w", b"x"
 _STATE, _AFTER_STATES = b"s", b"t"
 
 
-class KeyState(msgspec.Struct, Generic[S], array_like=True):
+class KeyState(msgspec.Struct, Generic[S], array_like=True, gc=False):
+    """Nothing in it refers back to it, so the garbage collector need not track it."""
+
     state: S | None = None
     timers: dict[str, tuple[int, int]] = {}  # the stream time at which it fires, and the time that was asked for
     wall_timers: dict[str, int] = {}
@@ -50,6 +52,7 @@ class ProcessorStates:
         self._store = store
         self._name = name
         self._kind = kind
+        self._scalar = kind if kind in (int, float, str, bytes, bool) else None
         self.encode = msgspec.msgpack.Encoder(enc_hook=write_internal).encode
         self._decode = msgspec.msgpack.Decoder(KeyState[kind], dec_hook=read_internal).decode
         self.loaded: dict[bytes, KeyState[Any]] = {}
@@ -83,7 +86,8 @@ class ProcessorStates:
         """The entry, encoded. Raises InvalidState."""
         try:
             data = self.encode(entry)
-            self._decode(data)
+            if entry.state is not None and type(entry.state) is not self._scalar:
+                self._decode(data)
         except Exception as error:
             declared = getattr(self._kind, "__name__", self._kind)
             raise InvalidState(f"ctx.state does not fit state={declared}: {error}") from error
