@@ -9,11 +9,13 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Any, Protocol
 
 import msgspec
+import polars as pl
 
 from moldau.serialization.wire_format import BY_ID, ID_BYTES
 from moldau.streams.columnar.model_hooks import read_external, read_internal, write_external, write_internal
@@ -122,6 +124,16 @@ class ValueSerde:
             if not _NOT_FINITE.search(value):
                 raise
             return self._lax.decode(value)
+
+    def encode_column(self, values: Sequence[Any]) -> pl.Series:
+        """What `encode` returns for each value."""
+        if not self._is_raw:
+            as_json, as_msgpack = _ENCODERS[self._hook]
+            found = pl.Series(list(map(as_json, values)), dtype=pl.Binary)
+            with suppress(OverflowError):  # an integer beyond 64 bits
+                if not found.bin.contains(b"null").any() or not _NOT_FINITE_MSGPACK.search(as_msgpack(values)):
+                    return found
+        return pl.Series(list(map(self.encode, values)), dtype=pl.Binary)
 
     def encode(self, value: Any) -> bytes:
         if not self._is_raw:

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, Literal, TypedDict
 
-from moldau.streams.dsl.merging import registered_name
+from moldau.streams.dsl.merging import default_name, registered_name
 from moldau.streams.dsl.schema import ValueType
 from moldau.streams.dsl.topology import OperatorInput, OperatorNode, Step, add_operator, function_name
 from moldau.streams.dsl.windows import milliseconds
@@ -24,7 +24,7 @@ StepKind = Literal["map", "flat_map", "filter"]
 class AsyncOptions(TypedDict, total=False):
     """`concurrency`: the most calls at a time in one process. `timeout`: of one attempt. `retries`: further attempts.
 
-    `name` names the step's internal topics; by default "async-map", "async-map-2", ...
+    `name` names the step's internal topics; by default "INPUT-async", after the topic or named step before it.
     """
 
     concurrency: int
@@ -76,7 +76,7 @@ def add_async_step(
         if type(number) is not int or number < least:
             raise ValueError(f"{what} must be an int of at least {least}, not {number!r}")
     timeout_ms = milliseconds(options.get("timeout", TIMEOUT), "timeout", 1)
-    name = registered_name(options.get("name", ""), f"async-{kind.replace('_', '-')}", register)
+    name = registered_name(options.get("name", ""), default_name(step, "async"), register)
     node = AsyncNode(name, kind, function, concurrency, timeout_ms, retries)
     inputs = [OperatorInput(step, keeps_null_keys=True, is_timed=False)]
     return add_operator(node, value, inputs, is_updating=step.is_updating)

@@ -48,7 +48,7 @@ def add_merge(steps: Sequence[Step], name: str, register: Callable[[str], None])
                 "map them to one type, or process different types together with group_by(...).cogroup(...)"
             )
     inputs = [OperatorInput(step, keeps_null_keys=True, is_timed=False) for step in steps]
-    node = MergeNode(registered_name(name, "merge", register))
+    node = MergeNode(registered_name(name, default_name(steps[0], "merge"), register))
     return add_operator(node, value, inputs, is_updating=any(step.is_updating for step in steps))
 
 
@@ -62,8 +62,12 @@ def add_deduplication(
         type_of(expr, step.value.schema)
     within_ms = milliseconds(within, "within")
     described = ", ".join(map(repr, exprs)) or "key"
-    node = DeduplicationNode(registered_name(name, "deduplicate", register), described, within_ms)
+    node = DeduplicationNode(registered_name(name, default_name(step, "deduplicate"), register), described, within_ms)
     return add_operator(node, step.value, [OperatorInput(step, exprs, keeps_null_keys=True)], is_updating=False)
+
+
+def default_name(before: Step, operation: str) -> str:
+    return f"{before.label}-{operation}"[-140:]
 
 
 def registered_name(name: str, default: str, register: Callable[[str], None]) -> str:

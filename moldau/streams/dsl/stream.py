@@ -215,7 +215,7 @@ class Stream:
     def merge(self, *others: Stream, name: str = "") -> Stream:
         """The records of this stream and of `others`, which have the same value type, in timestamp order.
 
-        `name` names the step's internal topics; by default "merge", "merge-2", ...
+        `name` names the step's internal topics; by default "INPUT-merge", after the topic or named step before it.
         """
         if not all(isinstance(other, Stream) for other in others):
             raise TypeError(f"merge takes streams, not {others!r}")
@@ -224,7 +224,7 @@ class Stream:
     def deduplicate(self, *by: str | Expr, within: timedelta, name: str = "") -> Stream:
         """Keep the first record with each value of the fields `by`, or with each key. Drop others for `within`.
 
-        `name` identifies the stored state; by default "deduplicate", "deduplicate-2", ...
+        `name` identifies the stored state; by default "INPUT-deduplicate".
         """
         return Stream(add_deduplication(self._step, by, within, name, self._register), self._register)
 

@@ -67,7 +67,7 @@ class ShuffleWriter:
         self._by = [to_polars(expr, value.schema).alias(str(index)) for index, expr in enumerate(plan.what.by)]
         named = [*(plan.what.fields or ()), *(name for expr in plan.what.by for name in fields_of(expr))]
         self._fields = list(dict.fromkeys(named))
-        self._encode = ValueSerde(value).encode
+        self._encode = ValueSerde(value).encode_column
         self._new: list[pl.DataFrame] = []
         self._sent: TimeProgress | None = None
         self._sent_ms = 0
@@ -98,9 +98,8 @@ class ShuffleWriter:
         keys = group_keys(frame.select(self._by)) if self._by else frame[KEY]
         added = [keys.alias(GROUP_KEY)]
         if self._what.fields is None:
-            added.append(
-                pl.Series(VALUE, json_values(batch) or list(map(self._encode, batch.selected())), dtype=pl.Binary)
-            )
+            texts = json_values(batch)
+            added.append((pl.Series(texts, dtype=pl.Binary) if texts else self._encode(batch.selected())).alias(VALUE))
         return frame.select([*internal_columns(frame), *(self._what.fields or ())]).with_columns(added)
 
     def _without_future(self, frame: pl.DataFrame, rejections: DroppedRecords) -> pl.DataFrame:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from moldau.client.config import Connection, split_address
 from moldau.client.groups.group_admin import CLASSIC, describe_group
 from moldau.client.pipeline.reports import ProgramReport
-from moldau.core.base.memory import keep_freed_memory
+from moldau.core.base.memory import keep_freed_memory, reduce_gc_frequency
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.runtime.interactive_queries import http_routes, stream_metrics
@@ -45,6 +45,7 @@ def run(
 ) -> None:
     """Implements `App.run`; `attach` is `App.attach`. Raises OSError if the `http` address cannot be bound."""
     keep_freed_memory()  # else a sixth of the CPU goes into mapping memory for each batch again
+    reduce_gc_frequency()
     stopping = ShutdownFlag()
     worker = StreamWorker(plan, connection, stopping, once=once)
     attach(lambda: worker.engine)

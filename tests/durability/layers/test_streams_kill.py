@@ -2,15 +2,10 @@
 
 from __future__ import annotations
 
-import json
-import os
 import random
-import signal
-import subprocess
-import sys
 import time
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -18,9 +13,9 @@ import msgspec
 import pytest
 
 from moldau.client.config import Connection
-from moldau.client.consumer.bulk_reader import BulkReader
 from tests.conftest import Result
 from tests.support.apps.page_view_counter import GRACE, WINDOW_MS, User, View
+from tests.support.apps.stream_processes import BROKER, PARTITIONS, Outputs, Program
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.scale import amount
 from tests.support.wire.topic_admin import make_topic
@@ -28,17 +23,12 @@ from tests.support.workloads.producer_load import PATIENCE_S, Worker
 
 pytestmark = pytest.mark.slow
 
-ROOT = Path(__file__).parents[3]
-PARTITIONS = 3
+APP = "tests.support.apps.page_view_counter:app"
 USERS = 20
 LEAST = 10_000  # records, in any case
 LEAD = 100_000  # else slow programs would have millions left to do at the end
-STOP_S = 60.0
 BEGIN = 1_700_000_000_000
 OUTPUTS = ("windowed", "totals", "joined")
-# Who was killed is given up soon, and its transaction too.
-BROKER = {"group.min.session.timeout.ms": "1000"}
-CLIENT = {"session.timeout.ms": "4000", "heartbeat.interval.ms": "500", "transaction.timeout.ms": "5000"}
 
 
 class Views(Worker):
@@ -69,79 +59,6 @@ class Views(Worker):
         assert producer.flush(PATIENCE_S) == 0
 
 
-class Outputs:
-    """What readers of committed records see."""
-
-    def __init__(self, connection: Connection) -> None:
-        self.programs: list[Program] = []
-        self.rows: dict[str, list[dict[str, Any]]] = defaultdict(list)
-        self._reader = BulkReader(connection)
-        self._reader.seek({(topic, partition): 0 for topic in OUTPUTS for partition in range(PARTITIONS)})
-
-    def read(self) -> None:
-        for part in self._reader.read(0.1):
-            rows = (json.loads(record.value or b"") for record in part.records())
-            self.rows[part.topic] += [row for row in rows if "last" not in (row.get("user"), row.get("key"))]
-
-    def until(self, done: Callable[[], bool]) -> None:
-        deadline = time.monotonic() + PATIENCE_S
-        while not done():
-            if time.monotonic() > deadline:
-                shown = {topic: len(rows) for topic, rows in self.rows.items()}
-                raise AssertionError(f"{shown} and no more:\n{''.join(program.where() for program in self.programs)}")
-            for program in self.programs:
-                program.check()
-            self.read()
-
-    def drain(self, ends: Iterable[tuple[str, int]]) -> None:
-        """Read everything there is."""
-        left = self._reader.offsets(ends, -1)
-        while any(self._reader.positions[key] < end for key, end in left.items()):
-            self.read()
-
-    def close(self) -> None:
-        self._reader.close()
-
-
-class Program:
-    """One process of it, which a kill only interrupts."""
-
-    def __init__(self, address: str, log: Path) -> None:
-        self._command = [sys.executable, "-m", "moldau", "streams", "run", "tests.support.apps.page_view_counter:app"]
-        self._command += ["-b", address, *(part for pair in CLIENT.items() for part in ("-X", "=".join(pair)))]
-        self._log = log
-        self.start()
-
-    def start(self) -> None:
-        with self._log.open("ab") as log:
-            environment = {**os.environ, "PYTHONFAULTHANDLER": "1"}
-            self._process = subprocess.Popen(self._command, cwd=ROOT, env=environment, stdout=log, stderr=log)
-
-    def kill(self) -> None:
-        self.check()
-        self.end()
-
-    def end(self) -> None:
-        self._process.kill()
-        self._process.wait()
-
-    def check(self) -> None:
-        assert self._process.poll() is None, self._log.read_text()
-
-    def stop(self) -> int:
-        self._process.terminate()
-        try:
-            return self._process.wait(STOP_S)
-        except subprocess.TimeoutExpired:
-            raise AssertionError(f"it did not stop:\n{self.where()}") from None
-
-    def where(self) -> str:
-        """End it; its log, which says where each thread was."""
-        self._process.send_signal(signal.SIGABRT)
-        self._process.wait()
-        return self._log.read_text()
-
-
 class Sums(NamedTuple):
     n: int
     total: int
@@ -161,11 +78,11 @@ def test_each_record_counts_once_across_kill_9(tmp_path: Path, result: Result) -
         for number in range(USERS):
             users.produce("users", msgspec.json.encode(User(f"country {number}")), user_of(number))
         assert users.flush(PATIENCE_S) == 0
-        outputs = Outputs(connection)
+        outputs = Outputs(connection, OUTPUTS)
         views = Views(connection, lambda: len(outputs.rows["joined"]))
         views.start()
         programs = outputs.programs = [
-            Program(broker.bootstrap, tmp_path / f"program{number}.log") for number in range(2)
+            Program(APP, broker.bootstrap, tmp_path / f"program{number}.log") for number in range(2)
         ]
         try:
             for _ in range(rounds):

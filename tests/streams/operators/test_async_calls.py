@@ -136,7 +136,7 @@ def test_commits_do_not_wait_for_a_call_and_a_restart_repeats_it(monkeypatch):
         patch.setattr(type(driver._engine), "has_more_work", False)
         driver.run()
     assert started.wait(60)
-    assert (values(driver), driver._engine.backlogged()) == ([], [("app-async-map-repartition", 0)])
+    assert (values(driver), driver._engine.backlogged()) == ([], [("app-in-async-repartition", 0)])
     driver.restart()
     assert cancelled.wait(60)
     driver.run()

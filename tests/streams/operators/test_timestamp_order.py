@@ -227,5 +227,6 @@ def test_mistakes_are_found_when_the_program_is_built():
         events.deduplicate("id", within=timedelta(seconds=1))
     with pytest.raises(ValueError, match="cannot be deduplicated"):
         events.group_by("user").aggregate("n", n=count_rows()).deduplicate(within=timedelta(seconds=1))
-    events.merge(events).merge(events)
-    assert list(app.plan().operators) == ["merge", "merge-2"]
+    events.merge(events)
+    events.merge(events)
+    assert list(app.plan().operators) == ["a-merge", "a-merge-2"]
