@@ -17,7 +17,7 @@ import msgspec
 
 from moldau.serialization.structs import shapes
 from moldau.streams.dsl.aggregates import Aggregate
-from moldau.streams.dsl.async_steps import AsyncOptions, is_async
+from moldau.streams.dsl.async_steps import AsyncOptions, StepKind, add_async_step, is_async
 from moldau.streams.dsl.expression_types import inferred
 from moldau.streams.dsl.expressions import Expr, as_expr
 from moldau.streams.dsl.merging import add_deduplication, add_merge, registered_name
@@ -238,6 +238,9 @@ class Stream:
         value, whatever the filters say.
         """
         add_sink(self._step, topic, format, topics, tombstones=tombstones)
+
+    def _async(self, kind: StepKind, function: Callable[[Any], Any], value: ValueType, options: AsyncOptions) -> Stream:
+        return Stream(add_async_step(self._step, kind, function, value, options, self._register), self._register)
 
     def _then(self, what: TopologyNode, value: ValueType) -> Stream:
         return Stream(self._step.then(what, value), self._register)

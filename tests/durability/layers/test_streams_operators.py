@@ -1,4 +1,4 @@
-"""Timers, joins of streams and async calls give each result exactly once through kill -9 and rebalances."""
+"""Timers, sessions, joins of streams and async calls give each result exactly once through kill -9 and rebalances."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.support.workloads.producer_load import PATIENCE_S, Worker
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(7200)]
 
 APP = "tests.support.apps.click_bursts:app"
-OUTPUTS = ("timed", "paired", "fetched")
+OUTPUTS = ("timed", "visits", "paired", "fetched")
 USERS = 20
 LEAD = 10_000  # clicks that the programs may lag
 BEGIN = 1_700_000_000_000
@@ -107,6 +107,8 @@ def wait_for_results(outputs: Outputs, at_least: int = 1) -> None:
 def summary(topic: str, row: dict[str, Any]) -> tuple[int, ...]:
     if topic == "timed":
         return tuple(row["numbers"])
+    if topic == "visits":
+        return row["window_start"] - BEGIN, row["n"], row["total"]
     return (row["first_number"], row["number"]) if topic == "paired" else (row["number"],)
 
 
@@ -114,6 +116,7 @@ def expected_results(sent: int) -> dict[str, Counter[tuple[int, ...]]]:
     firsts = range(0, sent, BURST)
     return {
         "timed": Counter(tuple(range(first, first + BURST)) for first in firsts),
+        "visits": Counter((first, BURST, sum(range(first, first + BURST))) for first in firsts),
         "paired": Counter((first, first + later) for first in firsts for later in range(WITHIN_MS + 1)),
         "fetched": Counter((first,) for first in firsts),
     }

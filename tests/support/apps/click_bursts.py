@@ -10,7 +10,7 @@ from datetime import timedelta
 
 import msgspec
 
-from moldau.streams import App, Context, col
+from moldau.streams import App, Context, col, count, session, sum
 
 BURST = 5  # clicks of one user, a millisecond apart
 GAP_MS = 50
@@ -45,6 +45,8 @@ async def fetched(click: Click) -> Click:
 app = App("click-bursts", settings={"moldau.snapshot.interval.ms": "50", "repartition.purge.interval.ms": "300"})
 clicks = app.stream("clicks", value=Click, idle=None)  # so that no pause fires a timer
 clicks.group_by("user").process("timed", on_click, on_timer=on_silence, state=list[int], value=Burst).to("timed")
+visits = clicks.group_by("user").window(session(timedelta(milliseconds=GAP_MS)))
+visits.aggregate("visits", n=count(), total=sum("number")).to("visits")
 firsts = clicks.filter(col("number") % BURST == 0)
 clicks.join(firsts, on="user", within=timedelta(milliseconds=WITHIN_MS), prefix="first_", name="paired").to("paired")
 firsts.merge(firsts).deduplicate("number", within=timedelta(seconds=1)).map(fetched).to("fetched")
