@@ -75,3 +75,24 @@ class Unwritable(MoldauError):
 
 class WriteFailed(Exception):
     """A write failed for a transient reason. The program resumes from its last commit."""
+
+
+class SpillFailed(MoldauError):
+    """State that exceeds the memory budget cannot be written to disk, or read from it."""
+
+    def __init__(self, directory: str, error: Exception) -> None:
+        super().__init__(
+            f"cannot keep state in {directory}: {error}. No committed state is lost. Free space there, set state.dir "
+            "to another directory, or increase moldau.state.memory.bytes"
+        )
+
+
+class StoreClosed(MoldauError):
+    """A query needs spilled state that was deleted meanwhile."""
+
+    def __init__(self) -> None:
+        super().__init__("the store is closed: its partition was reassigned, or the program has stopped")
+
+
+class SpillCorrupt(WriteFailed):
+    """A file of spilled state is corrupt. The program restores its stores from their changelogs."""

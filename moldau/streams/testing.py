@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import tempfile
 import weakref
 from collections.abc import Mapping, Sequence
 from datetime import timedelta
@@ -27,8 +29,11 @@ from moldau.streams.engine.error_handling import Headers, OffsetCallback
 from moldau.streams.engine.stream_time import ClockMode, EngineClock
 from moldau.streams.engine.topic_formats import TopicFormats, ValueEncoder
 from moldau.streams.engine.user_loop import UserLoop
-from moldau.streams.state.internal_formats import Changelog
+from moldau.streams.state.changelog import Changelog
+from moldau.streams.state.memory_budget import MEMORY_BYTES, MemoryBudget
 from moldau.streams.state.snapshot_file import LoadedSnapshot
+
+_RESTORE_BATCHES = 2  # as on a cluster, a later batch overwrites and deletes what an earlier one has restored
 
 GivenHeaders = Mapping[str, str | bytes | None] | Sequence[tuple[str, str | bytes | None]]
 
@@ -76,12 +81,22 @@ class TestDriver:
     the stream's `ahead`. Without `now_ms`, a partition without records is idle at once. With `strict_clock` both are
     treated as on a cluster.
 
+    State beyond `memory_bytes` spills to a temporary directory; 0 spills all state at each commit.
+
     Schemas are registered in memory, whatever the program's registry settings say.
     """
 
     __test__ = False  # not a test class for pytest
 
-    def __init__(self, app: App, *, partitions: int = 1, now_ms: int | None = None, strict_clock: bool = False) -> None:
+    def __init__(
+        self,
+        app: App,
+        *,
+        partitions: int = 1,
+        now_ms: int | None = None,
+        strict_clock: bool = False,
+        memory_bytes: int = MEMORY_BYTES,
+    ) -> None:
         self.now_ms = 1_700_000_000_000 if now_ms is None else now_ms
         self._clock = EngineClock(
             follows=ClockMode.NONE if strict_clock else ClockMode.ALL if now_ms is None else ClockMode.NEAR
@@ -101,6 +116,8 @@ class TestDriver:
         self._read: dict[str, int] = {}
         self._order: dict[str, list[DriverRecord]] = {}
         self._saved: dict[tuple[str, int], LoadedSnapshot] = {}
+        self._memory = MemoryBudget(memory_bytes)
+        self._directory: tempfile.TemporaryDirectory[str] | None = None  # for the snapshots of spilled state
         self._start()
 
     @property
@@ -164,6 +181,8 @@ class TestDriver:
                 else:
                     self._engine.wait(topic, partition, self.now_ms)
             self._engine.commit(self.now_ms)
+            self._engine.committed()
+            self._memory.enforce()
             for place in self._positions:
                 self._times[place] = self._engine.times(*place)
             self._clock.user_loop.wait()
@@ -185,7 +204,12 @@ class TestDriver:
         """Take snapshots of the state for the next `restart`."""
         for place, state in self._engine.states().items():
             taken = state.snapshot()
-            self._saved[place] = LoadedSnapshot(taken.offset, taken.times, list(taken.frames()))
+            spilled = ""
+            if taken.disk is not None:
+                self._directory = self._directory or tempfile.TemporaryDirectory()
+                spilled = os.path.join(tempfile.mkdtemp(dir=self._directory.name), "spilled")
+                taken.disk.link(spilled)
+            self._saved[place] = LoadedSnapshot(taken.offset, taken.times, list(taken.frames()), spilled)
 
     def read(self, topic: str) -> list[DriverRecord]:
         """The records written to a topic since the last call, in write order."""
@@ -216,8 +240,14 @@ class TestDriver:
         self._formats = TopicFormats(self._plan, self._registry)
         wait_for_registry(self._formats.register)
         inputs = self._plan.inputs
+        self._memory.close()
         self._engine = StreamEngine(
-            self._plan, dict.fromkeys(inputs, self._partitions), self._write, self._clock, formats=self._formats
+            self._plan,
+            dict.fromkeys(inputs, self._partitions),
+            self._write,
+            self._clock,
+            formats=self._formats,
+            memory=self._memory,
         )
         for topic in inputs:
             for partition in range(self._partitions):
@@ -232,7 +262,9 @@ class TestDriver:
         records = self._log(topic)[partition]
         saved = self._saved.get((topic, partition))
         begin = 0 if saved is None else saved.offset
-        return Changelog([(each.key, each.value) for each in records[begin:]], len(records), saved)
+        pairs = [(each.key, each.value) for each in records[begin:]]
+        size = len(pairs) // _RESTORE_BATCHES + 1
+        return Changelog(lambda: [pairs[at : at + size] for at in range(0, len(pairs), size)], len(records), saved)
 
     def _feed(self, topic: str, partition: int, position: int, records: list[DriverRecord]) -> None:
         columns = from_lists(

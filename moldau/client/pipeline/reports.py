@@ -66,6 +66,13 @@ class TableReport(msgspec.Struct, frozen=True):
     fields: dict[str, list[str]] = {}
 
 
+class RestoreProgress(msgspec.Struct, frozen=True):
+    """In offsets of the changelogs that a process reads after its snapshots."""
+
+    done: int = 0
+    total: int = 0
+
+
 class ProgramReport(msgspec.Struct, frozen=True):
     """One process of a stream program. The counters are as of its last commit.
 
@@ -86,6 +93,7 @@ class ProgramReport(msgspec.Struct, frozen=True):
     dropped: dict[str, int] = {}
     errors: list[PipelineError] = []
     has_hidden_topics: bool = False
+    restore: RestoreProgress | None = None  # while it restores state
 
     @property
     def source_topics(self) -> list[str]:

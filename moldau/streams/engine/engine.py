@@ -39,7 +39,9 @@ from moldau.streams.engine.tasks import (
     Subtopology,
 )
 from moldau.streams.engine.topic_formats import TopicFormats
-from moldau.streams.state.internal_formats import Changelog
+from moldau.streams.state.changelog import Changelog
+from moldau.streams.state.memory_budget import MemoryBudget
+from moldau.streams.state.snapshot_manager import Stateful
 
 Partition = tuple[str, int]
 Logs = Mapping[str, Changelog]
@@ -56,7 +58,9 @@ class StreamEngine:
         clock: EngineClock | None = None,
         topic_ids: Mapping[str, str] | None = None,
         formats: TopicFormats | None = None,
+        memory: MemoryBudget | None = None,
     ) -> None:
+        self.memory = memory or MemoryBudget()
         self.formats = formats or TopicFormats(plan)
         self.clock = clock or EngineClock()
         self.topic_ids = topic_ids or {}
@@ -93,12 +97,17 @@ class StreamEngine:
         for table in self.plan.tables.values():
             if table.changelog == log:
                 return Aggregator(table.what).columns_shape
-        return LOOKUP_SHAPE
+        return next((each.what.shape for each in self._operators.values() if each.changelog == log), LOOKUP_SHAPE)
 
-    def states(self) -> dict[Partition, TablePartition | JoinTable]:
+    def states(self) -> dict[Partition, Stateful]:
         """The state that can be snapshotted, by changelog partition."""
         tables = {(table.changelog, partition): table for (_, partition), table in self.tables.items()}
-        return {**tables, **{(self.plan.joins[name].table, at): each for (name, at), each in self._lookups.items()}}
+        operators = {(self.plan.operators[name].changelog, at): each for (name, at), each in self.operators.items()}
+        return {
+            **tables,
+            **operators,
+            **{(self.plan.joins[name].table, at): each for (name, at), each in self._lookups.items()},
+        }
 
     def repartition_partitions(self) -> list[Partition]:
         """The assigned partitions of repartition topics."""
@@ -118,8 +127,16 @@ class StreamEngine:
     def open(self, topic: str, partition: int, times: str, logs: Logs) -> None:
         """Start the task of a partition. `times` is what `times()` returned when its offset was committed.
 
-        Raises StateMismatch.
+        Raises StateMismatch, and what reading `logs` raises; then the task is closed.
         """
+        with self.memory.discarding_on_error():
+            try:
+                self._open(topic, partition, times, logs)
+            except BaseException:
+                self.close(topic, partition)
+                raise
+
+    def _open(self, topic: str, partition: int, times: str, logs: Logs) -> None:
         if topic in self._merges:
             table = self._table(self._merges[topic], partition)
             table.restore(logs[self._merges[topic].changelog], UNKNOWN)
@@ -149,8 +166,10 @@ class StreamEngine:
         for join in self._sides.get(topic, ()):
             self._lookups.pop((join.what.name, partition), None)
         for plan in self.plan.tables.values():
-            if (plan.repartition or plan.source) == topic:
-                self.tables.pop((plan.what.name, partition), None)
+            if (plan.repartition or plan.source) == topic and (
+                table := self.tables.pop((plan.what.name, partition), None)
+            ):
+                table.state.close()
 
     def schema_ids(self, topic: str, partition: int, records: RecordColumns) -> set[int]:
         """The schemas that `formats` must have fetched before `records` are fed: `feed` never asks the registry."""
@@ -177,6 +196,13 @@ class StreamEngine:
             task.commit(now_ms)
             if had_time and budget.is_spent:  # the others come first next time
                 self._tasks = {other: each for other, each in self._tasks.items() if other != place} | {place: task}
+        self.memory.check()
+
+    def committed(self) -> None:
+        """The transaction was committed: queries may see it. Uses no disk, so a rebalance callback may call it."""
+        self.memory.committed()
+        for table in self.tables.values():
+            table.committed()
 
     def backlogged(self) -> list[Partition]:
         """The partitions whose work did not fit into the last commit. They are not `ready` until it is done."""
@@ -241,7 +267,7 @@ class StreamEngine:
     def _operator(self, plan: OperatorPlan, partition: int, logs: Logs) -> OperatorTask:
         flow = self._flow(plan.step, plan.repartition, partition, UNKNOWN, logs)
         policies = [self._policy(plan.inputs[index].root) for index in sorted(plan.inputs)]
-        task = OperatorTask(plan, partition, flow, policies, self.write, self.clock, logs[plan.changelog])
+        task = OperatorTask(plan, partition, flow, policies, self.write, self.clock, logs[plan.changelog], self.memory)
         self.operators[plan.what.name, partition] = task
         return task
 
@@ -273,7 +299,15 @@ class StreamEngine:
         place = (plan.changelog, partition)
         retracts = any(map(needs_retractions, plan.step.next))
         table = TablePartition(
-            Aggregator(plan.what), place, self.write, results, policy, inputs, flow.commit, retracts=retracts
+            Aggregator(plan.what),
+            place,
+            self.write,
+            results,
+            policy,
+            inputs,
+            flow.commit,
+            memory=self.memory,
+            retracts=retracts,
         )
         self.tables[plan.what.name, partition] = table
         return table

@@ -14,7 +14,8 @@ from moldau.streams.dsl.plan import JoinPlan
 from moldau.streams.dsl.topology import REGISTRY_FORMATS
 from moldau.streams.engine.error_handling import NULL_KEY, UNMATCHED, DroppedRecords
 from moldau.streams.engine.topic_formats import TopicFormats
-from moldau.streams.state.internal_formats import Changelog, copied_marker, parse_copied_marker
+from moldau.streams.state.changelog import Changelog
+from moldau.streams.state.internal_formats import copied_marker, parse_copied_marker
 from moldau.streams.state.snapshot_file import PendingSnapshot
 
 LOOKUP_SHAPE = "values by key"

@@ -22,9 +22,11 @@ from moldau.streams.errors import StateMismatch
 from moldau.streams.operators.factory import create_operator
 from moldau.streams.operators.operator import GROUP_KEY, TOPIC, VALUE, InputProgress, Sender
 from moldau.streams.state import shuffle_format
-from moldau.streams.state.internal_formats import Changelog
+from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.keyed_store import KeyedStore
+from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.shuffle_format import CHECKPOINT_KEY, OperatorCheckpoint, ShuffleProgress
+from moldau.streams.state.snapshot_file import PendingSnapshot
 
 _FIRST_PIECE = 4096  # rows
 _EXAMPLES = 5  # of the records that one call drops
@@ -42,11 +44,12 @@ class OperatorTask:
         write: RecordWriter,
         clock: EngineClock,
         log: Changelog,
+        memory: MemoryBudget | None = None,
     ) -> None:
         self.partition = partition
         self.clock = clock
         self.has_idleness = any(policy.source.idle_ms is not None for policy in policies)
-        self.store = KeyedStore()
+        self.store = KeyedStore(memory)
         self._plan = self.plan = plan
         self.has_backlog = False  # the last commit's time was up before its work was done
         self.cancel_calls: Callable[[], None] | None = None  # while it waits for async calls
@@ -56,7 +59,8 @@ class OperatorTask:
         self._policies = policies
         self._write = write
         self._serdes = [ValueSerde(plan.inputs[index].step.value) for index in sorted(plan.inputs)]
-        self._kept = dict(log.pairs).get(CHECKPOINT_KEY)  # the last checkpoint in the changelog
+        self.offset = log.end  # the store includes at least the changelog's records before this offset
+        self._kept = self._restore(log)  # the last checkpoint in the changelog
         stored = shuffle_format.decode_checkpoint(self._kept) if self._kept else OperatorCheckpoint("", UNKNOWN)
         if stored.shape not in ("", plan.what.shape):
             raise StateMismatch(plan.what.name, f"it holds {stored.shape}, and the program {plan.what.shape}")
@@ -64,8 +68,24 @@ class OperatorTask:
         self._partitions = stored.partitions
         self._senders = {Sender(input, at): TimeProgress(shown, shown) for input, at, shown in stored.senders}
         self._is_used = bool(self._kept)
-        self.store.restore(log.pairs)
         self.operator = create_operator(plan.what, self)
+
+    def _restore(self, log: Changelog) -> bytes | None:
+        """Returns the last checkpoint."""
+        kept = None
+        if log.saved is not None:
+            self.store.load_snapshot(log.saved)
+            kept = log.saved.times
+        for batch in log.batches():
+            kept = next((value for key, value in reversed(batch) if key == CHECKPOINT_KEY), kept)
+            self.store.restore(each for each in batch if each[0] != CHECKPOINT_KEY)
+        return kept
+
+    def snapshot(self) -> PendingSnapshot:
+        return self.store.snapshot(self.offset, self._plan.what.shape, self._kept or b"")
+
+    def _reached(self, offset: int) -> None:
+        self.offset = offset + 1
 
     # As a task.
 
@@ -92,15 +112,18 @@ class OperatorTask:
         self.has_backlog, self.cancel_calls = False, None
         progress = self.operator.advance(self._progress(), now_ms)
         self._flow.commit(progress, now_ms)
-        for key, value in self.store.take_changes():
+        changes = self.store.take_changes()
+        for key, value in changes[:-1]:
             self._write(self._plan.changelog, key, value, None, self.partition)
+        for key, value in changes[-1:]:
+            self._write(self._plan.changelog, key, value, None, self.partition, None, self._reached)
         senders = sorted((*sender, each.shown) for sender, each in self._senders.items())
         stored = shuffle_format.encode(
             OperatorCheckpoint(self._plan.what.shape, self.watermark, self._partitions, senders)
         )
         if self._is_used and stored != self._kept:
             self._kept = stored
-            self._write(self._plan.changelog, CHECKPOINT_KEY, stored, None, self.partition)
+            self._write(self._plan.changelog, CHECKPOINT_KEY, stored, None, self.partition, None, self._reached)
 
     def times(self) -> str:
         return ""

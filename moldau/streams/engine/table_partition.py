@@ -21,17 +21,19 @@ from moldau.streams.engine.window_assignment import assign_panes, first_pane, pa
 from moldau.streams.engine.window_view import window_view
 from moldau.streams.errors import StateMismatch
 from moldau.streams.state.aggregate_store import AggregateStore
+from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.closed_windows import ClosedWindow, ClosedWindows
 from moldau.streams.state.internal_formats import (
     SHAPE_KEY,
     TIMES_KEY,
-    Changelog,
     ChangelogFormat,
     SourceTimes,
     TableCheckpoint,
     closing_record,
+    is_metadata,
     restored_checkpoint,
 )
+from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.snapshot_file import PendingSnapshot
 
 logger = logging.getLogger("moldau.streams")
@@ -54,6 +56,7 @@ class TablePartition:
         advanced: Callable[[TimeProgress, int], None] = lambda _progress, _now_ms: None,
         *,
         retracts: bool = False,
+        memory: MemoryBudget | None = None,
     ) -> None:
         """`advanced` gets the progress of the results at the end of each commit, and the time.
 
@@ -63,7 +66,7 @@ class TablePartition:
         self._advanced = advanced
         self.aggregator = aggregator
         self._group = aggregator.what.group
-        self.state = AggregateStore(aggregator)
+        self.state = AggregateStore(aggregator, memory)
         self.times = SourceTimes()  # used if the input is repartitioned
         self.now_ms = 0  # of the last commit
         self.changelog, self.partition = place
@@ -75,7 +78,9 @@ class TablePartition:
         self._new: list[pl.DataFrame] = []
         self._shape_kept = False
         self._closings = ClosedWindows(self._group)
-        self.windows = window_view(self.state, aggregator, self._closings)  # the state, as queries see it
+        self.windows = window_view(self.state, aggregator, self._closings)
+        self.queried = window_view(self.state.view, aggregator, self._closings)  # as of the last commit
+        self.queried_before = UNKNOWN  # `closed_before`, as of the last commit
         self._schedule = EarlySchedule(self._group.early_ms, aggregator.keys) if self._group.early_ms else None
         # Later steps hold the early results only if the earlier runs have sent them.
         self._grouping = aggregator.grouping + (" with early results" if retracts and self._group.early_ms == 0 else "")
@@ -91,20 +96,14 @@ class TablePartition:
 
         Raises StateMismatch.
         """
-        known = {key: value for key, value in log.pairs if key is not None}
-        shape = (known.get(SHAPE_KEY) or b"").decode()
-        if shape and shape != self.aggregator.shape:
-            raise self.mismatch(f"it holds {shape}, and the program {self.aggregator.shape}")
-        self._shape_kept = bool(shape) or log.saved is not None
+        try:
+            known = self._restore_rows(log)
+        except (msgspec.ValidationError, Broken) as error:
+            raise self.mismatch(f"a stored value has another type: {error}") from None
+        self._shape_kept = SHAPE_KEY in known or log.saved is not None
         self.offset = log.end
         stored = restored_checkpoint(known, log.saved.times if log.saved is not None else b"")
         self._check(stored)
-        try:
-            rows = self._format.restored(known.items(), log.saved.frames if log.saved is not None else ())
-            self.aggregator.check(rows)
-        except (msgspec.ValidationError, Broken) as error:
-            raise self.mismatch(f"a stored value has another type: {error}") from None
-        self.state.restore(rows)
         self.times = SourceTimes(stored.expected, stored.shown)
         if stored.final_before is not None:
             self._closings.final_before = stored.final_before
@@ -114,8 +113,34 @@ class TablePartition:
         for window, closing in sorted(stored.revisable.items(), key=lambda each: (each[1].closed_ms, each[0])):
             self._closings.put(window, closing)
         self.closed_before = max([self._closings.final_before, *(window + 1 for window in stored.revisable)])
+        self.queried_before = self.closed_before
         if self._schedule is not None:
             self._schedule.has_all = bool(self.state.windows())
+
+    def _restore_rows(self, log: Changelog) -> dict[bytes, bytes | None]:
+        """Returns the changelog's other records."""
+        if log.saved is not None:
+            if log.saved.spilled:
+                self.state.restore_spilled(log.saved.spilled)
+            for frame in log.saved.frames:
+                self.state.restore(frame)
+        known: dict[bytes, bytes | None] = {}
+        for batch in log.batches():
+            last = {key: value for key, value in batch if key is not None}
+            known.update((key, value) for key, value in last.items() if is_metadata(key))
+            shape = (known.get(SHAPE_KEY) or b"").decode()
+            if shape and shape != self.aggregator.shape:
+                raise self.mismatch(f"it holds {shape}, and the program {self.aggregator.shape}")
+            self.state.restore(*self._format.decode_changes(last))
+        if self.aggregator.what.reduces:  # only now: a value that was overwritten may have an older type
+            for window in self.state.windows():
+                for rows in self.state.slices(window):
+                    self.aggregator.check(rows)
+        self.state.prepare_queries()
+        return known
+
+    def committed(self) -> None:
+        self.queried_before = self.closed_before
 
     def _check(self, stored: TableCheckpoint) -> None:
         if stored.grouping not in (None, self._grouping):
@@ -130,11 +155,8 @@ class TablePartition:
 
     def snapshot(self) -> PendingSnapshot:
         """As of the last commit."""
-        rows = self.state.copy()
         times = msgspec.msgpack.encode(self._checkpoint(self._closings.revisable))
-        return PendingSnapshot(
-            self.offset, self.aggregator.columns_shape, times, lambda: (layers.all() for layers in rows)
-        )
+        return PendingSnapshot(self.offset, self.aggregator.columns_shape, times, *self.state.contents())
 
     def _checkpoint(self, revisable: dict[int, ClosedWindow]) -> TableCheckpoint:
         times, closings, grouping = self.times, self._closings, self._grouping

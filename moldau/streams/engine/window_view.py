@@ -7,6 +7,7 @@ which `combine` merges. That is a separate step because it may run a user's func
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from typing import Any
 
 import numpy as np
 import polars as pl
@@ -15,16 +16,17 @@ from moldau.streams.dsl.windows import Hopping
 from moldau.streams.engine.partial_aggregates import WINDOW, Aggregator
 from moldau.streams.engine.stream_time import FUTURE, UNKNOWN
 from moldau.streams.engine.window_assignment import first_pane, pane_bounds, pane_windows
-from moldau.streams.state.aggregate_store import AggregateStore
+from moldau.streams.state.aggregate_store import AggregateStore, AggregateView
 from moldau.streams.state.closed_windows import ClosedWindows
 
 _ROWS_AT_ONCE = 1 << 20
+_RANGE_ROWS = 1 << 15
 
 
 class WindowView:
     """For tables whose panes are their windows, and for those without windows."""
 
-    def __init__(self, store: AggregateStore, aggregator: Aggregator, closings: ClosedWindows) -> None:
+    def __init__(self, store: AggregateView, aggregator: Aggregator, closings: ClosedWindows) -> None:
         self._store = store
         self._aggregator = aggregator
         self._closings = closings
@@ -38,9 +40,17 @@ class WindowView:
         """One row per group."""
         return self._store.window(start)
 
-    def find(self, start: int, where: pl.Expr) -> pl.DataFrame:
-        """The row of the one group that `where` matches, if any."""
-        return self._store.find(start, where)
+    def slices(self, start: int) -> Iterator[pl.DataFrame]:
+        """The same rows in at least one frame, without loading all that are on disk."""
+        return self._store.slices(start)
+
+    def find(self, start: int, group: Sequence[Any]) -> pl.DataFrame:
+        """The row of one group, if any."""
+        return self._store.find(start, group)
+
+    def between(self, start: int, low: Sequence[Any], high: Sequence[Any], most: int) -> pl.DataFrame:
+        """The first rows with `low <= group < high`; see `AggregateView.range`."""
+        return self._store.range(start, low, high, most)
 
     def rows(self, starts: Sequence[int]) -> Iterator[pl.DataFrame]:
         """The rows of windows, in as few frames as their size allows."""
@@ -73,7 +83,11 @@ class WindowView:
 
     def evict(self, start: int) -> pl.DataFrame:
         """Remove the state of a window that has expired. Returns the removed rows of the store."""
-        return self._store.remove(start)
+        return self._remove(start)
+
+    def _remove(self, pane: int) -> pl.DataFrame:
+        assert isinstance(self._store, AggregateStore)
+        return self._store.remove(pane)
 
     def is_gone(self, pane: int) -> bool:
         """Whether none of a pane's windows can get another result."""
@@ -81,7 +95,7 @@ class WindowView:
 
 
 class HoppingView(WindowView):
-    def __init__(self, store: AggregateStore, aggregator: Aggregator, closings: ClosedWindows) -> None:
+    def __init__(self, store: AggregateView, aggregator: Aggregator, closings: ClosedWindows) -> None:
         super().__init__(store, aggregator, closings)
         assert isinstance(aggregator.what.group.window, Hopping)
         self._window = aggregator.what.group.window
@@ -119,8 +133,23 @@ class HoppingView(WindowView):
     def window(self, start: int) -> pl.DataFrame:
         return self.combine(next(self._each([start])))
 
-    def find(self, start: int, where: pl.Expr) -> pl.DataFrame:
-        return self.combine(self._as(start, [self._store.find(pane, where) for pane in self._panes(start)]))
+    def slices(self, start: int) -> Iterator[pl.DataFrame]:
+        """In ranges of groups, because a group's panes must be merged."""
+        if not any(map(self._store.is_spilled, self._panes(start))):
+            yield self.window(start)
+            return
+        low: Sequence[Any] = ()
+        while (rows := self.between(start, low, (), _RANGE_ROWS + 1)).height > _RANGE_ROWS:
+            yield rows[:-1]
+            low = rows.select(self._aggregator.group).row(-1)
+        yield rows
+
+    def find(self, start: int, group: Sequence[Any]) -> pl.DataFrame:
+        return self.combine(self._as(start, [self._store.find(pane, group) for pane in self._panes(start)]))
+
+    def between(self, start: int, low: Sequence[Any], high: Sequence[Any], most: int) -> pl.DataFrame:
+        panes = [self._store.range(pane, low, high, most) for pane in self._panes(start)]
+        return self.combine(self._as(start, panes)).sort(self._aggregator.group).head(most)
 
     def _each(self, starts: Sequence[int]) -> Iterator[pl.DataFrame]:
         loaded: dict[int, pl.DataFrame] = {}
@@ -161,7 +190,7 @@ class HoppingView(WindowView):
         for pane in self._store.windows():
             windows = pane_windows(self._window, pane)
             if start in windows and not any(map(self._is_whole, reversed(windows))):
-                frames.append(self._store.remove(pane))
+                frames.append(self._remove(pane))
         return pl.concat(frames)
 
     def is_gone(self, pane: int) -> bool:
@@ -169,6 +198,6 @@ class HoppingView(WindowView):
         return not any(start >= final and self._is_whole(start) for start in reversed(pane_windows(self._window, pane)))
 
 
-def window_view(store: AggregateStore, aggregator: Aggregator, closings: ClosedWindows) -> WindowView:
+def window_view(store: AggregateView, aggregator: Aggregator, closings: ClosedWindows) -> WindowView:
     view = HoppingView if isinstance(aggregator.what.group.window, Hopping) else WindowView
     return view(store, aggregator, closings)

@@ -12,7 +12,6 @@ from decimal import Decimal
 from typing import Annotated, Any
 
 import msgspec
-import polars as pl
 
 from moldau.core.base.prometheus import Gauges, Sample
 from moldau.core.protocol.partitioner import partition_of
@@ -42,7 +41,7 @@ class TableView:
 
     def windows(self) -> list[int]:
         """The start times of the queryable windows, in ms."""
-        return sorted({window for table in self._tables() for window in table.windows.starts()})
+        return sorted({window for table in self._tables() for window in table.queried.starts()})
 
     def closed(self) -> int | None:
         """The start of the last closed window, or None."""
@@ -51,7 +50,7 @@ class TableView:
 
     def closed_before(self) -> int:
         """The results of windows that begin earlier are final."""
-        return min((table.closed_before for table in self._tables() if not table.is_idle), default=_NEVER)
+        return min((table.queried_before for table in self._tables() if not table.is_idle), default=_NEVER)
 
     def partitions(self) -> list[int]:
         """The partitions assigned to this process."""
@@ -59,16 +58,11 @@ class TableView:
 
     def get(self, *group: Any, window: int | None = None) -> Row | None:
         """The row of a group, or None. `window` is a window's start; by default the latest window."""
-
-        def is_wanted(names: Sequence[str]) -> pl.Expr:
-            return pl.all_horizontal(pl.col(name) == each for name, each in zip(names, group, strict=True))
-
         start = self._latest() if window is None else window
-        found = (
-            table.aggregator.finish(table.windows.find(start, is_wanted(table.aggregator.group)))
-            for table in self._tables()
-        )
-        return next((_readable(row) for frame in found for row in frame.to_dicts()), None)
+        for table in self._tables():
+            if (found := table.queried.find(start, group)).height:
+                return _readable(table.aggregator.finish(found).row(0, named=True))
+        return None
 
     def rows(self, window: int | None = None, *, by: str = "", first: int = 100, ascending: bool = False) -> list[Row]:
         """The `first` rows of a window, or of a table without windows, in descending order of column `by`.
@@ -78,17 +72,17 @@ class TableView:
         start = self._latest() if window is None else window
         found: list[Row] = []
         for table in self._tables():
-            frame = table.aggregator.finish(table.windows.window(start))
-            if by in frame.columns:
-                frame = frame.sort(by, descending=not ascending, nulls_last=True, maintain_order=True)
-            if not by or by in frame.columns:  # a table may have millions of rows: convert only these
-                frame = frame.head(first)
-            found += [_readable(row) for row in frame.to_dicts()]
-        if by:
-            if found and by not in found[0]:
-                raise ValueError(f"{self._name} has no column {by!r}; it has {', '.join(found[0])}")
-            _sort(found, by, ascending)
-        return found[:first]
+            for parts in table.queried.slices(start) if by else [table.queried.between(start, (), (), first)]:
+                frame = table.aggregator.finish(parts)
+                if by in frame.columns:  # a table may have millions of rows: convert only the first
+                    frame = frame.sort(by, descending=not ascending, nulls_last=True, maintain_order=True).head(first)
+                found += [_readable(row) for row in frame.to_dicts()]
+                if by and found:
+                    if by not in found[0]:
+                        raise ValueError(f"{self._name} has no column {by!r}; it has {', '.join(found[0])}")
+                    _sort(found, by, ascending)
+                del found[first:]
+        return found
 
     def _latest(self) -> int:
         return max(self.windows(), default=0)

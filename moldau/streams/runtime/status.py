@@ -58,6 +58,7 @@ class ProgramStatus:
         return structs.replace(
             self._described,
             state=NodeState.RUNNING if session.is_running and problem is None else waiting,
+            restore=session.restore_progress,
             records_in=dict(session.fed),
             records_out=dict(session.written),
             dropped={reason: count for reason, count in session.dropped.items() if count},

@@ -16,7 +16,7 @@ import math
 import sys
 import time
 from collections import Counter, defaultdict, deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
@@ -36,11 +36,11 @@ from moldau.client.diagnostics.authorization_errors import (
 )
 from moldau.client.diagnostics.permission_check import RequiredAcl, require_permissions
 from moldau.client.errors import Unreachable
-from moldau.client.model import EARLIEST, LATEST
+from moldau.client.model import EARLIEST
 from moldau.client.pipeline.model import PipelineError
+from moldau.client.pipeline.reports import RestoreProgress
 from moldau.client.producer.call_timeout import call_within
 from moldau.core.base.errors import ErrorCode, KafkaError
-from moldau.core.protocol.batch import RecordBatch
 from moldau.streams.columnar.records import RecordColumns, columns
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.topology import calls_functions
@@ -59,8 +59,10 @@ from moldau.streams.runtime.peers import client_id_with_address
 from moldau.streams.runtime.process_identity import ProcessIdentity
 from moldau.streams.runtime.registry_gate import RegistryGate
 from moldau.streams.runtime.rejected_records import PERMANENT, RejectedRecords, fingerprint
-from moldau.streams.state.internal_formats import Changelog
-from moldau.streams.state.snapshot_manager import ChangelogExtent, StateSnapshotManager
+from moldau.streams.runtime.state_restorer import RestoreInterrupted, StateRestorer, pieces
+from moldau.streams.state.memory_budget import MemoryBudget
+from moldau.streams.state.snapshot_manager import StateSnapshotManager
+from moldau.streams.state.state_dir import remove_abandoned_spills
 from moldau.worker.backoff import Backoff
 from moldau.worker.failures import reported_error
 from moldau.worker.shutdown import ShutdownFlag
@@ -143,7 +145,16 @@ class StreamWorker:
             with closing(self._registry), closing(self._user_loop):
                 self._registry.register()
                 self._user_loop.start(lambda: self._stopping.is_requested)
-                self._run(identity)
+                try:
+                    self._run(identity)
+                finally:
+                    self._close_stores()
+
+    def _close_stores(self) -> None:
+        """Not at the end of a session: while the cluster is unreachable, queries still get the last commit."""
+        if self.engine is not None:
+            self.engine.memory.close()
+        remove_abandoned_spills(self.options.directory(self._plan.app))
 
     def _run(self, identity: ProcessIdentity) -> None:
         backoff = Backoff(_FIRST_WAIT_S, _LONGEST_WAIT_S)
@@ -174,8 +185,16 @@ class StreamWorker:
                 if self.session is not None:
                     session.inherit(self.session)
                 self.session = session
+                self._close_stores()
+                memory = MemoryBudget(self.options.memory_bytes, self.options.directory(self._plan.app))
                 engine = StreamEngine(
-                    self._plan, partitions, session.write, EngineClock(once=self._once), ids, self._registry.formats
+                    self._plan,
+                    partitions,
+                    session.write,
+                    EngineClock(once=self._once),
+                    ids,
+                    self._registry.formats,
+                    memory,
                 )
                 engine.clock.budget, engine.clock.user_loop = self._budget, self._user_loop
                 engine.fed.update(session.fed)
@@ -269,6 +288,7 @@ class WorkerSession:
         self._in_transaction = False
         self._fed = False
         self._is_lost = False
+        self._restorer: StateRestorer | None = None
         self._tracer = tracer
         self._span: Span | None = None  # covers the work of the next commit
         self.committed: dict[Partition, int] = {}  # the offsets of the last commit
@@ -291,6 +311,11 @@ class WorkerSession:
     def is_running(self) -> bool:
         """Whether it has its partitions and their state."""
         return self._owns_partitions
+
+    @property
+    def restore_progress(self) -> RestoreProgress | None:
+        restorer = self._restorer
+        return None if restorer is None else restorer.progress
 
     def is_past(self, place: Partition, offset: int) -> bool:
         """Whether this session will not process the record: it has done so, or the partition is another member's."""
@@ -381,6 +406,7 @@ class WorkerSession:
                     self._pause(engine.backlogged())
                     committed()
                     self.has_run = self.has_run or bool(self.committed) or not is_busy
+                    engine.memory.enforce()
                     self._snapshots.take(engine.states)
                     due = time.monotonic() + self._commit_interval_s
                     busy_s = due if is_busy else busy_s
@@ -412,7 +438,9 @@ class WorkerSession:
             self._waiting = {place: at for place, at in self._waiting.items() if place not in ready}
         if not self._parts:
             try:
-                self._parts.extend(piece for part in self._reader.read(_READ_S) for piece in pieces(part))
+                self._parts.extend(
+                    piece for part in self._reader.read(_READ_S) for piece in pieces(part, _PIECE_RECORDS)
+                )
             except OffsetOutOfRange as gone:
                 ((key, first),) = self._reader.offsets([gone.key], EARLIEST).items()
                 logger.warning(
@@ -464,6 +492,7 @@ class WorkerSession:
         self._engine.commit(now_ms)
         if not self._fed and not self._in_transaction:
             self._processed = reached
+            self._engine.committed()
             return False
         if not self._in_transaction:
             self._producer.begin_transaction()
@@ -477,6 +506,7 @@ class WorkerSession:
         ]
         self._send_offsets(positions)
         self._producer.commit_transaction(_REQUEST_TIMEOUT_S)
+        self._engine.committed()
         self.committed = self._processed = reached
         self.written = self._written_before + Counter(self.written_topics)
         self.fed, self.dropped = self._engine.fed.copy(), self._engine.dropped.copy()
@@ -565,47 +595,38 @@ class WorkerSession:
         asked = [TopicPartition(topic, partition) for topic, partition in new]
         known = self._consumer.committed(asked, _REQUEST_TIMEOUT_S)
         times = {place: self._ids.times(place[0], each.metadata or "") for place, each in zip(new, known, strict=True)}
-        logs = {place: [(log, place[1]) for log in self._engine.logs(place[0])] for place in new}
-        state = self._read_changelogs({log for each in logs.values() for log in each})
-        if state is None:
+        offsets = {place: each.offset for place, each in zip(new, known, strict=True)}
+        # A fetch that waits at the end of one changelog delays the next one's.
+        self._restorer = StateRestorer(BulkReader(self._connection, max_wait_ms=10), self._poll_while_restoring)
+        try:
+            with closing(self._restorer):
+                self._restore(self._restorer, times, offsets)
+            self._restorer.log_result()
+        except RestoreInterrupted:
             return
-        first = self._reader.offsets(new, EARLIEST)
-        for place, found in zip(new, known, strict=True):
-            self._engine.open(*place, times[place], {log[0]: state[log] for log in logs[place]})
-            self._waiting[place] = first[place] if found.offset == OFFSET_INVALID else found.offset
-            if self._engine.is_replayed(place[0]):
-                self._waiting[place] = state[place].end
-            self._open.add(place)
+        finally:
+            self._restorer = None
         self._owns_partitions = True
         logger.info("assigned %d partitions of %d topics", len(self._open), len({topic for topic, _ in self._open}))
 
-    def _read_changelogs(self, logs: set[Partition]) -> dict[Partition, Changelog] | None:
-        """Read changelog partitions to their end. Returns None if a rebalance or a stop interrupts."""
-        if not logs:
-            return {}
-        with BulkReader(self._connection) as reader:
-            # A killed process may have left a transaction open before its successor's committed records.
-            ends = reader.offsets(logs, LATEST, with_open=True)
-            first = reader.offsets(logs, EARLIEST)
-            saved = {}
-            for log in logs:
-                extent = ChangelogExtent(reader.topic_id(log[0]), first[log], ends[log])
-                saved[log] = self._snapshots.find(log, extent, self._engine.shape(log[0]))
-            reader.seek({log: first[log] if each is None else each.offset for log, each in saved.items()})
-            # Keep only the last record of a key: a source topic may hold years of changes.
-            latest: dict[Partition, dict[bytes | None, bytes | None]] = {log: {} for log in logs}
-            read = 0
-            while reader.forget_finished(ends):
-                self._consumer.poll(0)
-                if self._stopping.is_requested or self._assigned is not None or self._is_lost:
-                    return None
-                for part in reader.read(_READ_S):
-                    records = [(record.key, record.value) for record in part.records()]
-                    latest[part.topic, part.partition].update(records)
-                    read += len(records)
-        snapshots = sum(each is not None for each in saved.values())
-        logger.info("restored state from %d snapshots and %d records of %d changelogs", snapshots, read, len(logs))
-        return {log: Changelog(list(latest[log].items()), ends[log], saved[log]) for log in logs}
+    def _restore(self, restorer: StateRestorer, times: dict[Partition, str], committed: dict[Partition, int]) -> None:
+        """Open partitions one after the other. Raises RestoreInterrupted; those that are complete stay open."""
+        logs = {place: [(log, place[1]) for log in self._engine.logs(place[0])] for place in committed}
+        state = restorer.changelogs(
+            {log for each in logs.values() for log in each}, self._snapshots, self._engine.shape
+        )
+        first = self._reader.offsets(committed, EARLIEST)
+        for place, offset in committed.items():
+            self._engine.open(*place, times[place], {log[0]: state[log] for log in logs[place]})
+            self._waiting[place] = first[place] if offset == OFFSET_INVALID else offset
+            if self._engine.is_replayed(place[0]):
+                self._waiting[place] = state[place].end
+            self._open.add(place)
+
+    def _poll_while_restoring(self) -> None:
+        self._consumer.poll(0)
+        if self._stopping.is_requested or self._assigned is not None or self._is_lost:
+            raise RestoreInterrupted
 
     def _end(self, *, clean: bool) -> None:
         self._engine.clock.user_loop.cancel()
@@ -631,16 +652,3 @@ def _offset_callback(written: OffsetCallback, refusals: RejectedRecords) -> Call
             written(message.offset() or 0)
 
     return delivered
-
-
-def pieces(part: FetchedPartition, most: int = _PIECE_RECORDS) -> Iterator[FetchedPartition]:
-    """Split a part at batch boundaries into pieces of about `most` records."""
-    position, batches, count = part.position, list[RecordBatch](), 0
-    for batch in part.batches:
-        if batches and count + batch.count > most:
-            upto = batches[-1].next_offset
-            yield part._replace(position=position, next_position=upto, batches=batches)
-            position, batches, count = upto, [], 0
-        batches.append(batch)
-        count += batch.count
-    yield part._replace(position=position, batches=batches)

@@ -1,156 +1,119 @@
-"""The in-memory state store of one aggregation in one partition: parts by group, one layered frame per window.
+"""The state store of one aggregation in one partition: parts by group, one layered frame per window.
 
-A layered frame is like an LSM tree: a small frame of recent changes, and older frames that are each several times
-larger than the next. An update rewrites the small frame and only looks up keys in the others, so its cost barely grows
-with the number of groups. The state depends only on the rows put in, so a changelog of them rebuilds it.
+The state depends only on the rows put in and deleted, so a changelog of them rebuilds it. A change replaces a window's
+layered frame, so queries keep the committed ones without a lock.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from functools import reduce
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import chain
 from typing import Any
 
-import numpy as np
-import numpy.typing as npt
 import polars as pl
 
 from moldau.streams.engine.partial_aggregates import WINDOW, Aggregator
-
-_MIN_LAYER_ROWS = 4096  # rows; a separate layer is not worthwhile for fewer
-_GROWTH_FACTOR = 4  # than the next newer frame
-_INDEX_THRESHOLD = 8  # use the index if a frame has this many times the rows wanted; otherwise a scan is faster
-
-Hashes = npt.NDArray[np.uint64]
+from moldau.streams.state.disk_store import DiskStore
+from moldau.streams.state.layered_frame import LayeredFrame
+from moldau.streams.state.memory_budget import MemoryBudget
+from moldau.streams.state.spilled_rows import SpilledRows, is_sortable, spilled_windows
 
 
-class _Layer:
-    __slots__ = ("_index", "_keys", "rows")
+class AggregateView:
+    """Reads the rows of an aggregation. They are parts, which `Aggregator.finish` turns into results."""
 
-    def __init__(self, rows: pl.DataFrame, keys: Sequence[str]) -> None:
-        self.rows = rows
-        self._keys = keys
-        self._index: tuple[Hashes, npt.NDArray[Any]] | None = None  # sorted key hashes and their row numbers
-
-    def having(self, by: pl.DataFrame, hashes: Hashes) -> pl.DataFrame:
-        """The rows with the keys of `by`. `hashes` are the hashes of those keys, sorted and unique."""
-        rows = self.rows
-        if rows.height > _INDEX_THRESHOLD * len(hashes):
-            if self._index is None:
-                own = _hashes(rows, self._keys)
-                order = own.arg_sort().to_numpy()
-                self._index = own.to_numpy()[order], order
-            known, order = self._index
-            first, after = (np.searchsorted(known, hashes, side) for side in ("left", "right"))
-            there = after > first
-            places = [first[there]]
-            while (there := after > first + len(places)).any():  # other keys with the same hash
-                places.append(first[there] + len(places))
-            rows = rows[order[np.concatenate(places)]]
-        return rows.join(by, on=self._keys, how="semi")
-
-
-def _hashes(rows: pl.DataFrame, keys: Sequence[str]) -> pl.Series:
-    # Equal numbers must hash equally, including 0.0 and -0.0.
-    exact = [pl.col(key) + 0.0 if rows.schema[key].is_float() else pl.col(key) for key in keys]
-    return rows.select(exact).fill_nan(0.0).hash_rows()
-
-
-class LayeredFrame:
-    """Rows by key; a later row replaces an earlier one."""
-
-    __slots__ = ("_keys", "_older", "_recent")
-
-    def __init__(self, empty: pl.DataFrame, keys: Sequence[str]) -> None:
-        self._older: tuple[_Layer, ...] = ()  # the newest last
-        self._recent = empty
-        self._keys = keys
-
-    def change(self, by: pl.DataFrame, merge: Callable[[Sequence[pl.DataFrame]], pl.DataFrame]) -> pl.DataFrame:
-        """Merge rows into those with the same keys, and return the merged rows.
-
-        A polars call costs as much as a thousand rows, and usually the same few keys change repeatedly.
-        """
-        recent = self._recent.join(by, on=self._keys, how="semi") if self._recent.height else self._recent
-        found = recent
-        if self._older and recent.height < by.height:
-            hashes = np.unique(_hashes(by, self._keys).to_numpy())
-            frames = [recent, *(each.having(by, hashes) for each in reversed(self._older))]
-            frames = [frame for frame in frames if frame.height]
-            if len(frames) > 1:
-                found = pl.concat(frames).unique(self._keys, keep="first", maintain_order=True)
-            elif frames:
-                (found,) = frames
-        merged = merge([found, by])
-        if recent.height == self._recent.height:
-            self._recent = merged
-        elif recent.height:
-            self._recent = _replaced(self._recent, merged, self._keys)
-        else:
-            self._recent = pl.concat([self._recent, merged])
-        self._fold()
-        return merged
-
-    def get(self, by: pl.DataFrame) -> pl.DataFrame:
-        """The rows with the keys of `by`."""
-        recent = self._recent.join(by, on=self._keys, how="semi")
-        if not self._older:
-            return recent
-        hashes = np.unique(_hashes(by, self._keys).to_numpy())
-        frames = [recent, *(each.having(by, hashes) for each in reversed(self._older))]
-        return pl.concat(frames).unique(self._keys, keep="first")
-
-    def put(self, rows: pl.DataFrame) -> None:
-        """Add rows, or replace those with the same keys."""
-        self._recent = _replaced(self._recent, rows, self._keys)
-        self._fold()
-
-    def _fold(self) -> None:
-        if self._recent.height <= _MIN_LAYER_ROWS:
-            return
-        rows, older = self._recent, list(self._older)
-        while older and older[-1].rows.height < _GROWTH_FACTOR * rows.height:
-            rows = _replaced(older.pop().rows, rows, self._keys)
-        # In this order: queries of other threads read `_recent` first.
-        self._older = (*older, _Layer(rows, self._keys))
-        self._recent = self._recent.clear()
-
-    def all(self) -> pl.DataFrame:
-        recent = self._recent
-        newest_last = [*(each.rows for each in self._older), recent]
-        return reduce(lambda older, newer: _replaced(older, newer, self._keys), newest_last)
-
-    def find(self, where: pl.Expr) -> pl.DataFrame:
-        """The row of the one key that `where` matches, if any."""
-        found = self._recent.filter(where)
-        for each in reversed(self._older):
-            if found.height:
-                break
-            found = each.rows.filter(where)
-        return found
-
-    def size(self) -> int:
-        """Bytes, estimated."""
-        return int(self._recent.estimated_size() + sum(each.rows.estimated_size() for each in self._older))
-
-    def copy(self) -> LayeredFrame:
-        """An independent copy. It is cheap because frames are immutable."""
-        found = LayeredFrame(self._recent, self._keys)
-        found._older = self._older
-        return found
-
-
-def _replaced(older: pl.DataFrame, newer: pl.DataFrame, keys: Sequence[str]) -> pl.DataFrame:
-    if not older.height:
-        return newer
-    return pl.concat([older.join(newer, on=keys, how="anti"), newer])
-
-
-class AggregateStore:
-    def __init__(self, aggregator: Aggregator) -> None:
+    def __init__(self, aggregator: Aggregator, empty: pl.DataFrame, windows: dict[int, LayeredFrame]) -> None:
         self._aggregator = aggregator
-        self._empty = pl.DataFrame(schema=aggregator.schema)
-        self._windows: dict[int, LayeredFrame] = {}
+        self._empty = empty
+        self._windows = windows
+
+    def __contains__(self, window: int) -> bool:
+        return window in self._windows
+
+    def windows(self) -> list[int]:
+        """The start times of the stored windows."""
+        return sorted(self._windows)
+
+    def size(self, window: int) -> int:
+        """The bytes of a window, estimated."""
+        return self._windows[window].size()
+
+    def is_spilled(self, window: int) -> bool:
+        layers = self._windows.get(window)
+        return layers is not None and layers.spilled is not None
+
+    def window(self, start: int) -> pl.DataFrame:
+        """All rows of a window at once. `slices` needs less memory."""
+        layers = self._windows.get(start)
+        return layers.all() if layers else self._empty
+
+    def slices(self, start: int) -> Iterator[pl.DataFrame]:
+        """The rows of a window, in at least one frame and in any order."""
+        layers = self._windows.get(start)
+        return layers.slices() if layers else iter([self._empty])
+
+    def get(self, keys: pl.DataFrame) -> pl.DataFrame:
+        """The stored rows of some groups and windows. `keys` may have duplicates and further columns."""
+        found = [layers.get(rows) for window, rows in _by_window(keys) if (layers := self._windows.get(window))]
+        return pl.concat([self._empty, *found])
+
+    def find(self, window: int, group: Sequence[Any]) -> pl.DataFrame:
+        """The row of one group in a window, if any. Raises ValueError for the wrong number of values."""
+        if len(group) != len(self._aggregator.group):
+            raise ValueError(f"a key needs a value for each of {', '.join(self._aggregator.group)}")
+        layers = self._windows.get(window)
+        if layers is None or (key := self._key([*group, window])) is None:
+            return self._empty
+        return layers.get(key)
+
+    def range(self, window: int, start: Sequence[Any] = (), stop: Sequence[Any] = (), most: int = 100) -> pl.DataFrame:
+        """The first rows of a window with `start <= group < stop`, in the order of the groups.
+
+        A bound has values for the first columns of the group, and is open if it has none. Raises ValueError.
+        """
+        names = self._aggregator.group
+        low, high = self._key(start), self._key(stop)
+        if low is None or high is None or max(len(start), len(stop)) > len(names):
+            raise ValueError(f"the bounds of a range must be values of {', '.join(names)}")
+        if (layers := self._windows.get(window)) is None:
+            return self._empty
+        below = _less(high) if stop else pl.lit(True)
+        wanted = below & ~_less(low)
+        is_sorted = is_sortable([self._empty.schema[name] for name in names])
+        found = self._empty
+        for frame in layers.copy(spilled=not is_sorted).slices(wanted):
+            found = pl.concat([found, frame]).bottom_k(most, by=names)
+        taken = 0
+        for stored, current in layers.spilled_from(low if start else None) if is_sorted else ():
+            found = pl.concat([found, current.filter(wanted)])
+            taken += current.height
+            if taken >= most or not stored.tail(1).filter(below).height:
+                break
+        return found.sort(names).head(most)
+
+    def _key(self, values: Sequence[Any]) -> pl.DataFrame | None:
+        """A row of the first key columns, or None if they cannot hold the values."""
+        pairs = zip(self._aggregator.keys, values, strict=False)
+        try:
+            key = pl.DataFrame([pl.Series(name, [value], self._empty.schema[name]) for name, value in pairs])
+        except (TypeError, ValueError, OverflowError, pl.exceptions.PolarsError):
+            return None
+        return None if any(column.null_count() for column in key) else key
+
+
+class AggregateStore(AggregateView):
+    """Its own reads see uncommitted changes. `view` is the state as of the last commit, for other threads."""
+
+    def __init__(self, aggregator: Aggregator, budget: MemoryBudget | None = None) -> None:
+        super().__init__(aggregator, pl.DataFrame(schema=aggregator.schema), {})
+        self.view = AggregateView(aggregator, self._empty, {})
+        self.memory_bytes = 0
+        self._budget = budget
+        self._is_changed = False  # since the last commit
+        self._disk: DiskStore | None = None
+        self._dropped: list[SpilledRows] = []  # still on disk
+        if budget is not None:
+            budget.add(self)
 
     def merge(self, parts: pl.DataFrame) -> pl.DataFrame:
         """Merge the parts of a batch and return the new state of their groups. If it raises, nothing has changed."""
@@ -166,59 +129,126 @@ class AggregateStore:
         if begun:
             # In one call: after a pause of the program, thousands of windows may begin and end in a batch.
             merged = self._aggregator.merge([self._empty, *begun])
-            for window, rows in _by_window(merged):
-                self._layers(window).put(rows)
+            self.put(merged)
             changed.append(merged)
         self._windows.update(updated)
+        self._is_changed = True
         return changed[0] if len(changed) == 1 else pl.concat([self._empty, *changed])
 
-    def get(self, keys: pl.DataFrame) -> pl.DataFrame:
-        """The stored rows of some groups and windows. `keys` may have duplicates and further columns."""
-        found = [self._windows[window].get(rows) for window, rows in _by_window(keys) if window in self._windows]
-        return pl.concat([self._empty, *found])
-
-    def restore(self, rows: pl.DataFrame) -> None:
-        """Load changelog rows without merging: the last row of a group wins."""
-        rows = rows.unique(self._aggregator.keys, keep="last")
+    def put(self, rows: pl.DataFrame) -> None:
+        """Add rows with distinct keys, or replace those with the same keys."""
         for window, part in _by_window(rows):
-            self._layers(window).put(part)
+            self._changing(window).put(part)
 
-    def copy(self) -> list[LayeredFrame]:
-        """All rows as they are now, for another thread."""
-        return [layers.copy() for layers in self._windows.values()]
+    def delete(self, keys: pl.DataFrame) -> None:
+        """Remove the rows of some groups and windows. `keys` may have duplicates and further columns."""
+        keys = keys.select(self._aggregator.keys).filter(pl.col(WINDOW).is_in(list(self._windows)))
+        for window, part in _by_window(keys.unique()):
+            layers = self._changing(window)
+            layers.delete(part)
+            if layers.is_empty():
+                self._pop(window)
 
     def drop(self, before: int) -> pl.DataFrame:
         """Remove the windows that start before a time, and return their rows."""
         gone = sorted(window for window in self._windows if window < before)
-        frames = [self._windows.pop(window).all() for window in gone]
+        frames = [self._pop(window).all() for window in gone]
         return pl.concat(frames) if frames else self._empty
 
     def remove(self, window: int) -> pl.DataFrame:
         """Remove one window and return its rows."""
-        return self._windows.pop(window).all() if window in self._windows else self._empty
+        return self._pop(window).all() if window in self._windows else self._empty
 
-    def size(self, window: int) -> int:
-        """The bytes of a window, estimated."""
-        return self._windows[window].size()
-
-    def __contains__(self, window: int) -> bool:
-        return window in self._windows
-
-    def windows(self) -> list[int]:
-        """The start times of the stored windows."""
-        return sorted(self._windows)
-
-    def window(self, start: int) -> pl.DataFrame:
-        return self._windows[start].all() if start in self._windows else self._empty
-
-    def find(self, start: int, where: pl.Expr) -> pl.DataFrame:
-        """The row of the one group in a window that `where` matches, if any."""
-        return self._windows[start].find(where) if start in self._windows else self._empty
-
-    def _layers(self, window: int) -> LayeredFrame:
-        if window not in self._windows:
-            self._windows[window] = LayeredFrame(self._empty, self._aggregator.keys)
+    def _changing(self, window: int) -> LayeredFrame:
+        known = self._windows.get(window)
+        self._windows[window] = known.copy() if known else LayeredFrame(self._empty, self._aggregator.keys)
+        self._is_changed = True
         return self._windows[window]
+
+    def _pop(self, window: int) -> LayeredFrame:
+        layers = self._windows.pop(window)
+        self._is_changed = True
+        if layers.spilled is not None:
+            self._dropped.append(layers.spilled)
+        return layers
+
+    # Restoring, committing and spilling.
+
+    def restore(self, rows: pl.DataFrame, deleted: pl.DataFrame | None = None) -> None:
+        """Apply committed changes to distinct keys, and spill if the budget is exceeded."""
+        self.put(rows)
+        if deleted is not None and deleted.height:
+            self.delete(deleted)
+        self._publish()
+        if self._budget is not None:
+            self._budget.enforce()
+
+    def restore_spilled(self, directory: str) -> None:
+        """Start from the directory of a snapshot."""
+        disk = self._open_disk(directory)
+        for window, size in spilled_windows(disk):
+            self._changing(window).spilled = SpilledRows(disk, self._aggregator, window, size)
+        self._publish()
+
+    def committed(self) -> None:
+        if self._is_changed:
+            self._publish()
+            self.prepare_queries()
+
+    def prepare_queries(self) -> None:
+        """Index large frames now, so that no query waits for that."""
+        for layers in self._windows.values():
+            layers.prepare_queries()
+
+    def _publish(self) -> None:
+        self._is_changed = False
+        self.view._windows = self._windows.copy()
+        self.memory_bytes = sum(layers.memory_bytes() for layers in self._windows.values())
+
+    def spill(self) -> None:
+        if self._is_changed or not (self.memory_bytes or self._dropped):
+            return
+        disk = self._open_disk()
+        while self._dropped:
+            self._dropped.pop().drop()
+        loaded = [(window, layers) for window, layers in sorted(self._windows.items()) if layers.memory_bytes()]
+        targets = [layers.spilled or SpilledRows(disk, self._aggregator, window) for window, layers in loaded]
+        for target, (_, layers) in zip(targets, loaded, strict=True):
+            target.size = layers.size()
+        rows = (target.entries(layers.in_memory()) for target, (_, layers) in zip(targets, loaded, strict=True))
+        if targets:
+            disk.write(chain(chain.from_iterable(rows), (target.size_entry() for target in targets)))
+        for target, (window, _) in zip(targets, loaded, strict=True):
+            self._windows[window] = LayeredFrame(self._empty, self._aggregator.keys, target)
+        self._publish()
+
+    def contents(self) -> tuple[Callable[[], Iterable[pl.DataFrame]], DiskStore | None]:
+        """For a snapshot right after a commit: the rows, for another thread, or else the disk store that has them."""
+        self.committed()
+        if self._disk is not None:
+            self.spill()
+            return tuple, self._disk
+        windows = list(self._windows.values())
+        return lambda: chain.from_iterable(layers.slices() for layers in windows), None
+
+    def close(self) -> None:
+        if self._budget is not None:
+            self._budget.remove(self)
+
+    def _open_disk(self, copied: str = "") -> DiskStore:
+        if self._disk is None:
+            assert self._budget is not None
+            self._disk = self._budget.open_disk(self, copied)
+        return self._disk
+
+
+def _less(bound: pl.DataFrame) -> pl.Expr:
+    """Whether the first columns of a row sort before the one row of `bound`."""
+    less = pl.lit(False)
+    for column in reversed(bound.get_columns()):
+        own, value = pl.col(column.name), pl.lit(column).first()
+        less = (own < value) | ((own == value) & less)
+    return less
 
 
 def _by_window(rows: pl.DataFrame) -> list[tuple[int, pl.DataFrame]]:

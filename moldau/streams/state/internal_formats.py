@@ -20,8 +20,8 @@ r"""The record formats of changelog and repartition topics, in msgpack.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any, NamedTuple
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
 
 import msgspec
 import polars as pl
@@ -31,7 +31,6 @@ from moldau.streams.dsl.schema import FieldType
 from moldau.streams.engine.partial_aggregates import Aggregator
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress, combined_progress
 from moldau.streams.state.closed_windows import ClosedWindow
-from moldau.streams.state.snapshot_file import LoadedSnapshot
 
 TIMES_KEY = msgspec.msgpack.encode("times")
 SHAPE_KEY = msgspec.msgpack.encode("shape")
@@ -72,16 +71,6 @@ _checkpoint = msgspec.msgpack.Decoder(TableCheckpoint | tuple[int, dict[int, int
 _closing = msgspec.msgpack.Decoder(ClosedWindow)
 _carried = msgspec.msgpack.Decoder(JoinRecord)
 
-Pair = tuple[bytes | None, bytes | None]
-
-
-class Changelog(NamedTuple):
-    """The records of a changelog partition up to `end`, and the snapshot that they follow."""
-
-    pairs: Sequence[Pair]
-    end: int = 0
-    saved: LoadedSnapshot | None = None
-
 
 class ChangelogFormat:
     """The records of one aggregation's changelog."""
@@ -105,28 +94,23 @@ class ChangelogFormat:
         for row in state.select(self._aggregator.keys).iter_rows():
             yield _encode((row[-1], *row[:-1]))
 
-    def restored(
-        self, records: Iterable[tuple[bytes, bytes | None]], saved: Sequence[pl.DataFrame] = ()
-    ) -> pl.DataFrame:
-        """The state rows from a whole changelog, or from a snapshot (`saved`) and the records after it."""
-        last = {key: value for key, value in records if not _is_text(key)}
-        rows, gone = [], []
-        for key, value in last.items():
+    def decode_rows(self, records: Iterable[tuple[bytes, bytes]]) -> pl.DataFrame:
+        rows = []
+        for key, value in records:
             window, *group = self._key.decode(key)
-            if value is None:
-                gone.append((*group, window))
-            else:
-                rows.append((*group, window, *self._value.decode(value)))
-        found = pl.DataFrame(rows, schema=self._aggregator.schema, orient="row")
-        if not saved:
-            return found
-        keys = self._aggregator.keys
-        removed = pl.DataFrame(gone, schema={key: self._aggregator.schema[key] for key in keys}, orient="row")
-        touched = pl.concat([found.select(keys), removed])
-        return pl.concat([*(frame.join(touched, on=keys, how="anti") for frame in saved), found])
+            rows.append((*group, window, *self._value.decode(value)))
+        return pl.DataFrame(rows, schema=self._aggregator.schema, orient="row")
+
+    def decode_changes(self, records: Mapping[bytes, bytes | None]) -> tuple[pl.DataFrame, pl.DataFrame]:
+        """The rows that changelog records put, and the keys that they delete."""
+        own = [each for each in records.items() if not is_metadata(each[0])]
+        gone = [(*key[1:], key[0]) for key in (self._key.decode(key) for key, value in own if value is None)]
+        keys = {name: self._aggregator.schema[name] for name in self._aggregator.keys}
+        rows = self.decode_rows((key, value) for key, value in own if value is not None)
+        return rows, pl.DataFrame(gone, schema=keys, orient="row")
 
 
-def _is_text(key: bytes) -> bool:
+def is_metadata(key: bytes) -> bool:
     """Whether a key is a short msgpack string. The keys of rows are arrays."""
     return key[0] >> 5 == 0b101
 
@@ -139,7 +123,7 @@ def restored_checkpoint(records: Mapping[bytes, bytes | None], saved: bytes) -> 
     """The checkpoint of a snapshot, updated by the changelog's records after it."""
     revisable = _decode_checkpoint(saved).revisable
     for key, value in records.items():
-        if _is_text(key) and key not in (TIMES_KEY, SHAPE_KEY):
+        if is_metadata(key) and key not in (TIMES_KEY, SHAPE_KEY):
             window = int(msgspec.msgpack.decode(key).removeprefix(_CLOSED))
             if value is None:
                 revisable.pop(window, None)

@@ -13,26 +13,56 @@ Times are as `time_key` writes them.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from itertools import count
+from collections.abc import Callable, Iterable, Iterator
+from itertools import count, islice
 
+import polars as pl
+
+from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.ordered_map import OrderedMap
+from moldau.streams.state.snapshot_file import LoadedSnapshot, PendingSnapshot
 
 PIECE_BYTES = 1 << 19  # half of the default limit for a record
 _VALUE, _AFTER_VALUES = b"k", b"l"
 _PIECE, _EXPIRY, _DUE, _MARKER = b"p", b"e", b"x", b"m"
+_SNAPSHOT_ROWS = 1 << 13  # per frame, so that other threads get the GIL in between
+_SNAPSHOT_BYTES = 8 << 20
+
+
+class KeyedView:
+    """A store as of its last commit, for any thread."""
+
+    def __init__(self, entries: OrderedMap) -> None:
+        self._map = entries
+
+    def get(self, key: bytes) -> bytes | None:
+        with self._map.lock:
+            value = self._map.committed_get(_VALUE + key)
+            return None if value is None else _whole(self._map.committed_get, key, value)
+
+    def range(
+        self, start: bytes, stop: bytes | None = None, *, reverse: bool = False, most: int = 100
+    ) -> list[tuple[bytes, bytes]]:
+        """The first `most` entries with `start <= key < stop`. It takes about 0.1 s per million keys in memory."""
+        with self._map.lock:
+            found = self._map.committed_items(*_bounds(start, stop), reverse, most)
+            return [(key[1:], _whole(self._map.committed_get, key[1:], value)) for key, value in found]
 
 
 class KeyedStore:
-    """Reads see uncommitted writes. After an aborted transaction the store is discarded and restored again."""
+    """Reads see uncommitted writes. After an aborted transaction the store is discarded and restored again.
 
-    def __init__(self) -> None:
-        self._map = OrderedMap()
+    Without a `budget` it never spills. If it is not `logged`, nobody takes its changes: another topic restores it.
+    """
+
+    def __init__(self, budget: MemoryBudget | None = None, *, logged: bool = True) -> None:
+        self._map = OrderedMap(budget, logged=logged)
         self._is_plain = True  # no key has pieces or an expiry
+        self.view = KeyedView(self._map)
 
     def get(self, key: bytes) -> bytes | None:
         value = self._map.get(_VALUE + key)
-        return value if self._is_plain or value is None else self._whole(key, value)
+        return value if self._is_plain or value is None else _whole(self._map.get, key, value)
 
     def get_many(self, keys: Iterable[bytes]) -> list[bytes | None]:
         if self._is_plain:
@@ -60,21 +90,22 @@ class KeyedStore:
         self._map.delete(_VALUE + key)
 
     def range(self, start: bytes, stop: bytes | None = None, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
-        """The entries with `start <= key < stop`. Changes meanwhile are allowed; new keys may be missed."""
-        get = self._map.get
-        for key in self._map.keys(_VALUE + start, _AFTER_VALUES if stop is None else _VALUE + stop, reverse):
-            if (value := get(key)) is not None:
-                yield key[1:], value if self._is_plain else self._whole(key[1:], value)
+        """The entries with `start <= key < stop`. Do not keep the iterator beyond the commit.
+
+        Changes meanwhile are allowed; new keys may be missed.
+        """
+        for key, value in self._map.items(*_bounds(start, stop), reverse):
+            yield key[1:], value if self._is_plain else _whole(self._map.get, key[1:], value)
 
     def delete_range(self, start: bytes, stop: bytes | None = None) -> None:
-        for key in self._map.keys(_VALUE + start, _AFTER_VALUES if stop is None else _VALUE + stop):
+        for key, _ in self._map.items(*_bounds(start, stop)):
             self.delete(key[1:])
 
     def expire(self, time: int) -> list[tuple[bytes, bytes]]:
         """Delete and return the entries with `expires_ms <= time`. Until this call, they can still be read."""
         expired = []
         until = time_key(time)
-        for due in () if self._is_plain else self._map.keys(_DUE, _DUE + time_key(time + 1)):
+        for due, _ in () if self._is_plain else self._map.items(_DUE, _DUE + time_key(time + 1)):
             key = due[9:]
             expiry = (self._map.get(_EXPIRY + key) or b"")[:8]
             if expiry <= until:
@@ -86,23 +117,34 @@ class KeyedStore:
                 self._map.put(_EXPIRY + key, expiry + expiry)
         return expired
 
-    def take_changes(self) -> Iterable[tuple[bytes, bytes | None]]:
+    def take_changes(self) -> list[tuple[bytes, bytes | None]]:
         """The changelog records for what has changed since the last call."""
         return self._map.take_changes()
 
+    def committed(self) -> None:
+        """Show the changes to `view`, and allow them to spill. The budget does this after each transaction."""
+        self._map.committed()
+
     def restore(self, records: Iterable[tuple[bytes | None, bytes | None]]) -> None:
-        """Apply changelog records."""
+        """Apply a batch of changelog records."""
         self._map.restore(records)
         self._is_plain = self._map.get(_MARKER) is None
 
+    def load_snapshot(self, saved: LoadedSnapshot) -> None:
+        if saved.spilled:
+            self._map.open_disk(saved.spilled)
+            self.restore(())
+        for frame in saved.frames:
+            for rows in frame.iter_slices(_SNAPSHOT_ROWS):
+                self.restore(zip(rows["key"].to_list(), rows["value"].to_list(), strict=True))
+
+    def snapshot(self, offset: int, shape: str, times: bytes = b"") -> PendingSnapshot:
+        """As of the last commit. `times` is the owner's, and comes back in the `LoadedSnapshot`."""
+        values, disk = self._map.contents()
+        return PendingSnapshot(offset, shape, times, lambda: _frames(values), disk)
+
     def close(self) -> None:
         self._map.close()
-
-    def _whole(self, key: bytes, first: bytes) -> bytes:
-        pieces = [first]
-        while len(pieces[-1]) == PIECE_BYTES:
-            pieces.append(self._map.get(_piece_key(key, len(pieces))) or b"")
-        return b"".join(pieces)
 
     def _delete_pieces(self, key: bytes) -> None:
         if len(self._map.get(_VALUE + key) or b"") == PIECE_BYTES:
@@ -124,6 +166,33 @@ class KeyedStore:
         if expiry is not None:
             self._map.put(_DUE + expiry + key, b"")
             self._map.put(_EXPIRY + key, expiry + expiry)
+
+
+def _bounds(start: bytes, stop: bytes | None) -> tuple[bytes, bytes]:
+    return _VALUE + start, _AFTER_VALUES if stop is None else _VALUE + stop
+
+
+def _whole(get: Callable[[bytes], bytes | None], key: bytes, first: bytes) -> bytes:
+    if len(first) != PIECE_BYTES:
+        return first
+    pieces = [first]
+    while len(pieces[-1]) == PIECE_BYTES:
+        pieces.append(get(_piece_key(key, len(pieces))) or b"")
+    return b"".join(pieces)
+
+
+def _frames(values: dict[bytes, bytes | None]) -> Iterator[pl.DataFrame]:
+    entries = iter(values.items())
+    while True:
+        rows, size = [], 0
+        for entry in islice(entries, _SNAPSHOT_ROWS):
+            rows.append(entry)
+            size += len(entry[1] or b"")
+            if size > _SNAPSHOT_BYTES:
+                break
+        if not rows:
+            return
+        yield pl.DataFrame(rows, schema={"key": pl.Binary, "value": pl.Binary}, orient="row")
 
 
 def _piece_key(key: bytes, number: int) -> bytes:

@@ -1,65 +1,234 @@
-"""An ordered map of byte strings that tracks its changes."""
+"""An ordered map of byte strings that tracks its changes, and spills to disk when its memory budget says so.
+
+_before    what this transaction has replaced in `_values`; queries read it
+_values    everything since the last spill; None hides an entry on disk
+_disk      everything until the last spill
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+import heapq
+from collections.abc import Callable, Iterable, Iterator
+from enum import Enum
+from itertools import islice
+from threading import RLock
 
+from moldau.streams.state.disk_store import DiskStore
+from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.sorted_keys import SortedKeys
 
-_FIRST_READ, _LARGEST_READ = 16, 4096  # keys of a range at a time
+_FIRST_READ, _LARGEST_READ = 8, 4096  # keys of a range at a time
+_ENTRY_BYTES = 170  # two bytes objects, a slot of a dict that may be growing, and one of the index
+_SKIPS_MAX = 1024
+
+Entry = tuple[bytes, bytes]
+
+
+class _Absent(Enum):
+    KEY = 0
+
+
+_ABSENT = _Absent.KEY
+_Stored = bytes | None | _Absent
 
 
 class OrderedMap:
-    def __init__(self) -> None:
-        self._values: dict[bytes, bytes] = {}
-        self._sorted: SortedKeys | None = None  # built by the first range
-        self._before: dict[bytes, bytes | None] = {}  # the earlier value of each changed key
-        self.get = self._values.get
+    """For one thread, except for `committed_get` and `committed_items`. `logged`: its owner calls `take_changes`."""
+
+    def __init__(self, budget: MemoryBudget | None = None, *, logged: bool = True) -> None:
+        self.memory_bytes = 0
+        self.lock = RLock()  # held by queries, and while what they see changes
+        self._budget = budget
+        self._is_logged = logged
+        self._values: dict[bytes, bytes | None] = {}
+        self._sorted: SortedKeys | None = None  # the keys that have a value in `_values`; built by the first range
+        self._before: dict[bytes, _Stored] = {}
+        self._taken: dict[bytes, _Stored] = {}  # `_before`, between `take_changes` and the commit
+        self._disk: DiskStore | None = None
+        self._skips: dict[bytes, bytes] = {}  # from a range's start up to this key, `_values` hides all of the disk
+        self.get: Callable[[bytes], bytes | None] = self._values.get
+        if budget is not None:
+            budget.add(self)
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
-        return list(map(self._values.get, keys))
+        values = self._values
+        if self._disk is None:
+            return list(map(values.get, keys))
+        spilled = iter(self._disk.get_many([key for key in keys if key not in values]))
+        return [values[key] if key in values else next(spilled) for key in keys]
 
     def put(self, key: bytes, value: bytes) -> None:
-        old = self._values.get(key)
+        old = self._values.get(key, _ABSENT)
         self._before.setdefault(key, old)
         self._values[key] = value
-        if old is None and self._sorted is not None:
+        if self._sorted is not None and (old is _ABSENT or old is None):
             self._sorted.add(key)
 
     def delete(self, key: bytes) -> None:
-        if (old := self._values.pop(key, None)) is not None:
-            self._before.setdefault(key, old)
-            if self._sorted is not None:
-                self._sorted.remove(key)
+        if self.get(key) is None:
+            return
+        old = self._values.get(key, _ABSENT)
+        self._before.setdefault(key, old)
+        if self._disk is None:
+            del self._values[key]
+        else:
+            self._values[key] = None
+        if self._sorted is not None and old is not _ABSENT:
+            self._sorted.remove(key)
 
-    def keys(self, start: bytes, stop: bytes, reverse: bool = False) -> Iterator[bytes]:
-        """The keys of a range. Some may have been deleted since they were read."""
+    def items(self, start: bytes, stop: bytes, reverse: bool = False) -> Iterator[Entry]:
+        """The entries of a range. The iterator must not outlive the transaction."""
+        if self._sorted is None:
+            self._sorted = SortedKeys(key for key, value in self._values.items() if value is not None)
+        read, get = self._sorted.last if reverse else self._sorted.first, self._values.get
         most = _FIRST_READ
         while True:
-            if self._sorted is None:
-                self._sorted = SortedKeys(self._values)
-            keys = self._sorted.last(start, stop, most) if reverse else self._sorted.first(start, stop, most)
-            yield from keys
+            keys = read(start, stop, most)
+            if self._disk is None:
+                for key in keys:
+                    if (value := get(key)) is not None:
+                        yield key, value
+            else:
+                spilled = self._spilled(self._disk, start, stop, reverse, most)
+                keys = sorted([*keys, *spilled], reverse=reverse)[:most]
+                for key in keys:
+                    if (value := get(key, spilled.get(key))) is not None:
+                        yield key, value
             if len(keys) < most:
                 return
             start, stop = (start, keys[-1]) if reverse else (keys[-1] + b"\0", stop)
             most = min(4 * most, _LARGEST_READ)
 
+    def _spilled(self, disk: DiskStore, start: bytes, stop: bytes, reverse: bool, most: int) -> dict[bytes, bytes]:
+        """The first entries on disk that are not hidden.
+
+        A time index is read from its start at each commit, and must not step over the same deleted entries each time.
+        """
+        begin = start if reverse else self._skips.get(start, start)
+        found: dict[bytes, bytes] = {}
+        hidden = None
+        for key, value in disk.seek(begin, stop, reverse) if begin < stop else ():
+            if key not in self._values:
+                found[key] = value
+                if len(found) == most:
+                    break
+            elif not found:
+                hidden = key
+        if hidden is not None and not reverse:
+            if len(self._skips) >= _SKIPS_MAX:
+                self._skips.clear()
+            self._skips[start] = hidden + b"\0"
+        return found
+
     def take_changes(self) -> list[tuple[bytes, bytes | None]]:
-        before, self._before = self._before, {}
-        get = self._values.get
-        return [(key, new) for key, old in before.items() if (new := get(key)) != old]
+        """What has changed since the last call."""
+        with self.lock:
+            self._taken, self._before = self._before, {}
+        changes: list[tuple[bytes, bytes | None]] = []
+        get, grown = self._values.get, 0
+        for key, old in self._taken.items():
+            new = get(key, _ABSENT)
+            if new == old:
+                continue
+            if new is _ABSENT:
+                grown -= _ENTRY_BYTES + len(key)
+                new = None
+            elif old is _ABSENT:
+                grown += _ENTRY_BYTES + len(key)
+            grown += (len(new) if new else 0) - (len(old) if old and old is not _ABSENT else 0)
+            changes.append((key, new))
+        self.memory_bytes += grown
+        return changes
+
+    def committed(self) -> None:
+        if self._before and not self._is_logged:
+            self.take_changes()
+        if self._taken:
+            with self.lock:
+                self._taken = {}
+
+    def committed_get(self, key: bytes) -> bytes | None:
+        with self.lock:
+            value = self._committed(key)
+            if value is not _ABSENT:
+                return value
+            return None if self._disk is None else self._disk.get_many([key])[0]
+
+    def committed_items(self, start: bytes, stop: bytes, reverse: bool, most: int) -> list[Entry]:
+        """Scans the keys in memory, because their index belongs to the processing thread."""
+        with self.lock:
+            keys = {
+                key for each in (self._values, self._before, self._taken) for key in list(each) if start <= key < stop
+            }
+            known = {key: value for key in keys if (value := self._committed(key)) is not _ABSENT}
+            found = [(key, value) for key, value in known.items() if value is not None]
+            if self._disk is not None:
+                found += islice((each for each in self._disk.scan(start, stop, reverse) if each[0] not in known), most)
+        return heapq.nlargest(most, found) if reverse else heapq.nsmallest(most, found)
+
+    def _committed(self, key: bytes) -> _Stored:
+        value = self._values.get(key, _ABSENT)  # first, because `put` changes it last
+        return self._taken.get(key, self._before.get(key, value))
 
     def restore(self, records: Iterable[tuple[bytes | None, bytes | None]]) -> None:
+        """Apply committed changes, and spill if the budget is exceeded."""
         self._sorted = None
+        values, grown = self._values, 0
         for key, value in records:
             if key is None:
                 continue
-            if value is None:
-                self._values.pop(key, None)
+            if key in values:
+                grown -= _ENTRY_BYTES + len(key) + len(values[key] or b"")
+            if value is None and self._disk is None:
+                values.pop(key, None)
             else:
-                self._values[key] = value
+                values[key] = value
+                grown += _ENTRY_BYTES + len(key) + len(value or b"")
+        self.memory_bytes += grown
+        if self._budget is not None:
+            self._budget.enforce()
+
+    def open_disk(self, copied: str = "") -> DiskStore:
+        if self._disk is None:
+            assert self._budget is not None
+            self._disk = self._budget.open_disk(self, copied)
+            self.get = self._get_spilled
+        return self._disk
+
+    def _get_spilled(self, key: bytes) -> bytes | None:
+        value = self._values.get(key, _ABSENT)
+        return self._disk.get(key) if value is _ABSENT else value  # type: ignore[union-attr]
+
+    def spill(self) -> None:
+        values = self._values
+        if values and not self._before and not self._taken:
+            self._sorted = None
+            self.open_disk().write((key, values[key]) for key in sorted(values))
+            self._clear()
+
+    def contents(self) -> tuple[dict[bytes, bytes | None], DiskStore | None]:
+        """A copy of the committed entries in memory, and the disk store under them."""
+        if self._disk is not None:
+            self.spill()  # a copy would stay in memory while the next entries fill the budget
+        values = self._values.copy()
+        for key, old in (self._before | self._taken).items():
+            if old is _ABSENT:
+                values.pop(key, None)
+            else:
+                values[key] = old
+        return values, self._disk
 
     def close(self) -> None:
-        self._values.clear()
+        if self._budget is not None:
+            self._budget.remove(self)
+        with self.lock:
+            self._before, self._taken, self._disk = {}, {}, None
+            self.get = self._values.get
+            self._clear()
+
+    def _clear(self) -> None:
+        with self.lock:
+            self._values.clear()
         self._sorted = None
+        self._skips.clear()
+        self.memory_bytes = 0

@@ -8,6 +8,9 @@ A restart then reads the changelog from the snapshot's offset instead of from th
       others  the rows, each block an Arrow file
     end       a block of length 0
 
+If the store has spilled, the header names a directory beside the file with hard links to its database. The magic then
+ends with 2, so that an earlier version does not take the rows in the file for the whole state.
+
 A snapshot is written to a temporary file, synced and renamed, so a crash leaves the old or the new one intact.
 Checksums detect later corruption.
 """
@@ -26,14 +29,15 @@ import msgspec
 import polars as pl
 
 from moldau.core.base.files import Buffer, Files
+from moldau.streams.state.disk_store import DiskStore
 from moldau.streams.state.state_dir import TEMPORARY
 
-_MAGIC = b"MOLDSNP1"
+_MAGIC, _SPILLED_MAGIC = b"MOLDSNP1", b"MOLDSNP2"
 _BLOCK = struct.Struct(">QI")
-_BLOCK_BYTES = 16 << 20  # approximate; bounds the memory that writing needs
+_BLOCK_BYTES = 8 << 20  # approximate; bounds the memory that writing needs
 
 
-class SnapshotFileHeader(msgspec.Struct, frozen=True):
+class SnapshotFileHeader(msgspec.Struct, frozen=True, omit_defaults=True):
     """`offset`: where to resume reading the changelog. `times`: the changelog's "times" value, or empty."""
 
     topic: str
@@ -43,23 +47,26 @@ class SnapshotFileHeader(msgspec.Struct, frozen=True):
     shape: str
     times: bytes
     taken_ms: int
+    spilled: str = ""
 
 
 class PendingSnapshot(NamedTuple):
-    """State to save. `frames` returns the rows and may be called on another thread."""
+    """State to save. `frames` returns the rows and may be called on another thread. They override `disk`."""
 
     offset: int
     shape: str
     times: bytes
     frames: Callable[[], Iterable[pl.DataFrame]]
+    disk: DiskStore | None = None
 
 
 class LoadedSnapshot(NamedTuple):
-    """A snapshot that was read."""
+    """A usable snapshot. `frames` may be read from its file at each iteration. `spilled`: its directory, if any."""
 
     offset: int
     times: bytes
-    frames: list[pl.DataFrame]
+    frames: Iterable[pl.DataFrame]
+    spilled: str = ""
 
 
 class CorruptStateSnapshot(Exception):
@@ -76,7 +83,7 @@ def save(files: Files, path: str, header: SnapshotFileHeader, frames: Iterable[p
     try:
         try:
             files.truncate(handle, 0)
-            position = _write(files, handle, _MAGIC, 0)
+            position = _write(files, handle, _SPILLED_MAGIC if header.spilled else _MAGIC, 0)
             position = _write_block(files, handle, msgspec.msgpack.encode(header), position)
             for frame in pieces(frames):
                 position = _write_block(files, handle, frame.write_ipc(None, compression="lz4").getbuffer(), position)
@@ -99,6 +106,12 @@ def load(files: Files, path: str) -> tuple[SnapshotFileHeader, Iterator[pl.DataF
     except (StopIteration, msgspec.MsgspecError) as error:
         raise CorruptStateSnapshot(f"its header is invalid: {error}") from None
     return header, (pl.read_ipc(io.BytesIO(block)) for block in blocks)
+
+
+def verify(files: Files, path: str) -> None:
+    """Check all checksums. Raises CorruptStateSnapshot and OSError."""
+    for _ in _blocks(files, path):
+        pass
 
 
 def pieces(frames: Iterable[pl.DataFrame]) -> Iterator[pl.DataFrame]:
@@ -136,7 +149,7 @@ def _write(files: Files, handle: int, data: Buffer, position: int) -> int:
 def _blocks(files: Files, path: str) -> Iterator[bytes]:
     handle = files.open_read(path)
     try:
-        if files.pread(handle, len(_MAGIC), 0) != _MAGIC:
+        if files.pread(handle, len(_MAGIC), 0) not in (_MAGIC, _SPILLED_MAGIC):
             raise CorruptStateSnapshot("its magic bytes are wrong")
         position, size = len(_MAGIC), files.size(handle)
         while True:

@@ -7,14 +7,17 @@ time, because the changelog has all state.
 from __future__ import annotations
 
 import logging
+import os
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from threading import Thread
 from typing import NamedTuple, Protocol
 
 import polars as pl
 
 from moldau.core.base.files import Files, OsFiles
+from moldau.streams.errors import SpillCorrupt
 from moldau.streams.state.snapshot_file import (
     CorruptStateSnapshot,
     LoadedSnapshot,
@@ -22,8 +25,16 @@ from moldau.streams.state.snapshot_file import (
     SnapshotFileHeader,
     load,
     save,
+    verify,
 )
-from moldau.streams.state.state_dir import MAX_SNAPSHOT_AGE_MS, clean, make, path_of
+from moldau.streams.state.state_dir import (
+    MAX_SNAPSHOT_AGE_MS,
+    clean,
+    make,
+    new_snapshot_directory,
+    path_of,
+    remove_snapshot_directories,
+)
 
 logger = logging.getLogger("moldau.streams")
 
@@ -37,7 +48,7 @@ Partition = tuple[str, int]
 
 
 class Stateful(Protocol):
-    """A table or a join's table in one partition."""
+    """The state of a table, a join or an operator in one partition."""
 
     @property
     def offset(self) -> int:
@@ -84,15 +95,18 @@ class StateSnapshotManager:
         if not self._interval_ms or not self._files.exists(path):
             return None
         try:
-            header, frames = load(self._files, path)
+            header, _ = load(self._files, path)
             reason = _why_unusable(header, place, extent, shape) or self._too_old(header)
+            spilled = header.spilled and os.path.join(self._directory, header.spilled)
+            if spilled and not self._files.is_directory(spilled):
+                reason = reason or f"{spilled} is missing"
             if not reason:
-                saved = LoadedSnapshot(header.offset, header.times, list(frames))
+                verify(self._files, path)
                 self._saved[place] = header.offset, header.taken_ms
-                return saved
+                return LoadedSnapshot(header.offset, header.times, _SavedFrames(self._files, path, header), spilled)
         except CorruptStateSnapshot as damage:
             reason = f"it is corrupt: {damage}"
-        except (OSError, pl.exceptions.PolarsError) as error:
+        except OSError as error:
             reason = str(error)
         logger.warning("%s is not used, the whole changelog is read instead: %s", path, reason)
         return None
@@ -107,24 +121,41 @@ class StateSnapshotManager:
                 self._writing.join(_LAST_WRITE_S)
             if self._writing.is_alive():
                 return
-        wanted: dict[Partition, tuple[bytes, PendingSnapshot]] = {}
+        wanted: list[tuple[SnapshotFileHeader, PendingSnapshot]] = []
         for place, state in states().items():
             offset, saved_ms = self._saved.get(place, (-1, 0))
             if place in self._topic_ids and (state.offset != offset or now_ms - saved_ms > _REFRESH_MS):
-                wanted[place] = self._topic_ids[place], state.snapshot()
+                taken = state.snapshot()
+                if (spilled := self._link(place, taken)) is not None:
+                    fields = self._topic_ids[place], taken.offset, taken.shape, taken.times, now_ms, spilled
+                    wanted.append((SnapshotFileHeader(*place, *fields), taken))
         self._due_ms = now_ms + self._interval_ms
         self._writing = Thread(target=self._write, args=(wanted, now_ms), name="snapshots", daemon=True)
         self._writing.start()
         if last:
             self._writing.join(_LAST_WRITE_S)
 
-    def _write(self, wanted: Mapping[Partition, tuple[bytes, PendingSnapshot]], now_ms: int) -> None:
+    def _link(self, place: Partition, taken: PendingSnapshot) -> str | None:
+        """Link the spilled part now, before it changes. Returns the name of its directory, or None on failure."""
+        if taken.disk is None:
+            return ""
+        path = new_snapshot_directory(self._directory, *place)
+        try:
+            taken.disk.link(path)
+        except OSError as error:
+            logger.warning("cannot write snapshots to %s: %s", self._directory, error)
+            return None
+        return os.path.basename(path)
+
+    def _write(self, wanted: list[tuple[SnapshotFileHeader, PendingSnapshot]], now_ms: int) -> None:
         try:
             self._make_directory(self._directory)
-            for place, (topic_id, snapshot) in wanted.items():
-                header = SnapshotFileHeader(*place, topic_id, snapshot.offset, snapshot.shape, snapshot.times, now_ms)
-                save(self._files, path_of(self._directory, *place), header, snapshot.frames())
-                self._saved[place] = snapshot.offset, now_ms
+            while wanted:
+                header, snapshot = wanted.pop(0)  # a store may have spilled these rows meanwhile: free them soon
+                path = path_of(self._directory, header.topic, header.partition)
+                save(self._files, path, header, snapshot.frames())
+                self._saved[header.topic, header.partition] = snapshot.offset, now_ms
+                remove_snapshot_directories(self._directory, of=path, keep=header.spilled)
             clean(self._directory, self._files, now_ms)
         except OSError as error:
             logger.warning("cannot write snapshots to %s: %s", self._directory, error)
@@ -136,6 +167,27 @@ class StateSnapshotManager:
         if 2 * abs(age_ms) > kept_ms:  # the brokers' clocks may differ from ours
             return f"it is {age_ms // 1000} s old, and delete.retention.ms of {header.topic} is {kept_ms}"
         return ""
+
+
+class _SavedFrames:
+    """Reads a verified snapshot a block at a time."""
+
+    def __init__(self, files: Files, path: str, header: SnapshotFileHeader) -> None:
+        self._files = files
+        self._path = path
+        self._header = header
+
+    def __iter__(self) -> Iterator[pl.DataFrame]:
+        """Raises SpillCorrupt, after which the next session looks for a snapshot again."""
+        try:
+            header, frames = load(self._files, self._path)
+            if header != self._header:
+                raise SpillCorrupt(f"{self._path} was replaced while it was restored")
+            yield from frames
+        except (CorruptStateSnapshot, OSError, pl.exceptions.PolarsError) as error:
+            with suppress(OSError):
+                self._files.unlink(self._path)
+            raise SpillCorrupt(f"{self._path} cannot be read: {error}") from error
 
 
 def _why_unusable(header: SnapshotFileHeader, place: Partition, extent: ChangelogExtent, shape: str) -> str:

@@ -1,11 +1,19 @@
 """A program's directory under `state.dir`: file names and cleanup.
 
+    TOPIC-N.snapshot               the snapshot of a changelog partition
+    TOPIC-N.snapshot.ID.spilled    the directory with its spilled part
+    moldau-ID.spill                the directory into which a running process spills; locked by that process
+
 Other files in it are never touched. Does not import polars, so that a reset works without it.
 """
 
 from __future__ import annotations
 
+import fcntl
 import os
+import shutil
+import tempfile
+import uuid
 from contextlib import suppress
 
 from moldau.core.base.files import Files
@@ -14,6 +22,8 @@ MAX_SNAPSHOT_AGE_MS = 24 * 3_600_000  # no snapshot is used for longer
 _TEMPORARY_MS = 3_600_000  # a temporary file this old was left by a killed process
 
 _SUFFIX = ".snapshot"
+_SPILLED = ".spilled"
+_SPILL_PREFIX, _SPILL = "moldau-", ".spill"
 TEMPORARY = ".tmp"
 PROCESS = ".process"  # a running process's identity file
 
@@ -28,6 +38,45 @@ def make(directory: str) -> None:
     os.makedirs(directory, 0o700, exist_ok=True)
 
 
+def new_snapshot_directory(directory: str, topic: str, partition: int) -> str:
+    return f"{path_of(directory, topic, partition)}.{uuid.uuid4().hex}{_SPILLED}"
+
+
+def remove_snapshot_directories(directory: str, *, of: str = "", keep: str = "") -> bool:
+    """Remove the spilled parts of all snapshots, or `of` one, except the name `keep`. Whether there were any."""
+    start = f"{os.path.basename(of)}." if of else ""
+    names = [name for name in _names(directory) if _is_spilled(name) and name.startswith(start) and name != keep]
+    for name in names:
+        shutil.rmtree(os.path.join(directory, name), ignore_errors=True)
+    return bool(names)
+
+
+def claim_spill_directory(directory: str) -> tuple[str, int]:
+    """A new directory, and the handle that locks it until it is closed. Raises OSError."""
+    make(directory)
+    path = tempfile.mkdtemp(prefix=_SPILL_PREFIX, dir=directory)
+    lock = os.open(path, os.O_RDONLY)
+    fcntl.flock(lock, fcntl.LOCK_EX)
+    os.rename(path, path + _SPILL)  # only now, or another process could take it for abandoned
+    return path + _SPILL, lock
+
+
+def remove_abandoned_spills(directory: str) -> bool:
+    """Remove what killed processes have spilled. Whether there was anything."""
+    found = False
+    for name in _names(directory):
+        if name.startswith(_SPILL_PREFIX) and name.endswith(_SPILL):
+            with suppress(OSError):  # it is locked, or another process has removed it
+                lock = os.open(os.path.join(directory, name), os.O_RDONLY)
+                try:
+                    fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                    shutil.rmtree(os.path.join(directory, name))
+                    found = True
+                finally:
+                    os.close(lock)
+    return found
+
+
 def clean(directory: str, files: Files, now_ms: int) -> None:
     """Remove the stale files of reassigned partitions and of killed processes."""
     for name in files.list(directory):
@@ -36,19 +85,34 @@ def clean(directory: str, files: Files, now_ms: int) -> None:
         with suppress(FileNotFoundError):  # other processes of the program clean too
             if _is_ours(name) and now_ms - files.modified_ms(path) > kept_ms:
                 files.unlink(path)
+                if name.endswith(_SUFFIX):
+                    remove_snapshot_directories(directory, of=path)
+    remove_abandoned_spills(directory)
 
 
 def remove(directory: str, files: Files) -> bool:
-    """Remove all snapshots of a program; whether there were any."""
+    """Remove all snapshots and spilled state of a program; whether there were any."""
     if not files.is_directory(directory):
         return False
+    has_spilled = remove_snapshot_directories(directory) | remove_abandoned_spills(directory)
     ours = [name for name in files.list(directory) if _is_ours(name)]
     for name in [*ours, *(name for name in files.list(directory) if name.endswith(PROCESS))]:
         files.unlink(os.path.join(directory, name))
     if not files.list(directory):
         files.remove_directory(directory)
-    return bool(ours)
+    return bool(ours) or has_spilled
+
+
+def _names(directory: str) -> list[str]:
+    try:
+        return os.listdir(directory)
+    except OSError:
+        return []
+
+
+def _is_spilled(name: str) -> bool:
+    return _SUFFIX in name and name.removesuffix(TEMPORARY).endswith(_SPILLED)  # RocksDB builds it under that suffix
 
 
 def _is_ours(name: str) -> bool:
-    return name.endswith((_SUFFIX, TEMPORARY)) and _SUFFIX in name
+    return name.endswith((_SUFFIX, TEMPORARY)) and _SUFFIX in name and not _is_spilled(name)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import queue
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -27,10 +26,11 @@ from moldau.client.errors import Unreachable
 from moldau.client.producer.call_timeout import call_within
 from moldau.core.protocol.batch import Record, RecordBatch, build_batch
 from moldau.streams import App, count, tumbling
-from moldau.streams.engine.engine import Logs, StreamEngine
+from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.errors import WriteFailed
 from moldau.streams.runtime import worker
-from moldau.streams.runtime.worker import StreamWorker, pieces
+from moldau.streams.runtime.state_restorer import pieces
+from moldau.streams.runtime.worker import StreamWorker
 from moldau.streams.state.internal_formats import parse_copied_marker
 from moldau.worker.shutdown import ShutdownFlag
 from moldau.worker.tracing import Tracer
@@ -288,32 +288,6 @@ def test_topics_that_get_more_partitions_while_it_runs(tmp_path: Path) -> None:
         assert found[3] == b"4"
 
 
-def test_of_a_table_with_many_changes_the_last_ones_are_kept(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    begun = queue.Queue[Logs]()
-    begin = StreamEngine.open
-
-    def note(engine: StreamEngine, topic: str, partition: int, times: str, logs: Logs) -> None:
-        begin(engine, topic, partition, times, logs)
-        if topic == "users":
-            begun.put(logs)
-
-    monkeypatch.setattr(StreamEngine, "open", note)
-    with InProcessBroker(tmp_path) as broker:
-        address = f"127.0.0.1:{broker.port}"
-        for topic in ("users", "views", "joined"):
-            make_topic(address, topic, 1)
-        producer = Producer({"bootstrap.servers": address})
-        for number in range(1000):
-            value = None if number == 999 else msgspec.json.encode(User(f"c{number}"))
-            producer.produce("users", value, f"u{number % 10}")
-        assert producer.flush(30) == 0
-        with working(Connection.build(address, ""), joining_in_place):
-            (log,) = begun.get(timeout=60).values()
-    assert len(log.pairs) == 10
-    assert dict(log.pairs)[b"u8"] == msgspec.json.encode(User("c998"))
-    assert dict(log.pairs)[b"u9"] is None
-
-
 def test_traces_go_through_the_program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     provider, exporter = TracerProvider(), InMemorySpanExporter()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
@@ -351,7 +325,7 @@ def test_parts_are_fed_in_pieces_without_cutting_batches() -> None:
     ]
     found = list(pieces(FetchedPartition("t", 0, 6, 25, batches, 25), 6))
     assert [(piece.position, piece.next_position, len(piece.batches)) for piece in found] == [(6, 11, 2), (11, 25, 2)]
-    assert list(pieces(FetchedPartition("t", 0, 6, 9, [], 9))) == [
+    assert list(pieces(FetchedPartition("t", 0, 6, 9, [], 9), 6)) == [
         FetchedPartition("t", 0, 6, 9, [], 9)
     ]  # markers only
 

@@ -53,9 +53,9 @@ def state() -> pl.DataFrame:
 def test_the_changelog_rebuilds_the_state() -> None:
     form = ChangelogFormat(aggregator())
     records = [*form.rows(state()), (TIMES_KEY, msgspec.msgpack.encode(TableCheckpoint())), (SHAPE_KEY, b"shape")]
-    assert form.restored(records).rows() == ROWS
+    assert form.decode_changes(dict(records))[0].rows() == ROWS
     closed = [(key, None) for key in form.closed(state().head(1))]
-    assert form.restored([*records, *closed]).rows() == ROWS[1:]
+    assert form.decode_changes(dict([*records, *closed]))[0].rows() == ROWS[1:]
 
 
 def test_its_bytes() -> None:

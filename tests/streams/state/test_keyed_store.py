@@ -1,4 +1,4 @@
-"""The contract of the keyed store, against a dict."""
+"""The contract of the keyed store, in memory and spilled, against a dict."""
 
 import random
 
@@ -6,24 +6,30 @@ import pytest
 
 from moldau.streams.state import keyed_store, sorted_keys
 from moldau.streams.state.keyed_store import KeyedStore
+from moldau.streams.state.memory_budget import MemoryBudget
+from moldau.streams.state.snapshot_file import LoadedSnapshot
 from tests.support.scale import amount
 
 
-@pytest.mark.parametrize("seed", range(amount("store_seeds", test=4, prove=100)))
-def test_a_store_equals_a_dict(seed, monkeypatch):
+@pytest.mark.parametrize("limit", [1 << 30, 8000], ids=["memory", "spilled"])
+@pytest.mark.parametrize("seed", range(amount("store_seeds", test=2, prove=100)))
+def test_a_store_equals_a_dict(seed, limit, monkeypatch, tmp_path):
     monkeypatch.setattr(sorted_keys, "_BUCKET", 20 if seed % 4 else 2)
     monkeypatch.setattr(keyed_store, "PIECE_BYTES", 8)
     rng = random.Random(seed)
     is_plain = seed % 2
-    store, model, expiries, log = KeyedStore(), {}, {}, {}
+    budget = MemoryBudget(limit, str(tmp_path))
+    store, model, expiries, log, committed, saved = KeyedStore(budget), {}, {}, [], {}, None
+    committed_expiries = {}
 
     def some_key():
         return bytes(rng.choices(b"\0abc\xff", k=rng.randrange(5)))
 
-    def within(start, stop):
-        return sorted(each for each in model.items() if start <= each[0] and (stop is None or each[0] < stop))
+    def within(start, stop, entries=None):
+        entries = model if entries is None else entries
+        return sorted(each for each in entries.items() if start <= each[0] and (stop is None or each[0] < stop))
 
-    for now in range(3000):
+    for now in range(2000):
         key, stop, choice = some_key(), rng.choice([None, some_key(), some_key()]), rng.random()
         if choice < 0.6:
             model[key] = rng.randbytes(rng.randrange(8 if is_plain else 26))
@@ -35,6 +41,9 @@ def test_a_store_equals_a_dict(seed, monkeypatch):
         elif choice < 0.85:
             assert store.get(key) == model.get(key)
             assert store.get_many([key, b"a"]) == [model.get(key), model.get(b"a")]
+            assert store.view.get(key) == committed.get(key)
+            assert store.view.range(key, stop, most=5) == within(key, stop, committed)[:5]
+            assert store.view.range(key, stop, most=5, reverse=True) == within(key, stop, committed)[::-1][:5]
         elif choice < 0.93:
             assert list(store.range(key, stop)) == within(key, stop)
             assert list(store.range(key, stop, reverse=True)) == within(key, stop)[::-1]
@@ -45,9 +54,28 @@ def test_a_store_equals_a_dict(seed, monkeypatch):
         elif choice < 0.97:
             due = [each for each in sorted(model) if expiries[each] is not None and expiries[each] <= now]
             assert sorted(store.expire(now)) == [(each, model.pop(each)) for each in due]
-        else:
-            log.update(store.take_changes())
-            assert all(len(value or b"") <= 16 for value in log.values())
-            if choice > 0.995:
-                store = KeyedStore()
-                store.restore(log.items())
+        elif choice < 0.996:
+            log += store.take_changes()
+            assert store.view.range(b"", most=1000) == sorted(committed.items())
+            budget.committed()
+            budget.enforce()
+            assert budget.used_bytes <= limit
+            committed, committed_expiries = dict(model), dict(expiries)
+            if choice < 0.973:
+                taken = store.snapshot(len(log), "")
+                directory = "" if taken.disk is None else str(tmp_path / str(now))
+                if directory:
+                    taken.disk.link(directory)
+                saved = LoadedSnapshot(taken.offset, b"", list(taken.frames()), directory)
+        else:  # the transaction is aborted
+            store.close()
+            store, model, expiries = KeyedStore(budget), dict(committed), dict(committed_expiries)
+            start = saved if rng.random() < 0.7 else None
+            if start is not None:
+                store.load_snapshot(start)
+            for at in range(start.offset if start else 0, len(log), 200):
+                store.restore(log[at : at + 200])
+    assert all(len(value or b"") <= 16 for _, value in log)
+    assert bool(list(tmp_path.glob("*.spill"))) == (limit < 1 << 30)
+    budget.close()
+    assert not list(tmp_path.glob("*.spill"))

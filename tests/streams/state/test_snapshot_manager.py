@@ -48,7 +48,7 @@ def test_it_is_found_again_with_its_rows() -> None:
     rig.take(last=True)
     found = rig.started().find(PLACE, FITS, "n by page")
     assert found is not None
-    assert (found.offset, found.times, found.frames[0]["n"].to_list()) == (50, b"times", [1])
+    assert (found.offset, found.times, next(iter(found.frames))["n"].to_list()) == (50, b"times", [1])
     assert rig.started(0).find(PLACE, FITS, "n by page") is None  # switched off
 
 

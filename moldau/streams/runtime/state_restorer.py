@@ -1,0 +1,143 @@
+"""Reads changelogs for the stores that are being restored, a batch at a time, and reports the progress."""
+
+from __future__ import annotations
+
+import logging
+import sys
+import time
+from collections.abc import Callable, Collection, Iterator
+from functools import partial
+from typing import TextIO
+
+from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition
+from moldau.client.model import EARLIEST, LATEST
+from moldau.client.pipeline.reports import RestoreProgress
+from moldau.core.protocol.batch import RecordBatch
+from moldau.streams.state.changelog import Changelog, Pair
+from moldau.streams.state.snapshot_manager import ChangelogExtent, Partition, StateSnapshotManager
+
+logger = logging.getLogger("moldau.streams")
+
+_READ_S = 0.02
+_BATCH_RECORDS = 1 << 15
+_BATCH_BYTES = 8 << 20
+_BAR_INTERVAL_S, _LOG_INTERVAL_S = 0.2, 5.0
+_BAR_WIDTH = 30
+
+
+class RestoreInterrupted(Exception):
+    """A rebalance or a stop makes the rest of a restore pointless."""
+
+
+class RestoreDisplay:
+    """A bar on a terminal, and log lines elsewhere. A quick restore shows neither."""
+
+    def __init__(self, output: TextIO | None = None, now_s: Callable[[], float] = time.monotonic) -> None:
+        self._output = output or sys.stderr
+        self._is_terminal = self._output is not None and self._output.isatty()
+        self._interval_s = _BAR_INTERVAL_S if self._is_terminal else _LOG_INTERVAL_S
+        self._now_s = now_s
+        self._began_s = self._shown_s = now_s()
+        self._has_bar = False
+
+    def show(self, progress: RestoreProgress) -> None:
+        now_s = self._now_s()
+        if now_s - self._shown_s < self._interval_s or not progress.done:
+            return
+        self._shown_s = now_s
+        share = progress.done / progress.total
+        left_s = (now_s - self._began_s) * (1 - share) / share
+        text = f"{int(100 * share)}% of {progress.total:,} records, {left_s:.0f} s left"
+        if self._is_terminal:
+            # The cursor returns to the start, so that a log line overwrites the bar.
+            self._output.write(f"restoring [{'#' * int(_BAR_WIDTH * share):<{_BAR_WIDTH}}] {text}\x1b[K\r")
+            self._output.flush()
+            self._has_bar = True
+        else:
+            logger.info("restoring state: %s", text)
+
+    def close(self) -> None:
+        if self._has_bar:
+            self._output.write("\x1b[K")
+            self._output.flush()
+
+
+class StateRestorer:
+    """`poll` keeps the group membership alive and raises RestoreInterrupted. Other threads may read `progress`."""
+
+    def __init__(self, reader: BulkReader, poll: Callable[[], None]) -> None:
+        self.progress = RestoreProgress()
+        self._reader = reader
+        self._poll = poll
+        self._display = RestoreDisplay()
+        self._reached: dict[Partition, int] = {}
+        self._records = 0
+        self._snapshots = 0
+
+    def changelogs(
+        self, logs: Collection[Partition], snapshots: StateSnapshotManager, shape: Callable[[str], str]
+    ) -> dict[Partition, Changelog]:
+        """No record is fetched until a store asks for it."""
+        if not logs:
+            return {}
+        # A killed process may have left a transaction open before its successor's committed records.
+        ends = self._reader.offsets(logs, LATEST, with_open=True)
+        first = self._reader.offsets(logs, EARLIEST)
+        found = {}
+        for log in logs:
+            saved = snapshots.find(
+                log, ChangelogExtent(self._reader.topic_id(log[0]), first[log], ends[log]), shape(log[0])
+            )
+            start = self._reached[log] = first[log] if saved is None else saved.offset
+            found[log] = Changelog(partial(self._batches, log, start, ends[log]), ends[log], saved)
+            self._snapshots += saved is not None
+        self.progress = RestoreProgress(0, sum(ends[log] - self._reached[log] for log in logs))
+        return found
+
+    def _batches(self, log: Partition, start: int, end: int) -> Iterator[list[Pair]]:
+        self._reader.seek({log: start})
+        batch: list[Pair] = []
+        size = 0
+        while self._reader.forget_finished({log: end}):
+            self._poll()
+            for piece in (piece for part in self._reader.read(_READ_S) for piece in pieces(part, _BATCH_RECORDS // 8)):
+                pairs = [(record.key, record.value) for record in piece.records()]
+                batch += pairs
+                size += sum(len(value) for _, value in pairs if value)
+                if len(batch) >= _BATCH_RECORDS or size >= _BATCH_BYTES:
+                    yield batch
+                    self._advance(log, min(piece.next_position, end), len(batch))
+                    batch, size = [], 0
+                    self._poll()
+        if batch:
+            yield batch
+        self._advance(log, end, len(batch))
+
+    def _advance(self, log: Partition, offset: int, records: int) -> None:
+        self._records += records
+        gained = max(0, offset - self._reached[log])  # a topic that two joins share is read twice
+        self._reached[log] += gained
+        self.progress = RestoreProgress(self.progress.done + gained, self.progress.total)
+        self._display.show(self.progress)
+
+    def close(self) -> None:
+        self._display.close()
+        self._reader.close()
+
+    def log_result(self) -> None:
+        if self._reached:
+            counts = self._snapshots, self._records, len(self._reached)
+            logger.info("restored state from %d snapshots and %d records of %d changelogs", *counts)
+
+
+def pieces(part: FetchedPartition, most: int) -> Iterator[FetchedPartition]:
+    """Split a part at batch boundaries into pieces of about `most` records."""
+    position, batches, count = part.position, list[RecordBatch](), 0
+    for batch in part.batches:
+        if batches and count + batch.count > most:
+            upto = batches[-1].next_offset
+            yield part._replace(position=position, next_position=upto, batches=batches)
+            position, batches, count = upto, [], 0
+        batches.append(batch)
+        count += batch.count
+    yield part._replace(position=position, batches=batches)

@@ -1,0 +1,159 @@
+"""The part of a store that did not fit into memory: a RocksDB database that gets whole sorted files.
+
+It holds committed state only and is never recovered after a crash: a snapshot or the changelog replaces it.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from functools import cache
+from threading import Lock
+from typing import Any
+
+from moldau.core.base.extras import install_command
+from moldau.streams.errors import MissingExtra, StoreClosed
+
+_CACHE_BYTES = 16 << 20  # of blocks, for all databases of the process
+_TABLE_SUFFIX = ".sst"
+
+
+@cache
+def _rocksdb() -> tuple[Any, Any]:
+    """The module and the options."""
+    try:
+        import rocksdict
+    except ImportError:
+        raise MissingExtra(
+            f"state larger than its memory budget needs rocksdict: {install_command('streams')}"
+        ) from None
+    table = rocksdict.BlockBasedOptions()
+    table.set_block_cache(rocksdict.Cache(_CACHE_BYTES))
+    table.set_bloom_filter(10, False)
+    options = rocksdict.Options(raw_mode=True)
+    options.set_block_based_table_factory(table)
+    options.set_compression_type(rocksdict.DBCompressionType.lz4())
+    options.set_compaction_style(rocksdict.DBCompactionStyle.universal())
+    options.set_write_buffer_size(1 << 20)  # only range deletions pass through it
+    options.set_manifest_preallocation_size(0)
+    options.set_keep_log_file_num(1)
+    options.set_stats_dump_period_sec(0)
+    return rocksdict, options
+
+
+class DiskStore:
+    """`failed` gets RocksDB's untyped errors and returns the error to raise. `copied`: a directory from `link`.
+
+    `get_many` and `scan` may be called by any thread. After `close` they raise StoreClosed.
+    """
+
+    def __init__(self, path: str, failed: Callable[[Exception], Exception], copied: str = "") -> None:
+        self._module, self._options = _rocksdb()
+        self._path = path
+        self._failed = failed
+        self._closing = Lock()
+        self._cursor: Any = None  # reused, because creating one costs more than a seek
+        try:
+            if copied:
+                shutil.copytree(copied, path, copy_function=_share)
+                os.stat(os.path.join(path, "CURRENT"))  # without it, RocksDB would start an empty database
+            self._db: Any = self._module.Rdict(path, self._options)
+        except Exception as error:
+            raise failed(error) from error
+
+    def get(self, key: bytes) -> bytes | None:
+        try:
+            return self._db.get(key)  # type: ignore[no-any-return]
+        except Exception as error:
+            raise self._failed(error) from error
+
+    def get_many(self, keys: list[bytes]) -> list[bytes | None]:
+        with self._closing:
+            if self._db is None:
+                raise StoreClosed
+            try:
+                return self._db.get(keys)  # type: ignore[no-any-return]
+            except Exception as error:
+                raise self._failed(error) from error
+
+    def seek(self, start: bytes, stop: bytes, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
+        """Like `scan`, but cheaper, for the owning thread, and valid only until the next call."""
+        if self._cursor is None:
+            self._cursor = self._db.iter()
+        return self._entries(self._cursor, start, stop, reverse)
+
+    def scan(self, start: bytes, stop: bytes, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
+        """The entries with `start <= key < stop`, as they are now."""
+        with self._closing:
+            if self._db is None:
+                raise StoreClosed
+            return self._entries(self._db.iter(), start, stop, reverse)
+
+    def _entries(self, cursor: Any, start: bytes, stop: bytes, reverse: bool) -> Iterator[tuple[bytes, bytes]]:
+        try:
+            if reverse:
+                cursor.seek_for_prev(stop)
+                if cursor.valid() and cursor.key() == stop:
+                    cursor.prev()
+            else:
+                cursor.seek(start)
+            step = cursor.prev if reverse else cursor.next
+            while cursor.valid() and start <= (key := cursor.key()) < stop:
+                yield key, cursor.value()
+                step()
+            cursor.status()
+        except Exception as error:
+            raise self._failed(error) from error
+
+    def write(self, entries: Iterable[tuple[bytes, bytes | None]]) -> None:
+        """Apply at least one entry, in ascending order of the keys. None deletes."""
+        self._cursor = None
+        path = f"{self._path}{_TABLE_SUFFIX}"
+        try:
+            writer = self._module.SstFileWriter(self._options)
+            writer.open(path)
+            for key, value in entries:
+                if value is None:
+                    del writer[key]
+                else:
+                    writer[key] = value
+            writer.finish()
+            moved = self._module.IngestExternalFileOptions()
+            moved.set_move_files(True)
+            self._db.ingest_external_file([path], moved)
+        except Exception as error:
+            raise self._failed(error) from error
+
+    def delete_range(self, start: bytes, stop: bytes) -> None:
+        self._cursor = None
+        try:
+            self._db.delete_range(start, stop)
+        except Exception as error:
+            raise self._failed(error) from error
+
+    def link(self, path: str) -> None:
+        """Create a directory with the current contents, made of hard links. Raises OSError."""
+        try:
+            self._module.Checkpoint(self._db).create_checkpoint(path)
+        except Exception as error:
+            raise OSError(str(error)) from error
+
+    def close(self) -> None:
+        """Also deletes the files."""
+        with self._closing:
+            db, self._db, self._cursor = self._db, None, None
+        if db is not None:
+            with suppress(Exception):  # it flushes, which fails on a full disk
+                db.close()
+        shutil.rmtree(self._path, ignore_errors=True)
+
+
+def _share(source: str, target: str) -> None:
+    """Table files never change, so they can be linked."""
+    if source.endswith(_TABLE_SUFFIX):
+        with suppress(OSError):
+            os.link(source, target)
+            return
+    shutil.copyfile(source, target)

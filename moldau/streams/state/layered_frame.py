@@ -1,0 +1,221 @@
+"""The rows of one window of an aggregation, by key.
+
+A layered frame is like an LSM tree: a small frame of recent changes, older frames that are each several times larger
+than the next, and perhaps rows on disk. An update rewrites the small frame and only looks up keys in the others, so its
+cost barely grows with the number of groups.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from functools import reduce
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+import polars as pl
+
+from moldau.streams.state.spilled_rows import DELETED, SpilledRows
+
+_MIN_LAYER_ROWS = 4096  # rows; a separate layer is not worthwhile for fewer
+_GROWTH_FACTOR = 4  # than the next newer frame
+_INDEX_THRESHOLD = 8  # use the index if a frame has this many times the rows wanted; otherwise a scan is faster
+_INDEXED_ROWS = 1 << 18  # a query would wait too long for the index of more rows
+_ROW_BYTES = 12  # in the index
+_VIEW_BYTES = 16  # of a string, which `estimated_size` leaves out
+_FRAME_BYTES = 2048
+_COPIES = 3  # while layers are folded: the old rows, the new ones, and the hash tables
+
+Hashes = npt.NDArray[np.uint64]
+
+
+class _Layer:
+    __slots__ = ("_index", "_keys", "rows")
+
+    def __init__(self, rows: pl.DataFrame, keys: Sequence[str]) -> None:
+        self.rows = rows
+        self._keys = keys
+        self._index: tuple[Hashes, npt.NDArray[Any]] | None = None
+
+    def index(self) -> tuple[Hashes, npt.NDArray[Any]]:
+        """Sorted key hashes and their row numbers."""
+        if self._index is None:
+            own = _hashes(self.rows, self._keys)
+            order = own.arg_sort().to_numpy()
+            self._index = own.to_numpy()[order], order
+        return self._index
+
+    def having(self, by: pl.DataFrame, hashes: Hashes) -> pl.DataFrame:
+        """The rows with the keys of `by`. `hashes` are the hashes of those keys, sorted and unique."""
+        rows = self.rows
+        if rows.height > _INDEX_THRESHOLD * len(hashes):
+            known, order = self.index()
+            first, after = (np.searchsorted(known, hashes, side) for side in ("left", "right"))
+            there = after > first
+            if not there.any():
+                return rows.clear()
+            places = [first[there]]
+            while (there := after > first + len(places)).any():  # other keys with the same hash
+                places.append(first[there] + len(places))
+            rows = rows[order[np.concatenate(places)]]
+        return rows.join(by, on=self._keys, how="semi")
+
+
+def _hashes(rows: pl.DataFrame, keys: Sequence[str]) -> pl.Series:
+    columns = rows[list(keys)]
+    if any(dtype.is_float() for dtype in columns.dtypes):  # equal numbers must hash equally, including 0.0 and -0.0
+        columns = columns.with_columns(pl.col(pl.Float64).add(0.0).fill_nan(0.0))
+    return columns.hash_rows()
+
+
+class LayeredFrame:
+    """Rows by key; a later row replaces an earlier one. Any thread may read one that is no longer changed."""
+
+    __slots__ = ("_keys", "_memory_bytes", "_older", "_recent", "spilled")
+
+    def __init__(self, empty: pl.DataFrame, keys: Sequence[str], spilled: SpilledRows | None = None) -> None:
+        self.spilled = spilled
+        self._older: tuple[_Layer, ...] = ()  # the newest last
+        self._recent = empty
+        self._keys = keys
+        self._memory_bytes: int | None = None
+
+    def change(self, by: pl.DataFrame, merge: Callable[[Sequence[pl.DataFrame]], pl.DataFrame]) -> pl.DataFrame:
+        """Merge rows into those with the same keys, and return the merged rows.
+
+        A polars call costs as much as a thousand rows, and usually the same few keys change repeatedly.
+        """
+        recent = self._recent.join(by, on=self._keys, how="semi") if self._recent.height else self._recent
+        merged = merge([self._with_older(recent, by), by])
+        if recent.height == self._recent.height:
+            self._recent = merged
+        elif recent.height:
+            self._recent = _replaced(self._recent, merged, self._keys)
+        else:
+            self._recent = _concat([self._recent, merged])
+        self._fold()
+        return merged
+
+    def get(self, by: pl.DataFrame) -> pl.DataFrame:
+        """The rows with the keys of `by`."""
+        recent = self._recent.join(by, on=self._keys, how="semi") if self._recent.height else self._recent
+        return self._with_older(recent, by)
+
+    def _with_older(self, found: pl.DataFrame, by: pl.DataFrame) -> pl.DataFrame:
+        if self._older and found.height < by.height:
+            hashes = np.unique(_hashes(by, self._keys).to_numpy())
+            frames = [found, *(each.having(by, hashes) for each in reversed(self._older))]
+            frames = [frame for frame in frames if frame.height]
+            if len(frames) > 1:
+                found = _concat(frames).unique(self._keys, keep="first", maintain_order=True)
+            elif frames:
+                (found,) = frames
+        if self.spilled is not None and found.height < by.height:
+            missing = by.join(found, on=self._keys, how="anti") if found.height else by
+            found = _concat([found, self.spilled.get(missing)])
+        return _live(found)
+
+    def put(self, rows: pl.DataFrame) -> None:
+        """Add rows, or replace those with the same keys."""
+        self._recent = _replaced(self._recent, rows, self._keys)
+        self._fold()
+
+    def delete(self, keys: pl.DataFrame) -> None:
+        """`keys` has the key columns only, and no duplicates."""
+        if self._older or self.spilled is not None:
+            self.put(_concat([self._recent.clear(), keys.with_columns(pl.lit(True).alias(DELETED))]))
+        else:
+            self._recent = self._recent.join(keys, on=self._keys, how="anti")
+            self._memory_bytes = None
+
+    def _fold(self) -> None:
+        self._memory_bytes = None
+        if self._recent.height <= _MIN_LAYER_ROWS:
+            return
+        rows, older = self._recent, list(self._older)
+        while older and older[-1].rows.height < _GROWTH_FACTOR * rows.height:
+            rows = _replaced(older.pop().rows, rows, self._keys)
+        if not older and self.spilled is None:
+            rows = _live(rows)
+        self._older = (*older, _Layer(rows, self._keys))
+        self._recent = _live(self._recent.clear())
+
+    def in_memory(self) -> pl.DataFrame:
+        """The rows that are not on disk, with those that mark deletions."""
+        return reduce(lambda newer, older: _replaced(older, newer, self._keys), self._frames())
+
+    def all(self) -> pl.DataFrame:
+        return _live(self.in_memory()) if self.spilled is None else pl.concat(self.slices())
+
+    def slices(self, where: pl.Expr | None = None) -> Iterator[pl.DataFrame]:
+        """All rows, in at least one frame, without loading all that are on disk. `where` reads key columns only."""
+        newer: list[pl.DataFrame] = []
+        for frame in self._frames():
+            rows = frame if where is None else frame.filter(where)
+            yield _live(self._without(rows, newer))
+            newer.append(rows)
+        for frame in () if self.spilled is None else self.spilled.slices():
+            yield self._unchanged(frame if where is None else frame.filter(where))
+
+    def spilled_from(self, start: pl.DataFrame | None) -> Iterator[tuple[pl.DataFrame, pl.DataFrame]]:
+        """The slices on disk from a key on, in order: each as it is there, and without the rows that have changed."""
+        for frame in () if self.spilled is None else self.spilled.slices(start):
+            yield frame, self._unchanged(frame)
+
+    def _unchanged(self, spilled: pl.DataFrame) -> pl.DataFrame:
+        hashes = np.unique(_hashes(spilled, self._keys).to_numpy())
+        return self._without(spilled, [self._recent, *(each.having(spilled, hashes) for each in self._older)])
+
+    def _without(self, rows: pl.DataFrame, newer: Sequence[pl.DataFrame]) -> pl.DataFrame:
+        for frame in newer:
+            if frame.height:
+                rows = rows.join(frame, on=self._keys, how="anti")
+        return rows
+
+    def _frames(self) -> list[pl.DataFrame]:
+        """The newest first."""
+        return [self._recent, *(each.rows for each in reversed(self._older))]
+
+    def is_empty(self) -> bool:
+        deleted = [frame[DELETED].count() if DELETED in frame.columns else 0 for frame in self._frames()]
+        if any(frame.height - own > sum(deleted) for frame, own in zip(self._frames(), deleted, strict=True)):
+            return False
+        return not any(frame.height for frame in self.slices())
+
+    def size(self) -> int:
+        """Bytes of data, estimated, wherever it is."""
+        return sum(int(frame.estimated_size()) for frame in self._frames()) + (self.spilled.size if self.spilled else 0)
+
+    def memory_bytes(self) -> int:
+        if self._memory_bytes is None:
+            frames = [frame for frame in self._frames() if frame.height]
+            views = sum(dtype in (pl.String, pl.Binary) for dtype in self._recent.dtypes)
+            row = _ROW_BYTES + views * _VIEW_BYTES
+            sizes = (int(frame.estimated_size()) + row * frame.height + _FRAME_BYTES for frame in frames)
+            self._memory_bytes = _COPIES * sum(sizes)
+        return self._memory_bytes
+
+    def prepare_queries(self) -> None:
+        for layer in self._older:
+            if layer.rows.height >= _INDEXED_ROWS:
+                layer.index()
+
+    def copy(self, *, spilled: bool = True) -> LayeredFrame:
+        """An independent copy, perhaps without the rows on disk. It is cheap because frames are immutable."""
+        found = LayeredFrame(self._recent, self._keys, self.spilled if spilled else None)
+        found._older = self._older
+        return found
+
+
+def _concat(frames: Sequence[pl.DataFrame]) -> pl.DataFrame:
+    return pl.concat(frames, how="diagonal" if any(DELETED in frame.columns for frame in frames) else "vertical")
+
+
+def _live(rows: pl.DataFrame) -> pl.DataFrame:
+    return rows.filter(rows[DELETED].is_null()).drop(DELETED) if DELETED in rows.columns else rows
+
+
+def _replaced(older: pl.DataFrame, newer: pl.DataFrame, keys: Sequence[str]) -> pl.DataFrame:
+    if not older.height or not newer.height:
+        return older if older.height else newer
+    return _concat([older.join(newer, on=keys, how="anti"), newer])

@@ -1,0 +1,132 @@
+"""The memory budget that all stores of a process share, and the directory into which they spill.
+
+Stores spill only between transactions and while they are restored. So the disk never holds uncommitted state, and the
+changes of one transaction come on top of the budget.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import shutil
+import tempfile
+import weakref
+from collections.abc import Iterator
+from contextlib import contextmanager
+from itertools import count
+from typing import Protocol
+
+from moldau.streams.errors import SpillCorrupt, SpillFailed
+from moldau.streams.state import state_dir
+from moldau.streams.state.disk_store import DiskStore
+
+logger = logging.getLogger("moldau.streams")
+
+MEMORY_BYTES = 1 << 30
+
+
+class Spillable(Protocol):
+    @property
+    def memory_bytes(self) -> int:
+        """What `spill` would free, estimated."""
+
+    def committed(self) -> None:
+        """The transaction with its changes was committed. Must not use the disk."""
+
+    def spill(self) -> None:
+        """Move its contents to disk, unless it has uncommitted changes."""
+
+
+class MemoryBudget:
+    """`directory`: the program's state directory; by default a temporary one. It is created by the first spill."""
+
+    def __init__(self, limit_bytes: int = MEMORY_BYTES, directory: str = "") -> None:
+        self.limit_bytes = limit_bytes
+        self._directory = directory
+        self._own = ""  # this budget's directory in it
+        self._numbers = count()
+        self._stores: dict[Spillable, None] = {}
+        self._disks: dict[Spillable, DiskStore] = {}
+        self._failure: Exception | None = None
+        self._remove: weakref.finalize | None = None  # type: ignore[type-arg]
+
+    @property
+    def used_bytes(self) -> int:
+        return sum(store.memory_bytes for store in list(self._stores))
+
+    def add(self, store: Spillable) -> None:
+        self._stores[store] = None
+
+    def remove(self, store: Spillable) -> None:
+        """Its files are deleted by the next `enforce`, because this runs in rebalance callbacks."""
+        self._stores.pop(store, None)
+
+    @contextmanager
+    def discarding_on_error(self) -> Iterator[None]:
+        """Remove the stores that a block adds if it raises, because they may have no owner yet."""
+        earlier = set(self._stores)
+        try:
+            yield
+        except BaseException:
+            for store in self._stores.keys() - earlier:
+                self.remove(store)
+            raise
+
+    def committed(self) -> None:
+        for store in self._stores:
+            store.committed()
+
+    def check(self) -> None:
+        """Raise an earlier disk error again: it may have been taken for the failure of a record."""
+        if self._failure is not None:
+            raise self._failure
+
+    def enforce(self) -> None:
+        """Spill the largest stores until the others fit. Raises SpillFailed, SpillCorrupt and MissingExtra."""
+        for gone in self._disks.keys() - self._stores.keys():
+            self._disks.pop(gone).close()
+        if self.used_bytes > self.limit_bytes:
+            for store in sorted(self._stores, key=lambda each: each.memory_bytes, reverse=True):
+                store.spill()
+                if self.used_bytes <= self.limit_bytes:
+                    return
+
+    def open_disk(self, store: Spillable, copied: str = "") -> DiskStore:
+        """The disk part of a store: empty, or a copy of the directory of a snapshot."""
+        if not self._own:
+            try:
+                self._own, lock = state_dir.claim_spill_directory(self._directory or tempfile.gettempdir())
+            except OSError as error:
+                raise self._failed(error) from error
+            self._remove = weakref.finalize(self, _remove, self._own, lock)
+            logger.info("state exceeds moldau.state.memory.bytes (%d): spilling to %s", self.limit_bytes, self._own)
+        path = os.path.join(self._own, str(next(self._numbers)))
+        try:
+            self._disks[store] = DiskStore(path, self._failed, copied)
+        except SpillFailed as error:
+            if copied:  # the changelog can replace it
+                raise self._failed(Exception(f"Corruption: {copied}: {error.__cause__}")) from error
+            raise
+        return self._disks[store]
+
+    def close(self) -> None:
+        """Forget all stores and delete their files."""
+        self._stores.clear()
+        self.enforce()
+        if self._remove is not None:
+            self._remove()
+        self._own = ""
+
+    def _failed(self, error: Exception) -> Exception:
+        if str(error).startswith("Corruption"):
+            if self._directory:  # snapshots share the corrupt file
+                state_dir.remove_snapshot_directories(self._directory)
+            self._failure = SpillCorrupt(f"spilled state is corrupt and is restored from its changelog: {error}")
+        else:
+            self._failure = SpillFailed(self._directory or tempfile.gettempdir(), error)
+        return self._failure
+
+
+def _remove(directory: str, lock: int) -> None:
+    shutil.rmtree(directory, ignore_errors=True)
+    os.close(lock)

@@ -1,0 +1,115 @@
+"""The rows of an aggregation that are on disk, in the order of their windows and groups.
+
+key    "r" + window + group    value    the length of the changelog key (u32) + that key + the changelog value
+key    "w" + window            value    the size that its rows had in memory, in decimal
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
+from typing import Any
+
+import msgspec
+import polars as pl
+
+from moldau.streams.engine.partial_aggregates import Aggregator
+from moldau.streams.state.disk_store import DiskStore
+from moldau.streams.state.internal_formats import ChangelogFormat
+from moldau.streams.state.keyed_store import key_prefix, key_time, prefix_end, time_key
+
+DELETED = "\0deleted"  # true in a row that hides older ones; only frames with such rows have the column
+
+_ROW, _WINDOW, _END = b"r", b"w", b"x"
+_FIRST_SLICE, _LARGEST_SLICE = 64, 1 << 14  # rows
+_LENGTH = struct.Struct(">I")
+_DOUBLE = struct.Struct(">d")
+
+
+class SpilledRows:
+    """One window. `size`: bytes, estimated; a row that was spilled again counts again."""
+
+    def __init__(self, disk: DiskStore, aggregator: Aggregator, window: int, size: int = 0) -> None:
+        self.size = size
+        self._disk = disk
+        self._group = aggregator.group
+        self._format = ChangelogFormat(aggregator)
+        self._window = time_key(window)
+        self._prefix = _ROW + self._window
+        self._end = prefix_end(self._prefix) or _END
+
+    def get(self, by: pl.DataFrame) -> pl.DataFrame:
+        """The rows of the groups in `by`."""
+        return self._decoded(filter(None, self._disk.get_many(sorted(set(self._keys(by))))))
+
+    def slices(self, start: pl.DataFrame | None = None) -> Iterator[pl.DataFrame]:
+        """All rows, or those from a group on. `start` has one row, with the first or all columns of the group."""
+        entries = self._disk.scan(self._prefix if start is None else self._keys(start)[0], self._end)
+        most = _FIRST_SLICE
+        while values := [value for _, value in islice(entries, most)]:
+            yield self._decoded(values)
+            most = min(4 * most, _LARGEST_SLICE)
+
+    def entries(self, rows: pl.DataFrame) -> Iterator[tuple[bytes, bytes | None]]:
+        """What to write for rows, sorted. The rows may be many, so they become Python objects a slice at a time."""
+        if not rows.height:
+            return
+        keys = pl.concat(pl.Series(self._keys(each), dtype=pl.Binary) for each in rows.iter_slices(_LARGEST_SLICE))
+        order = keys.arg_sort()
+        for at in range(0, len(order), _LARGEST_SLICE):
+            places = order[at : at + _LARGEST_SLICE]
+            part = rows[places]
+            deleted = part[DELETED].to_list() if DELETED in part.columns else [False] * part.height
+            records = self._format.rows(part.drop(DELETED, strict=False))
+            for key, is_deleted, (group, value) in zip(keys[places].to_list(), deleted, records, strict=True):
+                yield key, None if is_deleted else _LENGTH.pack(len(group)) + group + value
+
+    def size_entry(self) -> tuple[bytes, bytes]:
+        return _WINDOW + self._window, b"%d" % self.size
+
+    def drop(self) -> None:
+        self._disk.delete_range(self._prefix, self._end)
+        self._disk.delete_range(_WINDOW + self._window, _WINDOW + self._window + b"\0")
+
+    def _keys(self, rows: pl.DataFrame) -> list[bytes]:
+        keys = [self._prefix] * rows.height
+        for name in self._group:
+            if name in rows.columns:
+                keys = list(map(bytes.__add__, keys, _sortable(rows[name])))
+        return keys
+
+    def _decoded(self, values: Iterable[bytes]) -> pl.DataFrame:
+        split = ((value, 4 + _LENGTH.unpack_from(value)[0]) for value in values)
+        return self._format.decode_rows((value[4:end], value[end:]) for value, end in split)
+
+
+def spilled_windows(disk: DiskStore) -> list[tuple[int, int]]:
+    """The start and size of each window on a disk."""
+    return [(key_time(key[1:]), int(value)) for key, value in disk.scan(_WINDOW, _END)]
+
+
+def is_sortable(dtypes: Sequence[Any]) -> bool:
+    """Whether groups of these types are in their order on disk."""
+    return not any(dtype.is_nested() for dtype in dtypes)
+
+
+def _sortable(column: pl.Series) -> list[bytes]:
+    """Bytes that sort as the values do, and of which none starts with another. Groups are never null."""
+    dtype = column.dtype
+    if dtype in (pl.String, pl.Binary):
+        return list(map(key_prefix, column.cast(pl.Binary).to_list()))
+    if dtype.is_float():
+        return list(map(_sortable_float, column.to_list()))
+    if dtype.is_nested():
+        return [key_prefix(msgspec.msgpack.encode(each)) for each in column.to_list()]
+    size = 16 if dtype.is_decimal() else 8
+    sign = 1 << (8 * size - 1)
+    return [(each + sign).to_bytes(size, "big") for each in column.to_physical().to_list()]
+
+
+def _sortable_float(value: float) -> bytes:
+    if value != value:  # all NaNs are one group, and the last
+        return b"\xff" * 8
+    bits = int.from_bytes(_DOUBLE.pack(value + 0.0), "big")
+    return (bits ^ ((1 << 64) - 1 if bits >> 63 else 1 << 63)).to_bytes(8, "big")
