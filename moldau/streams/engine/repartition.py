@@ -22,6 +22,7 @@ from moldau.streams.engine.error_handling import NULL_KEY, DroppedRecords, Recor
 from moldau.streams.engine.partial_aggregates import Aggregator
 from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.errors import TaskFailed, Unwritable
+from moldau.streams.state import part_chunks
 from moldau.streams.state.internal_formats import (
     NO_KEY,
     JoinRecord,
@@ -84,6 +85,7 @@ class AggregateRepartitioner:
         self, plan: TablePlan, source: tuple[int, int], targets: int, write: RecordWriter, *, separate: bool
     ) -> None:
         self._separate = separate
+        self._targets = targets
         self.aggregator = Aggregator(plan.what)
         self._topic = plan.repartition
         self._write = write
@@ -97,10 +99,25 @@ class AggregateRepartitioner:
 
     def commit(self, progress: TimeProgress, now_ms: int) -> None:
         if self._new:
-            for key, value in self._format.encode(self._merged()):
-                self._write(self._topic, key, value)
+            self._send(self._merged())
             self._new = []
         self._times.broadcast(progress, now_ms)
+
+    def _send(self, parts: pl.DataFrame) -> None:
+        if parts.height < part_chunks.ROWS_MIN * self._targets:
+            self._send_records(parts)
+            return
+        parts = parts.cast(self.aggregator.repartition_schema)  # type: ignore[arg-type]
+        for target, some in part_chunks.by_partition(parts, self.aggregator.group, self._targets):
+            if target >= 0 and (chunk := part_chunks.encode_chunk(some)) is not None:
+                with suppress(Unwritable):  # the topic may accept smaller records
+                    self._write(self._topic, part_chunks.CHUNK_KEY, chunk, None, target)
+                    continue
+            self._send_records(some)
+
+    def _send_records(self, parts: pl.DataFrame) -> None:
+        for key, value in self._format.encode(parts):
+            self._write(self._topic, key, value)
 
     def _merged(self) -> pl.DataFrame:
         if not self._separate and not any(map(self.aggregator.has_huge_sum, self._new)):

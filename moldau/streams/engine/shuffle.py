@@ -39,6 +39,7 @@ from moldau.streams.engine.repartition import IDLE_STEP_MS, REPEAT_MS
 from moldau.streams.engine.stream_time import FUTURE, ClockMode, EngineClock, TimeProgress
 from moldau.streams.errors import Unwritable
 from moldau.streams.operators.operator import GROUP_KEY, TOPIC, VALUE
+from moldau.streams.operators.windows.fragments import combiner_of
 from moldau.streams.state import shuffle_format
 from moldau.streams.state.shuffle_format import ShuffleChunk, ShuffleProgress
 
@@ -68,13 +69,15 @@ class ShuffleWriter:
         named = [*(plan.what.fields or ()), *(name for expr in plan.what.by for name in fields_of(expr))]
         self._fields = list(dict.fromkeys(named))
         self._encode = ValueSerde(value).encode_column
+        self._combiner = combiner_of(plan.what.operator.what)
         self._new: list[pl.DataFrame] = []
         self._sent: TimeProgress | None = None
         self._sent_ms = 0
 
     def add(self, batch: ColumnBatch, rejections: DroppedRecords, locate: Callable[[Places], list[pl.Series]]) -> None:
         """`locate` gives the columns TOPIC, PARTITION and OFFSET for origins."""
-        for frame in rejections.attempt(batch, self._rows):
+        batches = [batch] if self._combiner is None else self._combiner.combine(batch)
+        for frame in (frame for each in batches for frame in rejections.attempt(each, self._rows)):
             if frame[GROUP_KEY].null_count() and not self._what.keeps_null_keys:
                 rejections.count(NULL_KEY, frame.filter(pl.col(GROUP_KEY).is_null())[ORIGIN].to_numpy())
                 frame = frame.drop_nulls(GROUP_KEY)

@@ -6,13 +6,14 @@ r"""The record formats of changelog and repartition topics, in msgpack.
                  key    "shape"                       value  the state schema, as text
     repartition  key    the group's record key        value  [3, window, group..., part..., records, partition, offset]
                  key    null                          value  [4, source partition, their count, shown, closing, idle]
+                 key    "chunk"                       value  many such parts; see `part_chunks`
     of a join    key    the table's key               value  a `JoinRecord`
                  key    null                          value  [4, source partition, their count, shown, closing, idle]
     its table    key    the table's key               value  as in the source topic
                  key    "\0moldau.read:N"              value  the partition count: source partition N is fully copied
 
-`window` is the window's start in ms, 0 without windows. These earlier formats are still read; their times count as
-`shown`, and null is a partition without records:
+`window` is the window's start in ms, 0 without windows, and the id of a pane for hopping windows. These earlier formats
+are still read; their times count as `shown`, and null is a partition without records:
 
     "times"      [partition count, {source partition: time or null}]
     repartition  [1, window, group..., part...] and [2, source partition, their count, time or null]
@@ -21,6 +22,7 @@ r"""The record formats of changelog and repartition topics, in msgpack.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import groupby
 from typing import Any
 
 import msgspec
@@ -31,6 +33,7 @@ from moldau.streams.dsl.schema import FieldType
 from moldau.streams.engine.partial_aggregates import Aggregator
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress, combined_progress
 from moldau.streams.state.closed_windows import ClosedWindow
+from moldau.streams.state.part_chunks import CHUNK_TAG, decode_chunk
 
 TIMES_KEY = msgspec.msgpack.encode("times")
 SHAPE_KEY = msgspec.msgpack.encode("shape")
@@ -85,14 +88,13 @@ class ChangelogFormat:
 
     def rows(self, state: pl.DataFrame) -> Iterator[tuple[bytes, bytes]]:
         """The changelog records for `state`."""
-        groups = self._groups
-        for row in state.iter_rows():
-            yield _encode((row[groups], *row[:groups])), _encode(row[groups + 1 :])
+        values = zip(*(column.to_list() for column in state.get_columns()[self._groups + 1 :]), strict=True)
+        return zip(self.closed(state), map(_encode, values), strict=True)
 
     def closed(self, state: pl.DataFrame) -> Iterator[bytes]:
         """The changelog keys of the groups in `state`, for tombstones."""
-        for row in state.select(self._aggregator.keys).iter_rows():
-            yield _encode((row[-1], *row[:-1]))
+        *group, window = (state[name].to_list() for name in self._aggregator.keys)
+        return map(_encode, zip(window, *group, strict=True))
 
     def decode_rows(self, records: Iterable[tuple[bytes, bytes]]) -> pl.DataFrame:
         rows = []
@@ -186,6 +188,13 @@ class RepartitionFormat:
             yield key_of(row[:groups]), _encode((_PARTS, row[groups], *row[:groups], *row[groups + 1 :]))
 
     def decode(self, values: Iterable[bytes]) -> pl.DataFrame:
+        schema, frames = self._aggregator.repartition_schema, []
+        for is_chunk, group in groupby(values, lambda value: value[0] != _ARRAY_16 and value[1] == CHUNK_TAG):
+            run = list(group)
+            frames += [decode_chunk(value, schema) for value in run] if is_chunk else [self._decode_rows(run)]
+        return pl.concat(frames) if frames else pl.DataFrame(schema=schema)
+
+    def _decode_rows(self, values: Iterable[bytes]) -> pl.DataFrame:
         groups = self._groups
         rows: list[tuple[Any, ...]] = []
         for value in values:

@@ -127,6 +127,19 @@ def test_a_reduce_merges_panes_in_order_and_a_result_fails_alone():
         build("stop")
 
 
+def test_many_groups_travel_in_chunks_to_the_partitions_of_their_keys():
+    app, _ = counting(hopping(ms(20), every=ms(10)))
+    driver, items = TestDriver(app, partitions=2), ["", "x" * 600_000, *map(str, range(300))]
+    for item in items:
+        driver.put("bids", Bid(item, 15))
+    driver.run()
+    assert {b"chunk", b"", items[1].encode()} <= {each.key for each in driver.read("app-t-repartition")}
+    for item in items[:9]:
+        driver.send("bids", Bid(item, 15))
+    driver.advance(timedelta(minutes=1))
+    assert Counter(results(driver)) == {(0, 2): 9, (10, 2): 9, (0, 1): 293, (10, 1): 293}
+
+
 def utc(text):
     return int(datetime.fromisoformat(text).replace(tzinfo=UTC).timestamp() * 1000)
 

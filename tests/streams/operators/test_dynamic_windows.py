@@ -21,7 +21,7 @@ from moldau.streams import (
     sliding,
     sum,
 )
-from moldau.streams.operators.windows import numbered_parts, timelines
+from moldau.streams.operators.windows import fragments, numbered_parts, timelines
 from tests.support.scale import amount
 
 NOW = 1_700_000_000_000
@@ -56,6 +56,7 @@ def play(seed, window, reach, monkeypatch):
     monkeypatch.setattr(timelines, "_PAGE_ENTRIES", 1 + seed % 2)
     monkeypatch.setattr(timelines, "_TIMERS_PER_RECORD", 2)
     monkeypatch.setattr(numbered_parts, "_DIRECT_ROWS", seed % 4 * 10)
+    monkeypatch.setattr(fragments, "_ROWS_MIN", [2, 4, 1000][seed // 2 % 3])
     random_, idles = random.Random(seed), seed % 2 == 1
     grace, emit = random_.choice([0, 5, 60]), ["close", "update", ms(20)][seed % 3]
     app, table = counting(window, grace=ms(grace), emit=emit, source={"idle": ms(10) if idles else None})
@@ -180,6 +181,16 @@ def test_state_for_corrections_is_bounded(window, limit):
     assert [each[2:] for each in results(driver)] == [(1,)]
     assert driver.dropped == {"expired": 1}
     assert list(driver._engine.operators["t", 0].operator.keys()) == []
+
+
+def test_a_large_batch_travels_as_fragments_whose_records_are_all_counted():
+    driver = TestDriver(counting(session(ms(1000)), revise_bytes=0)[0])
+    for _ in range(2):
+        for at in range(600):
+            driver.put("bids", Bid(None if at == 7 else "a", at))
+        driver.advance(timedelta(minutes=1))
+    assert (results(driver), driver.dropped) == ([(0, 1599, 599)], {"null-key": 2, "expired": 599})
+    assert max(len(each.value) for each in driver.read("app-t-repartition")) < 5000
 
 
 def test_a_session_of_processing_time():

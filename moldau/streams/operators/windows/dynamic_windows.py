@@ -33,12 +33,14 @@ from moldau.streams.dsl.schema import FieldType
 from moldau.streams.dsl.topology import REDUCED, WINDOW_END, WINDOW_START
 from moldau.streams.dsl.windowing import DynamicWindowNode
 from moldau.streams.dsl.windows import DynamicWindow
-from moldau.streams.engine.error_handling import EXPIRED, LATE
+from moldau.streams.engine.error_handling import BROKEN, EXPIRED, LATE
+from moldau.streams.engine.partial_aggregates import RECORDS
 from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress, Timestamps
 from moldau.streams.engine.window_assignment import Mask, late_records
 from moldau.streams.errors import StateMismatch
 from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
-from moldau.streams.operators.windows.numbered_parts import ID, NumberedParts, Numbers, StoredRows
+from moldau.streams.operators.windows.fragments import LAST, KeyOrder, key_order
+from moldau.streams.operators.windows.numbered_parts import NumberedParts, StoredRows
 from moldau.streams.operators.windows.timelines import (
     CLOSE_TIMERS,
     DELETE_TIMERS,
@@ -65,14 +67,20 @@ WindowResult = tuple[bytes, bytes, int, int, bytes, ChangeKind, bytes | None]
 
 
 class SortedRecords(NamedTuple):
-    """`batch.frame[order]` is sorted by key and time. `numbers` (places in `keys`) and `times` are in that order."""
+    """`keys` and `groups` are by the numbers of `ordered`, and `times` in its order."""
 
     batch: ColumnBatch
     keys: list[bytes]
     groups: list[bytes]
-    order: Numbers
-    numbers: Numbers
+    ordered: KeyOrder
     times: Timestamps
+
+    @property
+    def is_new_key(self) -> Mask:
+        return np.diff(self.ordered.numbers, prepend=-1) != 0
+
+    def column(self, name: str) -> Timestamps:
+        return self.batch.frame[name].to_numpy()[self.ordered.order]
 
 
 class DynamicWindows(ABC):
@@ -228,12 +236,22 @@ class DynamicWindows(ABC):
         if not self._new:
             return
         frame, self._new = concat_rows(self._new), []
+        if LAST not in frame.columns:
+            self._take(frame)
+            return
+        is_record = frame[LAST].is_null()
+        if is_record.any():
+            self._take(frame.filter(is_record).drop(LAST, RECORDS))
+        # Their sender has left out the late records.
+        self._take(frame.filter(~is_record).with_columns(pl.col(TIME).alias(STREAM_TIME)))
+
+    def _take(self, frame: pl.DataFrame) -> None:
         times = frame[TIME].to_numpy()
         is_late = late_records(self._window, self._group.grace_ms, times, frame[STREAM_TIME].to_numpy())
         is_dropped = is_late | self._is_expired(times)
         if is_dropped.any():
             self._context.drop(LATE, frame.filter(pl.Series(is_late)))
-            self._expired(frame.filter(pl.Series(is_dropped & ~is_late)))
+            self._expired(_per_record(frame.filter(pl.Series(is_dropped & ~is_late))))
             frame = frame.filter(pl.Series(~is_dropped))
         if frame.height:
             rows = self._context.values(0, frame) if self._what.fields is None else ()
@@ -259,6 +277,7 @@ class DynamicWindows(ABC):
         except Exception as error:  # noqa: BLE001 - a user's function may raise anything
             if len(batch) == 1:
                 self._context.fail(0, batch.frame.row(0, named=True), self._explained(error))
+                self._context.drop(BROKEN, _per_record(batch.frame)[1:])
                 return
         else:
             apply()
@@ -268,30 +287,26 @@ class DynamicWindows(ABC):
 
     def _sorted(self, batch: ColumnBatch) -> SortedRecords:
         frame = batch.with_fields(name for expr in self._group.by.values() for name in fields_of(expr))
-        firsts = frame.with_row_index(ID).select(pl.first(ID).over(GROUP_KEY)).to_series().to_numpy()
-        places = np.flatnonzero(firsts == np.arange(len(firsts)))
-        numbering = np.empty(len(firsts), np.uint16 if len(places) <= 1 << 16 else np.int64)  # numpy's radix sort
-        numbering[places] = np.arange(len(places))
-        numbers, times = numbering[firsts], frame[TIME].to_numpy()
-        order = np.argsort(times, kind="stable")
-        order = order[np.argsort(numbers[order], kind="stable")]
-        keys = frame[GROUP_KEY].gather(places)
+        times = frame[TIME].to_numpy()
+        ordered = key_order(frame.select(GROUP_KEY), times)
+        keys = frame[GROUP_KEY].gather(ordered.firsts)
         if not self._by:
             try:
                 keys.cast(pl.String)
             except pl.exceptions.PolarsError:
                 raise ValueError("group_by_key needs a key in UTF-8") from None
-        groups = [b""] * len(keys) if self._groups is None else self._groups.encode(frame[places].select(self._by))
-        return SortedRecords(batch, keys.to_list(), groups, order, numbers[order].astype(np.int64), times[order])
+        groups = [b""] * len(keys)
+        if self._groups is not None:
+            groups = self._groups.encode(frame[ordered.firsts].select(self._by))
+        return SortedRecords(batch, keys.to_list(), groups, ordered, times[ordered.order])
 
     def _partial(self, records: SortedRecords, is_first: Mask) -> list[bytes]:
         """The parts of the runs of sorted records that begin where `is_first` is true."""
-        frame, numbers = records.batch.frame, np.cumsum(is_first) - 1
-        if self._what.reduces:  # in the order of time
-            return self._parts.partial(records.batch.having(frame[records.order].with_columns(pl.Series(ID, numbers))))
-        unsorted = np.empty_like(numbers)
-        unsorted[records.order] = numbers
-        return self._parts.partial(records.batch.having(frame.with_columns(pl.Series(ID, unsorted))))
+        frame = records.batch.frame.with_columns(records.ordered.run_numbers(is_first))
+        if LAST in frame.columns:
+            return self._parts.merge_portable(frame)
+        # A reduce sees the records in the order of time.
+        return self._parts.partial(records.batch.having(frame[records.ordered.order] if self._what.reduces else frame))
 
     # Output.
 
@@ -342,3 +357,8 @@ class DynamicWindows(ABC):
         except Broken as error:
             raise StateMismatch(self._what.name, f"a stored value has another type: {error}") from None
         self._context.emit(pl.DataFrame(own), values)
+
+
+def _per_record(frame: pl.DataFrame) -> pl.DataFrame:
+    """A fragment's row once for each of its records, so that they are all counted."""
+    return frame[np.repeat(np.arange(frame.height), frame[RECORDS].to_numpy())] if RECORDS in frame.columns else frame

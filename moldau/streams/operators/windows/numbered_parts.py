@@ -33,7 +33,7 @@ class StoredRows:
         self._decode = msgspec.msgpack.Decoder(list[stored_row(kinds)]).decode  # type: ignore[misc]
 
     def encode(self, frame: pl.DataFrame) -> list[bytes]:
-        return list(map(_encode, frame.select(list(self._schema)).iter_rows()))
+        return list(map(_encode, zip(*(frame[name].to_list() for name in self._schema), strict=True)))
 
     def decode(self, rows: Sequence[bytes]) -> pl.DataFrame:
         array = b"".join([b"\xdd", len(rows).to_bytes(4, "big"), *rows])
@@ -48,11 +48,24 @@ class NumberedParts:
         self._aggregator = aggregator = Aggregator(replace(what, group=group))
         schema = {part.name: aggregator.schema[part.name] for part in aggregator.parts}
         self._rows = StoredRows(schema, [part.kind for part in aggregator.parts])
+        self._portable = {name: f"\0part_{place}" for place, name in enumerate(schema)}
         self._empty = pl.DataFrame(schema=aggregator.schema)
 
     def partial(self, batch: ColumnBatch) -> list[bytes]:
         """The parts of a batch whose frame has the column ID."""
         return self._rows.encode(self._aggregator.partial(batch).frame.sort(ID))
+
+    def portable(self, batch: ColumnBatch) -> pl.DataFrame | None:
+        """As `partial`, in columns that can travel with records. None if a sum is likely to overflow the state."""
+        parts = self._aggregator.partial(batch).frame
+        if self._aggregator.has_huge_sum(parts):
+            return None
+        return parts.sort(ID).select(pl.col(name).alias(other) for name, other in self._portable.items())
+
+    def merge_portable(self, frame: pl.DataFrame) -> list[bytes]:
+        """The merged parts of a frame with ID and the columns from `portable`."""
+        parts = frame.select(pl.col(other).alias(name) for name, other in self._portable.items())
+        return self._rows.encode(self._merged(parts, frame[ID].to_numpy()))
 
     def merge(self, parts: Sequence[bytes], numbers: Sequence[int]) -> list[bytes]:
         return self._rows.encode(self._merged(self._rows.decode(parts), np.asarray(numbers, np.int64))) if parts else []

@@ -13,12 +13,14 @@ from functools import partial
 from operator import attrgetter
 
 import numpy as np
+import polars as pl
 
 from moldau.streams.columnar.batch import ChangeKind
 from moldau.streams.engine.result_headers import EARLY, revision_headers
 from moldau.streams.engine.stream_time import Timestamps
 from moldau.streams.engine.window_assignment import Mask
 from moldau.streams.operators.windows.dynamic_windows import ENTRY_BYTES, DynamicWindows, SortedRecords, WindowResult
+from moldau.streams.operators.windows.fragments import LAST
 from moldau.streams.operators.windows.timelines import NEVER, Emitted, Entry, Timeline, entry_time
 
 _start = attrgetter("start")
@@ -44,10 +46,13 @@ class Sessions(DynamicWindows):
 
     def _prepare(self, records: SortedRecords) -> Callable[[], None]:
         gap_ms, times = self._window.reach_ms, records.times
-        is_new_key = np.diff(records.numbers, prepend=-1) != 0
-        is_first = is_new_key | (np.diff(times, prepend=0) >= gap_ms)
+        is_new_key, latest = records.is_new_key, times
+        if LAST in records.batch.frame.columns:  # the fragments of several senders overlap
+            spans = pl.DataFrame({"key": records.ordered.numbers, "last": records.column(LAST)})
+            latest = spans.select(pl.col("last").cum_max().over("key")).to_series().to_numpy()
+        is_first = is_new_key | (times - np.roll(latest, 1) >= gap_ms)
         first = np.flatnonzero(is_first)
-        ends = times[np.append(first[1:], len(times)) - 1] + gap_ms
+        ends = latest[np.append(first[1:], len(times)) - 1] + gap_ms
         sessions = list(map(Entry, ends.tolist(), times[first].tolist(), self._partial(records, is_first)))
         bounds = [*np.flatnonzero(is_new_key[first]).tolist(), len(sessions)]
         changes: list[_Change] = []

@@ -50,9 +50,9 @@ class SlidingWindows(DynamicWindows):
         return times + self._size_ms <= self._retention.horizon
 
     def _prepare(self, records: SortedRecords) -> Callable[[], None]:
-        times, stream_times = records.times, records.batch.frame[STREAM_TIME].to_numpy()[records.order]
+        times, stream_times = records.times, records.column(STREAM_TIME)
         since = np.maximum(np.maximum(times, stream_times - self._group.grace_ms), self._retention.horizon + 1)
-        is_new_key = np.diff(records.numbers, prepend=-1) != 0
+        is_new_key = records.is_new_key
         is_first = is_new_key | (np.diff(times, prepend=0) != 0) | (np.diff(since, prepend=0) != 0)
         entries = list(map(Entry, since[is_first].tolist(), times[is_first].tolist(), self._partial(records, is_first)))
         return partial(self._apply, records, entries, [*np.flatnonzero(is_new_key[is_first]).tolist(), len(entries)])
