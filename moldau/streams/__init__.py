@@ -34,7 +34,7 @@ from moldau.streams.dsl.app import App
 from moldau.streams.dsl.expressions import Expr, col, header, lit, record_key, record_timestamp, when
 from moldau.streams.dsl.processors import Context
 from moldau.streams.dsl.stateless import StreamRecord
-from moldau.streams.dsl.stream import Cogrouped, Grouped, Stream, Table
+from moldau.streams.dsl.stream import Cogrouped, Grouped, SourceTable, Stream, Table
 from moldau.streams.dsl.windows import Tumbling, Window, calendar, hopping, session, sliding, tumbling
 from moldau.streams.errors import MissingExtra, StateMismatch, TaskFailed, require_streams_extra
 
@@ -50,6 +50,7 @@ __all__ = [
     "Expr",
     "Grouped",
     "MissingExtra",
+    "SourceTable",
     "StateMismatch",
     "Stream",
     "StreamRecord",

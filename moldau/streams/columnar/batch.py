@@ -128,6 +128,15 @@ def concat_rows(frames: list[pl.DataFrame]) -> pl.DataFrame:
     return joined
 
 
+def with_deletes(frame: pl.DataFrame) -> pl.DataFrame:
+    """After a filter of a table: an UPDATE_BEFORE whose INSERT is gone becomes a DELETE."""
+    if CHANGE not in frame.columns:
+        return frame
+    is_replaced = (frame[CHANGE].shift(-1) == ChangeKind.INSERT) & (frame[KEY].shift(-1) == frame[KEY])
+    is_alone = (frame[CHANGE] == ChangeKind.UPDATE_BEFORE) & ~is_replaced.fill_null(False)
+    return frame.with_columns(frame[CHANGE].set(is_alone, int(ChangeKind.DELETE)))
+
+
 def row_numbers(name: str, count: int) -> pl.Series:
     return pl.Series(name, np.arange(count, dtype=np.uint32))
 

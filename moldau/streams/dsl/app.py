@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, Any
 from moldau.streams.dsl.async_steps import Lifespan
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.schema import value_type
-from moldau.streams.dsl.stream import Stream
+from moldau.streams.dsl.stream import SourceTable, Stream
+from moldau.streams.dsl.tables import read_table
 from moldau.streams.dsl.timestamps import check_timestamp
 from moldau.streams.dsl.topology import (
     AHEAD,
@@ -86,10 +87,7 @@ class App:
         found = value_type(value)
         if timestamp is not None:
             check_timestamp(timestamp, found)
-        if errors not in ERRORS:
-            raise ValueError(f"errors must be {' or '.join(map(repr, ERRORS))}, not {errors!r}")
-        if dead_letters is not None:
-            checked_name(dead_letters, "a topic")
+        _check_errors(errors, dead_letters)
         times = None if idle is None else milliseconds(idle, "idle"), milliseconds(ahead, "ahead")
         source = SourceNode(
             checked_name(topic, "a topic"),
@@ -105,15 +103,36 @@ class App:
         return Stream(root, self._register)
 
     def table(
-        self, topic: str, *, value: Any = dict, format: str = JSON, partitioned_by_key: bool = False
-    ) -> TableSource:
-        """A topic read as a table, for joins: the latest value per key. A null value deletes its key.
+        self,
+        topic: str,
+        *,
+        value: Any = dict,
+        format: str = JSON,
+        partitioned_by_key: bool = False,
+        name: str = "",
+        errors: str = "stop",
+        dead_letters: str | None = None,
+    ) -> SourceTable:
+        """A topic read as a table: the latest value per key. A null value deletes its key.
 
         `format` and `partitioned_by_key` are as for `stream`; with the latter, a join does not copy the table.
+
+        Unless only streams look it up, the program stores its rows as the table `name`, by default "TOPIC-table".
+        With a `name` it always does. `errors` and `dead_letters` apply to that table, and are as for `stream`.
         """
-        return TableSource(
+        source = TableSource(
             checked_name(topic, "a topic"), value_type(value), partitioned_by_key, checked_format(format)
         )
+        _check_errors(errors, dead_letters)
+
+        def read() -> Step:
+            node = SourceNode(topic, None, errors, dead_letters, format=format)
+            root, step = read_table(node, source.value, name, self._register)
+            self._roots.append(root)
+            return step
+
+        stored = read() if name else None
+        return SourceTable(source, lambda: stored or read(), self._register)
 
     def lifespan(self, function: Callable[[], AsyncIterator[None]]) -> Callable[[], AsyncIterator[None]]:
         """Decorates an `async def` with one `yield`, which opens and closes what the `async def` functions share.
@@ -168,3 +187,10 @@ class App:
         if table in self._tables:
             raise ValueError(f"{self.name} has two tables named {table!r}; table names must be unique")
         self._tables.add(table)
+
+
+def _check_errors(errors: str, dead_letters: str | None) -> None:
+    if errors not in ERRORS:
+        raise ValueError(f"errors must be {' or '.join(map(repr, ERRORS))}, not {errors!r}")
+    if dead_letters is not None:
+        checked_name(dead_letters, "a topic")

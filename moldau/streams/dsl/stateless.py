@@ -111,6 +111,8 @@ class BranchNode(StatelessNode):
 class BranchArm(StatelessNode):
     condition: Selector | None
 
+    is_filter = True
+
     def __str__(self) -> str:
         return "otherwise" if self.condition is None else f"when {function_name(self.condition)}"
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import typing
 from collections.abc import Callable, Sequence
 from datetime import timedelta
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Unpack
 
 import msgspec
@@ -43,6 +43,7 @@ from moldau.streams.dsl.stateless import (
     add_sink,
 )
 from moldau.streams.dsl.stream_joins import JoinKey, NotGiven, join_bound, join_streams
+from moldau.streams.dsl.tables import join_tables
 from moldau.streams.dsl.topology import (
     JSON,
     KEY_FIELD,
@@ -155,7 +156,7 @@ class Stream:
 
     def join(
         self,
-        other: Stream | TableSource,
+        other: Stream,
         on: JoinKey = None,
         *,
         right_on: JoinKey = None,
@@ -178,12 +179,22 @@ class Stream:
         names, and one of these: `within`, how far the times of a pair may differ, or (before, after) for the right
         record; `window`, which both must be in; `ttl`, how long a record is kept, or None for ever. `grace` is how far
         records may be out of order; by default `within` or `ttl`. `revise_for` and `revise_bytes` are as for windows.
+
+        Two tables without windows give a table: by key, with any `how`; with `on`, by the left one's foreign key.
         """
         is_bounded = within is not None or window is not None or ttl is not NotGiven.NOT_GIVEN
         if not isinstance(other, Stream):
+            raise TypeError(f"join takes a stream or a table, not {other!r}")
+        if isinstance(other, SourceTable) or (other._step.is_table and not is_bounded):
             if is_bounded or right_on is not None or grace is not None:
                 raise ValueError("a table is joined by its key: right_on, within, window, ttl and grace need a stream")
-            return self._join_table(other, on, how, prefix, name)
+            if self._step.is_table:
+                return Table(
+                    join_tables(self._step, other._step, on, how, prefix, name, self._register), self._register
+                )
+            if not isinstance(other, SourceTable):
+                raise ValueError("a stream looks up only an app.table(...): write the other table into a topic first")
+            return self._join_table(other.source, on, how, prefix, name)
         step = join_streams(
             (self._step, other._step),
             (on, on if right_on is None else right_on),
@@ -374,6 +385,20 @@ class Table(Stream):
         what = self._step.what
         assert isinstance(what, AggregationNode | OperatorNode)
         return what.name
+
+
+class SourceTable(Table):
+    """A topic read as a table. It has steps of its own only once it is used for more than the lookups of a stream."""
+
+    def __init__(self, source: TableSource, read: Callable[[], Step], register: Callable[[str], None]) -> None:
+        self.source = source
+        self._read = read
+        self._register = register
+        self._late = None
+
+    @cached_property
+    def _step(self) -> Step:  # type: ignore[override]
+        return self._read()
 
 
 def _result_type(function: Callable[[Any], Any], given: Any, *, many: bool) -> ValueType:

@@ -210,6 +210,10 @@ class StatelessNode:
     def keeps_key(self) -> bool:
         return True
 
+    @property
+    def is_filter(self) -> bool:
+        return False
+
     def fields_read(self, _given: ValueType, _result: ValueType, later: list[str] | None, /) -> list[str] | None:
         """`fields_read_after` the step before it, if `later` is that of its own. It calls no function."""
         return later
@@ -377,7 +381,13 @@ def fields_read_after(step: Step) -> list[str] | None:
 
 def needs_retractions(step: Step) -> bool:
     """Whether this step, or one after it in the same task, must see the old value of an updated row."""
-    return isinstance(step.what, InputNode) or any(map(needs_retractions, step.next))
+    return isinstance(step.what, InputNode) or deletes_rows(step) or any(map(needs_retractions, step.next))
+
+
+def deletes_rows(step: Step) -> bool:
+    """Whether a step filters a table, and must delete a row whose new value no longer passes."""
+    what = step.what
+    return step.has_deletes and (isinstance(what, FilterNode) or (isinstance(what, StatelessNode) and what.is_filter))
 
 
 def function_name(function: object) -> str:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -68,8 +69,9 @@ class ShuffleWriter:
         self._by = [to_polars(expr, value.schema).alias(str(index)) for index, expr in enumerate(plan.what.by)]
         named = [*(plan.what.fields or ()), *(name for expr in plan.what.by for name in fields_of(expr))]
         self._fields = list(dict.fromkeys(named))
-        self._encode = ValueSerde(value).encode_column
         self._combiner = combiner_of(plan.what.operator.what)
+        serde = ValueSerde(value)
+        self._encode = partial(_with_tombstones, serde) if plan.root.is_table else serde.encode_column
         self._new: list[pl.DataFrame] = []
         self._sent: TimeProgress | None = None
         self._sent_ms = 0
@@ -150,6 +152,13 @@ class ShuffleWriter:
             return True
         step_ms = IDLE_STEP_MS if self._clock.follows is ClockMode.NONE else 1  # a test's clock costs nothing
         return abs(progress.closing - sent.closing) >= step_ms
+
+
+def _with_tombstones(serde: ValueSerde, values: Sequence[Any]) -> pl.Series:
+    """The source of a table passes a tombstone on as None."""
+    if not any(each is None for each in values):
+        return serde.encode_column(values)
+    return pl.Series([None if each is None else serde.encode(each) for each in values], dtype=pl.Binary)
 
 
 def original_record(row: Mapping[str, Any], name: str, partition: int) -> OriginalRecord:

@@ -24,6 +24,7 @@ from moldau.streams.columnar.batch import (
     ChangeKind,
     ColumnBatch,
     row_numbers,
+    with_deletes,
 )
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.serde import ValueSerde
@@ -42,6 +43,7 @@ from moldau.streams.dsl.topology import (
     StatelessNode,
     Step,
     calls_functions,
+    deletes_rows,
     needs_retractions,
     steps,
 )
@@ -69,6 +71,8 @@ class StepRunner:
         """Run the steps after `step` on its output `batch`."""
         if not len(batch):
             return
+        if deletes_rows(step):
+            batch = batch.having(with_deletes(batch.frame))
         for following in step.next:
             what = following.what
             # Branches run one after the other, so the last one may change the values.

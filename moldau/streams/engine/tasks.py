@@ -228,11 +228,11 @@ class StreamReader:
     def _one_by_one(self, records: RecordColumns, rejections: DroppedRecords) -> ColumnBatch | None:
         rows, places, times, nulls = [], [], [], []
         for place, (value, time) in enumerate(zip(records.values, records.timestamps.tolist(), strict=True)):
-            if value is None:
+            if value is None and not self.flow.root.is_table:
                 nulls.append(place)
                 continue
             try:
-                (row,) = self._format.decode([value])
+                (row,) = [None] if value is None else self._format.decode([value])
                 times.append(_checked(time if self._times is None else self._times([row])[0]))
             except (Broken, ValueError) as error:
                 rejections.fail(place, error)

@@ -10,6 +10,7 @@ from moldau.streams.dsl.merging import DeduplicationNode, MergeNode
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.stream_joins import StreamJoinNode
+from moldau.streams.dsl.tables import ForeignKeyJoinNode, LatestRowsNode, MatchNode, TableJoinNode
 from moldau.streams.dsl.topology import OperatorNode
 from moldau.streams.dsl.windowing import SessionNode, SlidingNode
 from moldau.streams.operators.async_calls import AsyncOperator
@@ -19,6 +20,7 @@ from moldau.streams.operators.operator import Operator, OperatorContext
 from moldau.streams.operators.processor import ProcessOperator
 from moldau.streams.operators.stored_aggregation import StoredAggregation
 from moldau.streams.operators.stream_join import StreamJoinOperator
+from moldau.streams.operators.tables import ForeignKeyJoin, LatestRows, MatchFinder, TableJoin
 from moldau.streams.operators.windows.sessions import Sessions
 from moldau.streams.operators.windows.sliding import SlidingWindows
 
@@ -26,12 +28,16 @@ from moldau.streams.operators.windows.sliding import SlidingWindows
 OPERATORS: dict[type[OperatorNode], Callable[[Any, OperatorContext], Operator]] = {
     AsyncNode: AsyncOperator,
     DeduplicationNode: DeduplicationOperator,
+    ForeignKeyJoinNode: ForeignKeyJoin,
+    LatestRowsNode: LatestRows,
+    MatchNode: MatchFinder,
     MergeNode: MergeOperator,
     ProcessNode: ProcessOperator,
     SessionNode: Sessions,
     SlidingNode: SlidingWindows,
     StoredAggregationNode: StoredAggregation,
     StreamJoinNode: StreamJoinOperator,
+    TableJoinNode: TableJoin,
 }
 
 

@@ -1,0 +1,128 @@
+"""Builds the steps of tables: a topic read as one, and joins of two. Does not import polars.
+
+A join by foreign key has two operators, because a row and its match are in different partitions:
+
+    left ──by foreign key──> `MatchNode` ──by the left key──> `ForeignKeyJoinNode`
+    right ─────by key─────────┘                left ──by key────┘
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import msgspec
+
+from moldau.streams.dsl.expressions import Expr
+from moldau.streams.dsl.merging import registered_name
+from moldau.streams.dsl.schema import FieldType, ValueType, combined_type, value_type
+from moldau.streams.dsl.stream_joins import JoinKey, join_key
+from moldau.streams.dsl.topology import OperatorInput, OperatorNode, SourceNode, Step, add_operator
+
+_NAME_MAX = 130  # leaves room for a number and a suffix
+_OPTIONAL = {"inner": (False, False), "left": (False, True), "right": (True, False), "outer": (True, True)}
+
+Register = Callable[[str], None]
+
+
+@dataclass(frozen=True, eq=False)
+class LatestRowsNode(OperatorNode):
+    """Keeps the latest value of each key, so that an update can retract the one before."""
+
+    topic: str
+    row: ValueType
+
+    @property
+    def shape(self) -> str:
+        return f"the latest values of {self.topic}"
+
+    def __str__(self) -> str:
+        return f"table {self.name}"
+
+
+@dataclass(frozen=True, eq=False)
+class TableJoinNode(OperatorNode):
+    """A join by key. `row` is the type of its results."""
+
+    sides: tuple[ValueType, ValueType]
+    row: ValueType
+    how: str
+    combine: Callable[[Any, Any], Any]
+    on: Sequence[Expr]
+
+    @property
+    def optional(self) -> tuple[bool, bool]:
+        """Whether a result may lack its left row, and its right row."""
+        return _OPTIONAL[self.how]
+
+    @property
+    def shape(self) -> str:
+        return f"the {self.how} join of tables on {_keys_text(self.on)}"
+
+    def __str__(self) -> str:
+        return f"{'' if self.how == 'inner' else f'{self.how} '}join {self.name}: tables on {_keys_text(self.on)}"
+
+
+class ForeignKeyJoinNode(TableJoinNode):
+    """Its inputs are the left table and the `Match`es of its keys."""
+
+
+@dataclass(frozen=True, eq=False)
+class MatchNode(OperatorNode):
+    """Tells each key of the left table what the right table has for its foreign key."""
+
+    on: Sequence[Expr]
+
+    @property
+    def shape(self) -> str:
+        return f"the matches on {_keys_text(self.on)}"
+
+    def __str__(self) -> str:
+        return f"match {self.name}: on {_keys_text(self.on)}"
+
+
+class Match(msgspec.Struct, array_like=True):
+    """`row`: the right table's encoded value, if it has one."""
+
+    foreign_key: bytes
+    row: bytes | None
+
+
+def _keys_text(on: Sequence[Expr]) -> str:
+    return ", ".join(map(repr, on)) or "key"
+
+
+def read_table(source: SourceNode, value: ValueType, name: str, register: Register) -> tuple[Step, Step]:
+    """The source, which passes its tombstones on, and the table."""
+    root = Step(source, value, is_table=True)
+    node = LatestRowsNode(registered_name(name, f"{source.topic[:_NAME_MAX]}-table", register), source.topic, value)
+    return root, _table(node, value, [OperatorInput(root, is_timed=False)])
+
+
+def join_tables(left: Step, right: Step, on: JoinKey, how: str, prefix: str, name: str, register: Register) -> Step:
+    if how not in _OPTIONAL:
+        raise ValueError(f"how must be 'inner', 'left', 'right' or 'outer', not {how!r}")
+    by, kinds = join_key(on, left.value)
+    if by and how not in ("inner", "left"):
+        raise ValueError(
+            f"a join by foreign key is 'inner' or 'left', not {how!r}: its rows have the left table's keys"
+        )
+    if FieldType.BOOL in kinds and len(kinds) == 1:
+        raise TypeError(f"{by[0]!r} cannot be a foreign key: its type is bool")
+    no_left, no_right = _OPTIONAL[how]
+    row, combine = combined_type(left.value, right.value, prefix, left_optional=no_left, right_optional=no_right)
+    name = registered_name(name, f"{left.label}-{right.label}-join"[-_NAME_MAX:], register)
+    node = (ForeignKeyJoinNode if by else TableJoinNode)(name, (left.value, right.value), row, how, combine, by)
+    if by:
+        matching = MatchNode(registered_name(f"{name}-matches", "", register), by)
+        keys = OperatorInput(left, by, (), keeps_null_keys=True, is_timed=False)
+        right = _table(matching, value_type(Match), [keys, OperatorInput(right, is_timed=False)])
+    return _table(node, row, [OperatorInput(each, is_timed=False) for each in (left, right)])
+
+
+def _table(node: OperatorNode, value: ValueType, inputs: Sequence[OperatorInput]) -> Step:
+    step = add_operator(node, value, inputs, is_updating=True)
+    step.is_table = step.has_deletes = True
+    step.has_event_time = False
+    return step

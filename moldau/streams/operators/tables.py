@@ -1,0 +1,292 @@
+"""The operators of tables: the latest value of each key, and joins by key and by foreign key.
+
+Each applies only the last change of a key in a commit, and emits nothing for a row that stays the same. Values are
+stored as `ValueSerde` writes them.
+
+    LatestRows          key                             the value
+    TableJoin           key                             msgpack [left value, right value]
+    MatchFinder         "r" + key                       the right value
+                        "l" + key_prefix(key) + left    empty: the row `left` refers to it
+    ForeignKeyJoin      key                             a `ForeignKeyRow`, in msgpack
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from itertools import repeat
+from typing import Any
+
+import msgspec
+import polars as pl
+
+from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, ROW, TIME, ColumnBatch, row_numbers
+from moldau.streams.columnar.keys import group_keys
+from moldau.streams.columnar.polars_expressions import to_polars
+from moldau.streams.columnar.serde import Broken, ValueSerde, key_of
+from moldau.streams.dsl.expressions import fields_of
+from moldau.streams.dsl.schema import ValueType
+from moldau.streams.dsl.tables import ForeignKeyJoinNode, LatestRowsNode, Match, MatchNode, TableJoinNode
+from moldau.streams.engine.stream_time import TimeProgress
+from moldau.streams.errors import StateMismatch
+from moldau.streams.operators.changes import RowChanges
+from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.state.keyed_store import key_prefix, prefix_end
+
+_RIGHT, _REFERRER = b"r", b"l"
+
+Pair = tuple[bytes | None, bytes | None]
+
+
+class ForeignKeyRow(msgspec.Struct, array_like=True):
+    """`matches` has more than `foreign_key` while a change is on its way. `result`: the pair that was emitted last."""
+
+    left: bytes | None = None
+    foreign_key: bytes | None = None
+    matches: dict[bytes, bytes | None] = {}
+    result: Pair = (None, None)
+
+
+_encode = msgspec.msgpack.encode
+_decode_pair = msgspec.msgpack.Decoder(Pair).decode
+_decode_row = msgspec.msgpack.Decoder(ForeignKeyRow).decode
+
+
+def _is_insert(frame: pl.DataFrame) -> Iterator[bool]:
+    return iter((frame[CHANGE] > 0).to_list()) if CHANGE in frame.columns else repeat(True, frame.height)
+
+
+def _latest(frame: pl.DataFrame) -> dict[bytes, bytes | None]:
+    """The value of each key after the rows of one sender."""
+    rows = zip(frame[GROUP_KEY].to_list(), frame[VALUE].to_list(), _is_insert(frame), strict=True)
+    return {key: value if is_insert else None for key, value, is_insert in rows}
+
+
+class _StoredValues:
+    def __init__(self, name: str, value: ValueType) -> None:
+        self._name = name
+        self._serde = ValueSerde(value)
+
+    def decode(self, values: Sequence[bytes | None]) -> list[Any]:
+        try:
+            found = iter(self._serde.decode([each for each in values if each is not None]))
+        except Broken as error:
+            raise StateMismatch(self._name, f"a stored value has another type: {error}") from None
+        return [None if each is None else next(found) for each in values]
+
+
+class _KeyedTable(ABC):
+    """Base class: one stored value for each key, from which its row follows."""
+
+    def __init__(self, context: OperatorContext) -> None:
+        self._context = context
+        self._store = context.store
+        self._results = RowChanges(context)
+
+    @abstractmethod
+    def _row(self, stored: bytes) -> Any:
+        """None if the key has no row."""
+
+    def get(self, group: Sequence[Any], _window: int = 0) -> Any:
+        stored = self._store.get(key_of(group))
+        return None if stored is None else self._row(stored)
+
+    def items(self) -> Iterator[tuple[bytes, Any]]:
+        return ((key, row) for key, stored in self._store.range(b"") if (row := self._row(stored)) is not None)
+
+    def _put(self, key: bytes, stored: bytes | None) -> None:
+        if stored is None:
+            self._store.delete(key)
+        else:
+            self._store.put(key, stored)
+
+
+class LatestRows(_KeyedTable):
+    """A result has the timestamp and the headers of the record that caused it."""
+
+    def __init__(self, node: LatestRowsNode, context: OperatorContext) -> None:
+        super().__init__(context)
+        self._values = _StoredValues(node.name, node.row)
+        self._new: dict[bytes, tuple[bytes | None, int, bytes | None]] = {}
+
+    def add(self, _sender: Sender, frame: pl.DataFrame) -> None:
+        headers = frame[HEADERS].to_list() if HEADERS in frame.columns else [None] * frame.height
+        records = zip(frame[VALUE].to_list(), frame[TIME].to_list(), headers, strict=True)
+        self._new.update(zip(frame[GROUP_KEY].to_list(), records, strict=True))
+
+    def advance(self, _progress: InputProgress, _now_ms: int) -> TimeProgress:
+        new, self._new = self._new, {}
+        changed = [(key, old) for key, old in zip(new, self._store.get_many(new), strict=True) if old != new[key][0]]
+        olds, news = (
+            self._values.decode(each) for each in ([old for _, old in changed], [new[key][0] for key, _ in changed])
+        )
+        for (key, _), old, value in zip(changed, olds, news, strict=True):
+            stored, time, headers = new[key]
+            self._put(key, stored)
+            self._results.add(key, time, old, value, headers)
+        self._results.flush()
+        return TimeProgress(idle=True)
+
+    def _row(self, stored: bytes) -> Any:
+        return self._values.decode([stored])[0]
+
+
+class _Join(_KeyedTable):
+    def __init__(self, node: TableJoinNode, context: OperatorContext) -> None:
+        super().__init__(context)
+        self._node = node
+        self._sides = [_StoredValues(node.name, each) for each in node.sides]
+        self._no_left, self._no_right = node.optional
+
+    def _shown(self, pair: Pair) -> Pair:
+        """The pair, or two Nones if it is no result."""
+        is_result = (pair[0] is not None or self._no_left) and (pair[1] is not None or self._no_right)
+        return pair if is_result else (None, None)
+
+    def _combined(self, pairs: Sequence[Pair]) -> list[Any]:
+        """A result, None, or the error: the fields of two dicts may collide."""
+        found = []
+        for left, right in zip(
+            *(side.decode([pair[at] for pair in pairs]) for at, side in enumerate(self._sides)), strict=True
+        ):
+            try:
+                found.append(None if left is None and right is None else self._node.combine(left, right))
+            except TypeError as error:
+                found.append(error)
+        return found
+
+    def _result(self, pair: Pair) -> Any:
+        (found,) = self._combined([pair])
+        return None if isinstance(found, TypeError) else found
+
+    def _emit(self, changes: Sequence[tuple[bytes, Pair, Pair]], now_ms: int) -> TimeProgress:
+        changes = [each for each in changes if each[1] != each[2]]
+        olds, news = self._combined([each[1] for each in changes]), self._combined([each[2] for each in changes])
+        for (key, _, pair), old, new in zip(changes, olds, news, strict=True):
+            if isinstance(new, TypeError):
+                self._context.fail(0, {GROUP_KEY: key, VALUE: pair[0]}, new)
+            self._results.add(key, now_ms, *(None if isinstance(each, TypeError) else each for each in (old, new)))
+        self._results.flush()
+        return TimeProgress(idle=True)
+
+
+class TableJoin(_Join):
+    def __init__(self, node: TableJoinNode, context: OperatorContext) -> None:
+        super().__init__(node, context)
+        self._new: tuple[dict[bytes, bytes | None], ...] = ({}, {})
+
+    def add(self, sender: Sender, frame: pl.DataFrame) -> None:
+        self._new[sender.input].update(_latest(frame))
+
+    def advance(self, _progress: InputProgress, now_ms: int) -> TimeProgress:
+        (lefts, rights), self._new = self._new, ({}, {})
+        keys, changes = list(lefts | rights), []
+        for key, stored in zip(keys, self._store.get_many(keys), strict=True):
+            old = (None, None) if stored is None else _decode_pair(stored)
+            if (new := (lefts.get(key, old[0]), rights.get(key, old[1]))) != old:
+                self._put(key, None if new == (None, None) else _encode(new))
+                changes.append((key, self._shown(old), self._shown(new)))
+        return self._emit(changes, now_ms)
+
+    def _row(self, stored: bytes) -> Any:
+        return self._result(self._shown(_decode_pair(stored)))
+
+
+class MatchFinder:
+    """Emits a match for each left key when it starts to refer to a key here or that row changes; deletes it at the end.
+
+    A match replaces the one before it with the same two keys, so it needs no UPDATE_BEFORE.
+    """
+
+    def __init__(self, _node: MatchNode, context: OperatorContext) -> None:
+        self._store = context.store
+        self._results = RowChanges(context)
+        self._referrers: dict[tuple[bytes, bytes], bool] = {}
+        self._rights: dict[bytes, bytes | None] = {}
+
+    def add(self, sender: Sender, frame: pl.DataFrame) -> None:
+        if sender.input:
+            self._rights.update(_latest(frame))
+            return
+        frame = frame.drop_nulls(GROUP_KEY)
+        keys = zip(frame[GROUP_KEY].to_list(), frame[KEY].to_list(), strict=True)
+        self._referrers.update(zip(keys, _is_insert(frame), strict=True))
+
+    def advance(self, _progress: InputProgress, now_ms: int) -> TimeProgress:
+        referrers, rights, self._referrers, self._rights = self._referrers, self._rights, {}, {}
+        store = self._store
+        for key, value in rights.items():
+            if store.get(_RIGHT + key) == value:
+                continue
+            if value is None:
+                store.delete(_RIGHT + key)
+            else:
+                store.put(_RIGHT + key, value)
+            prefix, match = _REFERRER + key_prefix(key), Match(key, value)
+            for entry, _ in store.range(prefix, prefix_end(prefix)):
+                self._results.add(entry[len(prefix) :], now_ms, None, match)
+        for (key, left), refers in referrers.items():
+            entry = _REFERRER + key_prefix(key) + left
+            if refers and store.get(entry) is None:
+                store.put(entry, b"")
+                self._results.add(left, now_ms, None, Match(key, store.get(_RIGHT + key)))
+            elif not refers and store.get(entry) is not None:
+                store.delete(entry)
+                self._results.add(left, now_ms, Match(key, None), None)
+        self._results.flush()
+        return TimeProgress(idle=True)
+
+
+class ForeignKeyJoin(_Join):
+    """The left row decides which match counts, so matches may come in any order. Until it has one, its result stays."""
+
+    def __init__(self, node: ForeignKeyJoinNode, context: OperatorContext) -> None:
+        super().__init__(node, context)
+        self._on = [to_polars(expr, node.sides[0].schema).alias(str(at)) for at, expr in enumerate(node.on)]
+        self._fields = list(dict.fromkeys(name for expr in node.on for name in fields_of(expr)))
+        self._lefts: dict[bytes, Pair] = {}  # value and foreign key
+        self._matches: dict[bytes, list[tuple[Match, bool]]] = defaultdict(list)
+
+    def add(self, sender: Sender, frame: pl.DataFrame) -> None:
+        keys, inserts = frame[GROUP_KEY].to_list(), _is_insert(frame)
+        if sender.input:
+            for key, match, is_insert in zip(keys, self._context.values(1, frame), inserts, strict=True):
+                self._matches[key].append((match, is_insert))
+            return
+        values, rows = frame[VALUE].to_list(), self._context.values(0, frame)
+        batch = ColumnBatch(frame.with_columns(row_numbers(ROW, frame.height)), self._node.sides[0], rows)
+        for key, value, foreign_key, is_insert in zip(keys, values, self._foreign_keys(batch), inserts, strict=True):
+            self._lefts[key] = (value, foreign_key) if is_insert else (None, None)
+
+    def _foreign_keys(self, batch: ColumnBatch) -> list[bytes | None]:
+        try:
+            return group_keys(batch.with_fields(self._fields).select(self._on)).to_list()
+        except Exception:  # noqa: BLE001 - the same row has failed, and was reported, on its way to the matches
+            if len(batch) == 1:
+                return [None]
+        halves = batch.frame[: len(batch) // 2], batch.frame[len(batch) // 2 :]
+        return [key for half in halves for key in self._foreign_keys(batch.having(half))]
+
+    def advance(self, _progress: InputProgress, now_ms: int) -> TimeProgress:
+        lefts, matches, self._lefts, self._matches = self._lefts, self._matches, {}, defaultdict(list)
+        keys, changes = list({**lefts, **matches}), []
+        for key, stored in zip(keys, self._store.get_many(keys), strict=True):
+            row = ForeignKeyRow() if stored is None else _decode_row(stored)
+            old = row.result
+            row.left, row.foreign_key = lefts.get(key, (row.left, row.foreign_key))
+            for match, is_insert in matches.get(key, ()):
+                if is_insert:
+                    row.matches[match.foreign_key] = match.row
+                else:
+                    row.matches.pop(match.foreign_key, None)
+            if row.foreign_key is None:
+                row.result = self._shown((row.left, None))
+            elif row.foreign_key in row.matches:
+                row.result = self._shown((row.left, row.matches[row.foreign_key]))
+            self._put(key, _encode(row) if row.left is not None or row.matches else None)
+            changes.append((key, old, row.result))
+        return self._emit(changes, now_ms)
+
+    def _row(self, stored: bytes) -> Any:
+        return self._result(_decode_row(stored).result)
