@@ -14,6 +14,7 @@ import pytest
 from moldau.client.config import Connection
 from tests.conftest import Result
 from tests.support.apps.click_bursts import BURST, WITHIN_MS, Click
+from tests.support.apps.slow_calls import HANG
 from tests.support.apps.stream_processes import BROKER, PARTITIONS, Outputs, Program
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.peer import ApacheKafka
@@ -24,6 +25,7 @@ from tests.support.workloads.producer_load import PATIENCE_S, Worker
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(7200)]
 
 APP = "tests.support.apps.click_bursts:app"
+SLOW_APP = "tests.support.apps.slow_calls:app"
 OUTPUTS = ("timed", "visits", "paired", "fetched")
 USERS = 20
 LEAD = 10_000  # clicks that the programs may lag
@@ -120,3 +122,31 @@ def expected_results(sent: int) -> dict[str, Counter[tuple[int, ...]]]:
         "paired": Counter((first, first + later) for first in firsts for later in range(WITHIN_MS + 1)),
         "fetched": Counter((first,) for first in firsts),
     }
+
+
+@pytest.mark.prove
+def test_a_backlog_and_hung_calls_time_out_no_transaction(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    numbers, topics = range(30_000), ("slow", "fetched")
+    with MoldauBroker(tmp_path / "broker", BROKER) as broker:
+        connection = Connection.build(broker.bootstrap, "")
+        for topic in ("numbers", *topics):
+            make_topic(broker.bootstrap, topic, PARTITIONS)
+        producer = connection.producer({})
+        for number in numbers:
+            producer.produce("numbers", str(number), str(number % 499))
+        assert producer.flush(PATIENCE_S) == 0
+        outputs = Outputs(connection, topics)
+        monkeypatch.setenv(HANG, "1")
+        (program,) = outputs.programs = [Program(SLOW_APP, broker.bootstrap, tmp_path / "program.log")]
+        try:
+            outputs.until(lambda: len(outputs.rows["slow"]) >= 1000)
+            assert (program.stop(), outputs.rows["fetched"]) == (0, [])
+            monkeypatch.delenv(HANG)
+            program.start()
+            outputs.until(lambda: sum(map(len, outputs.rows.values())) >= len(numbers) + len(numbers[::20]))
+        finally:
+            program.end()
+            outputs.close()
+    found = [sorted(row["number"] for row in outputs.rows[topic]) for topic in topics]
+    assert found == [list(numbers[::20]), list(numbers)]
+    assert "trying again" not in (tmp_path / "program.log").read_text()

@@ -10,6 +10,8 @@ import pytest
 from moldau.streams import App, TestDriver, tumbling
 from moldau.streams import count as count_rows
 from moldau.streams.engine.work_budget import WorkBudget
+from moldau.streams.operators.operator import VALUE
+from moldau.streams.state.shuffle_format import frame_from_bytes
 from tests.support.scale import amount
 
 SEEDS = range(amount("order_seeds", test=3, prove=300))
@@ -216,6 +218,33 @@ def test_the_updates_of_merged_tables_reach_a_topic_without_their_old_values():
     for topic in "aab":
         driver.send(topic, Event(1, 5))
     assert [each.json() for each in driver.read("out")] == [1, 2, 1]
+
+
+def test_a_corrected_result_keeps_its_revision_through_a_merge():
+    app = App("app")
+    windows = app.stream("a", value=Event, timestamp="at").group_by("user").window(tumbling(timedelta(seconds=1)))
+    counts = windows.aggregate("n", n=count_rows())
+    counts.merge(counts.filter(lambda _: False)).to("out")
+    driver = TestDriver(app)
+    for _ in range(2):
+        driver.send("a", Event(1, 5))
+        driver.advance(timedelta(minutes=1))
+    found = [(each.json()["n"], dict(each.headers)) for each in driver.read("out")]
+    assert found == [(1, {}), (2, {"moldau.revision": b"1"})]
+
+
+def test_stored_queues_and_ids_stay_readable():
+    app = App("app")
+    app.stream("a", value=int, idle=None).deduplicate(within=timedelta(hours=1)).to("out")
+    driver = TestDriver(app, partitions=2)
+    for at, partition in ((5, 0), (7, 1), (9, 0)):
+        driver.put("a", at, key="k", at=at, partition=partition)
+    driver.run()
+    stored = dict(entry for task in driver._engine.operators.values() for entry in task.store.range(b""))
+    queue = bytes(14)  # input 0, partition 0, run 0
+    assert frame_from_bytes(stored.pop(b"q" + queue + bytes.fromhex("8000000000000000")))[VALUE].to_list() == [b"9"]
+    assert stored.pop(b"Q" + queue) == bytes.fromhex("98 09 09 01 02 00 01 00 90")
+    assert (stored[b"ik"], stored[b"e\x80\0\0\0\0\0\0\5k"]) == (bytes.fromhex("8000000000000005"), b"\x91\xc4\1k")
 
 
 def test_mistakes_are_found_when_the_program_is_built():
