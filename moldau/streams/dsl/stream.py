@@ -64,7 +64,7 @@ from moldau.streams.dsl.topology import (
     checked_name,
     function_name,
 )
-from moldau.streams.dsl.windowing import late_step, window_step, windowed
+from moldau.streams.dsl.windowing import late_step, split_ttl, window_step, windowed, with_ttl
 from moldau.streams.dsl.windows import ON_CLOSE, Tumbling, Window
 from moldau.worker.user_code import require_sync
 
@@ -289,8 +289,13 @@ class Grouped:
         group = windowed(self._group, window, grace, keep, emit, time, revise_for, revise_bytes)
         return Grouped(self._step, self._register, group)
 
-    def aggregate(self, name: str, **aggregates: Aggregate) -> Table:
-        """A table with one column per aggregate. `name` identifies its stored state, so do not change it."""
+    def aggregate(self, name: str, **given: Aggregate | timedelta | None) -> Table:
+        """A table with one column per aggregate. `name` identifies its stored state, so do not change it.
+
+        `ttl=timedelta(...)`: without windows, a row is deleted when it has had no record for that long, by the clock.
+        """
+        aggregates, ttl = split_ttl(given)
+        group = with_ttl(self._step, self._group, ttl)
         if not aggregates:
             raise ValueError(f"{name} needs an aggregate, such as n=count()")
         aggregates = {column: each.inferred(self._step.value.schema) for column, each in aggregates.items()}
@@ -304,16 +309,18 @@ class Grouped:
         columns = [(column, PYTHON_TYPES[kind] | None) for column, kind in fields.items()]
         columns += [(column, kind | None) for column, kind in kinds.items()]
         row = msgspec.defstruct(name, columns, namespace={shapes.SCHEMA_DEFAULTS: dict.fromkeys(kinds)})
-        return self._table(AggregationNode(name, self._group, aggregates, self._step.value), value_type(row))
+        return self._table(AggregationNode(name, group, aggregates, self._step.value), value_type(row))
 
-    def reduce(self, name: str, function: Callable[[Any, Any], Any]) -> Table:
+    def reduce(self, name: str, function: Callable[[Any, Any], Any], *, ttl: timedelta | None = None) -> Table:
         """A table named `name` with one value per group: `function(a, b)` combines two values.
 
-        It must be associative: subsets of a group are reduced first, and then their results.
+        It must be associative: subsets of a group are reduced first, and then their results. `ttl`: as for
+        `aggregate`.
         """
         require_sync(function, "the function of reduce")
         aggregates = {REDUCED: Aggregate("reduce", function=function)}
-        return self._table(AggregationNode(name, self._group, aggregates, self._step.value), self._step.value)
+        group = with_ttl(self._step, self._group, ttl)
+        return self._table(AggregationNode(name, group, aggregates, self._step.value), self._step.value)
 
     def process(
         self,

@@ -141,7 +141,7 @@ class Grouping:
     revise_bytes: int = REVISE_BYTES
     is_keyed: bool = True  # of the input
     early_ms: int | None = None  # the time between results of an open window; 0: after every update
-    ttl_ms: int | None = None
+    ttl_ms: int | None = None  # without windows: how long a row lives after its last update
 
     @property
     def fixed_window(self) -> FixedWindow:
@@ -191,6 +191,7 @@ class AggregationNode:
     def __str__(self) -> str:
         by = ", ".join(f"{name}={expr!r}" if repr(expr) != name else name for name, expr in self.group.by.items())
         window = f" in {self.group.window!r}" if self.group.window is not None else ""
+        window += "" if self.group.ttl_ms is None else f" with ttl {timedelta(milliseconds=self.group.ttl_ms)}"
         what = ", ".join(
             repr(aggregate) if name == REDUCED else f"{name}={aggregate!r}"
             for name, aggregate in self.aggregates.items()

@@ -1,10 +1,12 @@
-"""Builds the steps of windowed aggregations, and checks their options."""
+"""Builds the steps of aggregations, and checks their options for windows and time to live."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from datetime import timedelta
 
+from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.regrouping import StoredAggregationNode, needs_store, stored_aggregation
 from moldau.streams.dsl.schema import ValueType
 from moldau.streams.dsl.topology import (
@@ -78,6 +80,29 @@ def windowed(
     )
 
 
+def split_ttl(given: Mapping[str, Aggregate | timedelta | None]) -> tuple[dict[str, Aggregate], timedelta | None]:
+    """The keyword arguments of `Grouped.aggregate`. A column may be named ttl too."""
+    aggregates, ttl = {}, None
+    for name, each in given.items():
+        if isinstance(each, Aggregate):
+            aggregates[name] = each
+        elif name == "ttl":
+            ttl = each
+        else:
+            raise TypeError(f"{name}= must be an aggregate, such as count(), not {each!r}")
+    return aggregates, ttl
+
+
+def with_ttl(source: Step, group: Grouping, ttl: timedelta | None) -> Grouping:
+    if ttl is None:
+        return group
+    if group.window is not None:
+        raise ValueError("ttl is for tables without windows; window(keep=) says how long a window is kept")
+    if source.is_updating:
+        raise ValueError("an aggregation of updated results cannot have a ttl: set it on the table that they come from")
+    return replace(group, ttl_ms=milliseconds(ttl, "ttl", least=1))
+
+
 def window_step(source: Step, what: AggregationNode, value: ValueType) -> Step:
     """The step that aggregates `source`: an operator for sessions and sliding windows, else a table."""
     window = what.group.window
@@ -87,13 +112,15 @@ def window_step(source: Step, what: AggregationNode, value: ValueType) -> Step:
         step = source.then(what, value)
         step.is_updating, step.is_keyed = True, False
         step.has_event_time = step.becomes_final = window is not None
-        step.is_table = window is None
+        step.is_table, step.has_deletes = window is None, what.group.ttl_ms is not None
         return step
     if source.is_updating:
         raise ValueError(f"{what.name} cannot put updated results into {window!r}: write them into a topic first")
     node = (SessionNode if isinstance(window, Session) else SlidingNode)(what.name, what)
     sent = OperatorInput(source, list(what.group.by.values()), what.fields, is_timed=not window.by_clock)
-    return add_operator(node, value, [sent], is_updating=True)
+    step = add_operator(node, value, [sent], is_updating=True)
+    step.has_event_time = step.becomes_final = True
+    return step
 
 
 def late_step(source: Step, group: Grouping) -> Step:

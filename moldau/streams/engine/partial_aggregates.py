@@ -15,7 +15,13 @@ import numpy as np
 import numpy.typing as npt
 import polars as pl
 
-from moldau.streams.aggregation.columns import COLUMNAR_KINDS, finished_column, merged_column, partial_columns
+from moldau.streams.aggregation.columns import (
+    COLUMNAR_KINDS,
+    PartialColumn,
+    finished_column,
+    merged_column,
+    partial_columns,
+)
 from moldau.streams.aggregation.elements import GROUP, SIGN, GroupedRows
 from moldau.streams.aggregation.summaries import create_summary, result_column
 from moldau.streams.columnar.batch import KEY, ORIGIN, ROW, STREAM_TIME, TIME, ColumnBatch
@@ -29,6 +35,7 @@ from moldau.streams.engine.window_assignment import assign_panes, window_end
 
 WINDOW = "\0window"
 NO_WINDOW = 0
+UPDATED = "\0updated"  # the last part of a table with a time to live; the table sets it
 # Until they are merged into the state, parts carry their record count and the location of their first record.
 RECORDS = "\0records"
 PARTITION = "\0partition"
@@ -60,6 +67,8 @@ class Aggregator:
         self.keys = [*self.group, WINDOW]
         aggregates = what.aggregates.items()
         self.parts = [part for name, each in aggregates for part in partial_columns(name, each, what.of.schema)]
+        if what.group.ttl_ms is not None:
+            self.parts.append(PartialColumn(UPDATED, FieldType.INT, pl.lit(0, pl.Int64), "max"))
         self._summaries = {
             name: create_summary(each, what.of) for name, each in aggregates if each.kind not in COLUMNAR_KINDS
         }
@@ -86,6 +95,7 @@ class Aggregator:
         what = self.what
         groups = ", ".join(f"{name}: {kind.value}" for name, kind in what.group.kinds.items())
         window = f" in {what.group.window!r}" if what.group.window is not None else ""
+        window += "" if what.group.ttl_ms is None else " with a time to live"
         if what.reduces:
             return f"a reduced {what.of.type.__name__} by ({groups}){window}"
         return f"{', '.join(f'{name}={each!r}' for name, each in what.aggregates.items())} by ({groups}){window}"
@@ -206,7 +216,7 @@ class Aggregator:
 
     def _reduced(self, parts: pl.DataFrame, rows: Callable[[list[Any]], list[Any]]) -> pl.DataFrame:
         """Fold the lists that a user's function has to reduce."""
-        (part,) = self.parts
+        part = self.parts[0]
         function = self.what.aggregates[part.name].function
         assert function is not None
         folded = [self._format.encode(reduce(function, rows(each))) for each in parts[part.name].to_list()]

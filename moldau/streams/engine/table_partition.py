@@ -14,8 +14,9 @@ from moldau.streams.columnar.serde import Broken, key_of
 from moldau.streams.dsl.topology import WINDOW_START
 from moldau.streams.engine.early_results import EarlySchedule
 from moldau.streams.engine.error_handling import BROKEN, EXPIRED, ErrorPolicy, OriginalRecord, RecordWriter
-from moldau.streams.engine.partial_aggregates import OFFSET, PARTITION, RECORDS, WINDOW, Aggregator
+from moldau.streams.engine.partial_aggregates import OFFSET, PARTITION, RECORDS, UPDATED, WINDOW, Aggregator
 from moldau.streams.engine.result_headers import EARLY, revision_headers
+from moldau.streams.engine.row_expiry import RowExpiry
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.engine.window_assignment import assign_panes, first_pane, pane_start
 from moldau.streams.engine.window_view import window_view
@@ -82,6 +83,7 @@ class TablePartition:
         self.queried = window_view(self.state.view, aggregator, self._closings)  # as of the last commit
         self.queried_before = UNKNOWN  # `closed_before`, as of the last commit
         self._schedule = EarlySchedule(self._group.early_ms, aggregator.keys) if self._group.early_ms else None
+        self._expiry = None if self._group.ttl_ms is None else RowExpiry(self.state, self._group.ttl_ms)
         # Later steps hold the early results only if the earlier runs have sent them.
         self._grouping = aggregator.grouping + (" with early results" if retracts and self._group.early_ms == 0 else "")
         self._kept = b""  # the last checkpoint written to the changelog
@@ -177,17 +179,30 @@ class TablePartition:
         self.is_idle = progress.idle and progress.closing == UNKNOWN
         if self._group.window is not None:
             self._commit_windows(parts, progress)
-        elif parts:
-            added = pl.concat(parts)
-            old = self.state.get(added) if self._retracts else None
-            changed = self._merge(added)
-            self._log(changed)
-            self._results(self._updates(old, changed), None)
+        else:
+            self._commit_rows(pl.concat(parts) if parts else None)
         checkpoint = msgspec.msgpack.encode(self._checkpoint({}))
         if checkpoint != self._kept and (self._shape_kept or self.times.expected or progress.shown != UNKNOWN):
             self._kept = checkpoint
             self._write(self.changelog, TIMES_KEY, checkpoint, None, self.partition)
         self._advanced(self._result_progress(progress), now_ms)
+
+    def _commit_rows(self, added: pl.DataFrame | None) -> None:
+        if self._expiry is not None:
+            expired = self._expiry.expired(added, self.now_ms)
+            if expired is not None and expired.height:
+                self._delete(expired.unique(self.aggregator.keys))
+            added = None if added is None else self._expiry.stamped(added, self.now_ms)
+        if added is not None:
+            old = self.state.get(added) if self._retracts else None
+            changed = self._merge(added)
+            self._log(changed)
+            self._results(self._updates(old, changed), None)
+
+    def _delete(self, rows: pl.DataFrame) -> None:
+        self.state.delete(rows)
+        self._forget([], rows)
+        self._results(_marked(self.aggregator.finish(rows), ChangeKind.DELETE), None)
 
     def _by_clock(self, parts: list[pl.DataFrame]) -> tuple[list[pl.DataFrame], TimeProgress]:
         """Put the parts into the current windows. A clock that was set back, or another host's, reopens none."""
@@ -318,7 +333,7 @@ class TablePartition:
         yield from self._merged(parts[parts.height // 2 :])
 
     def _reject(self, part: dict[str, int], error: Exception) -> None:
-        values = {each.name: part[each.name] for each in self.aggregator.parts}
+        values = {each.name: part[each.name] for each in self.aggregator.parts if each.name != UPDATED}
         first = next(iter(values.values()))
         value = first if self.aggregator.what.reduces and isinstance(first, bytes) else msgspec.json.encode(values)
         key = key_of([part[name] for name in self.aggregator.group])
