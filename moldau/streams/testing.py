@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shutil
 import tempfile
 import weakref
 from collections.abc import Mapping, Sequence
@@ -117,7 +118,7 @@ class TestDriver:
         self._order: dict[str, list[DriverRecord]] = {}
         self._saved: dict[tuple[str, int], LoadedSnapshot] = {}
         self._memory = MemoryBudget(memory_bytes)
-        self._directory: tempfile.TemporaryDirectory[str] | None = None  # for the snapshots of spilled state
+        self._directory = ""  # for the snapshots of spilled state
         self._start()
 
     @property
@@ -206,8 +207,10 @@ class TestDriver:
             taken = state.snapshot()
             spilled = ""
             if taken.disk is not None:
-                self._directory = self._directory or tempfile.TemporaryDirectory()
-                spilled = os.path.join(tempfile.mkdtemp(dir=self._directory.name), "spilled")
+                if not self._directory:
+                    self._directory = tempfile.mkdtemp()
+                    weakref.finalize(self, shutil.rmtree, self._directory, ignore_errors=True)
+                spilled = os.path.join(tempfile.mkdtemp(dir=self._directory), "spilled")
                 taken.disk.link(spilled)
             self._saved[place] = LoadedSnapshot(taken.offset, taken.times, list(taken.frames()), spilled)
 
