@@ -37,7 +37,6 @@ TAIL_S = scale.amount("console_tail_s", test=2, prove=20)
 MAP_LOADS = scale.amount("console_map_loads", test=1, prove=9)
 BATCH, BATCHES_PER_S = 1000, 100
 PAGES = (
-    "map",
     "overview",
     "topics",
     "topics/t-7",

@@ -52,6 +52,7 @@ VIEWS = {
     "/connectors": "connectors",
     "/connectors/show": "connectors/show?connector=broken",
     "/connectors/edit": "connectors/edit?connector=reader",
+    "/programs": "programs",
     "/schemas": "schemas",
     "/schemas/show": "schemas/show?subject=orders-value&version=2&with=1",
     "/brokers": "brokers",
@@ -70,6 +71,8 @@ NO_PAGES = {
     "/topics/{topic}/download",
     "/schemas/example",
 }
+# They need running programs: tests/console/pages/test_programs.py checks them in a browser.
+PROGRAM_PAGES = {"/programs/show", "/programs/table", "/projections/show"}
 
 
 class World:
@@ -102,7 +105,7 @@ def window(world: World) -> Iterator[Tab]:
 
 def test_no_page_is_forgotten() -> None:
     routes = {route.path for page in PAGES for route in page.routes if route.method == "GET"}
-    assert routes - NO_PAGES == VIEWS.keys()
+    assert routes - NO_PAGES - PROGRAM_PAGES == VIEWS.keys()
 
 
 @pytest.mark.parametrize("address", VIEWS.values())
@@ -175,6 +178,7 @@ def test_the_map_is_filtered_focused_and_read_as_a_table(world: World, user: Vis
     expect(page.get_by_role("row", name="broken Sink connector")).to_contain_text("failed")
 
 
+@pytest.mark.prove
 def test_a_map_that_is_not_refreshed_says_so(world: World) -> None:
     with world.browser.tab() as tab:
         page = tab.page
