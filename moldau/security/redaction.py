@@ -27,7 +27,10 @@ _SECRET_PATTERNS = [
     (re.compile(r"\beyJ[\w-]{8,}\.[\w-]+\.[\w-]*"), HIDDEN),  # a JSON Web Token
     (re.compile(r"(://[^\s/:@\"']*:)[^\s/@\"']+@"), rf"\1{HIDDEN}@"),
     (re.compile(rf"""((?:{SECRET_WORDS})[\w.-]{{0,200}}\\?["']?\s*[=:]\s*){_VALUE}""", re.IGNORECASE), rf"\1{HIDDEN}"),
-    (re.compile(rf"((?<!-)--[\w-]{{0,80}}(?:{SECRET_WORDS})[\w-]{{0,80}}\s+)(?!-){_VALUE}", re.IGNORECASE), rf"\1{HIDDEN}"),
+    (
+        re.compile(rf"((?<!-)--[\w-]{{0,80}}(?:{SECRET_WORDS})[\w-]{{0,80}}\s+)(?!-){_VALUE}", re.IGNORECASE),
+        rf"\1{HIDDEN}",
+    ),
 ]
 
 
