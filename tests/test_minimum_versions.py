@@ -23,7 +23,7 @@ MAIN_JOBS = [
     "tests/connect/sql/postgresql/test_dialect.py",
     "tests/serialization/test_schema_decoder.py",
     "tests/serialization/schemas/protobuf/test_typed.py",
-    "tests/console/pages/test_produce.py",
+    "tests/console/pages/topics/test_produce.py",
     "tests/client/declarative/test_documents.py",
     "tests/security/jwt/test_signatures.py",
     "tests/worker/test_tracing.py",

@@ -4,35 +4,34 @@ from __future__ import annotations
 
 from moldau.console.page import ConsolePage
 from moldau.console.pages import (
-    acls,
-    audit,
     brokers,
-    bulk_delete,
     connectors,
-    consumers,
     group,
     groups,
-    messages,
     overview,
     pipeline_map,
-    produce,
     programs,
-    quotas,
     reassignment,
-    record,
     schemas,
+)
+from moldau.console.pages.access import acls, audit, quotas, users
+from moldau.console.pages.topics import (
+    bulk_delete,
+    consumers,
+    listing,
+    messages,
+    produce,
+    record,
     topic,
     topic_schemas,
     topic_settings,
-    topics,
     trim,
-    users,
 )
 
 PAGES: tuple[ConsolePage, ...] = (
     pipeline_map.PAGE,
     overview.PAGE,
-    topics.PAGE,
+    listing.PAGE,
     topic.PAGE,
     messages.PAGE,
     record.PAGE,

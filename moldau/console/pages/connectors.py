@@ -20,7 +20,7 @@ from moldau.console.errors import PageError
 from moldau.console.forms.connector_form import config_of, fields, redacted_config
 from moldau.console.monitoring.cluster_monitor import latest_snapshot
 from moldau.console.page import ConsolePage, PageContext, get, post
-from moldau.console.pages.topics import load_topics
+from moldau.console.pages.topics.listing import load_topics
 from moldau.console.rendering.tables import paginate
 from moldau.console.services import cached_connectors, connect, visible_connectors
 from moldau.security.acl import AclOperation

@@ -12,7 +12,7 @@ from moldau.client.model import TopicDescription
 from moldau.console.auth.cache import CachedValue
 from moldau.console.errors import PageError
 from moldau.console.page import ConsolePage, PageContext, get, post
-from moldau.console.pages.topics import load_topics
+from moldau.console.pages.topics.listing import load_topics
 from moldau.console.records.subject_names import topic_of
 from moldau.console.rendering.diffs import differences, pretty
 from moldau.console.rendering.tables import paginate

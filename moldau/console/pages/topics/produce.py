@@ -14,9 +14,9 @@ from moldau.console.forms import produce_form
 from moldau.console.forms.produce_form import RecordField
 from moldau.console.forms.schema_encoding import encode, example
 from moldau.console.page import ConsolePage, PageContext, get, post
-from moldau.console.pages.record import MASKED
 from moldau.console.pages.schemas import subjects
-from moldau.console.pages.topic import find, topic_page
+from moldau.console.pages.topics.record import MASKED
+from moldau.console.pages.topics.topic import find, topic_page
 from moldau.console.records.display import BINARY_FORMATS, DisplayContent, DisplayRecord, pretty
 from moldau.console.records.record_lookup import read_record, requested_place
 from moldau.console.records.record_query import int_field

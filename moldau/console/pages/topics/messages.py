@@ -15,7 +15,7 @@ from starlette.responses import RedirectResponse, Response, StreamingResponse
 
 from moldau.console.errors import PageError, describe_error
 from moldau.console.page import ConsolePage, PageContext, get
-from moldau.console.pages.topic import find, topic_page
+from moldau.console.pages.topics.topic import find, topic_page
 from moldau.console.records import record_search
 from moldau.console.records.display import DisplayContent, DisplayRecord, as_object
 from moldau.console.records.field_paths import RecordPath, SeenFields, with_condition

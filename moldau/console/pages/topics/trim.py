@@ -9,7 +9,7 @@ from moldau.client.admin.offsets import delete_records, topic_offsets
 from moldau.client.model import EARLIEST, LATEST, PartitionKey, TopicDescription
 from moldau.console.errors import PageError
 from moldau.console.page import ConsolePage, PageContext, post
-from moldau.console.pages.topic import find, topic_page
+from moldau.console.pages.topics.topic import find, topic_page
 from moldau.console.records.record_query import int_field
 from moldau.core.base.errors import ErrorCode, KafkaError
 

@@ -8,7 +8,7 @@ from starlette.responses import Response
 
 from moldau.console.page import ConsolePage, PageContext, get
 from moldau.console.pages.schemas import subjects
-from moldau.console.pages.topic import find, topic_page
+from moldau.console.pages.topics.topic import find, topic_page
 from moldau.console.records.record_query import bulk_reader, search
 from moldau.console.records.record_search import SearchRequest, SearchRows
 from moldau.console.records.schema_links import versions_of

@@ -8,7 +8,7 @@ from moldau.client.admin.configs import describe_topic_configs
 from moldau.client.model import ConfigDescription
 from moldau.console.errors import PageError
 from moldau.console.page import ConsolePage, PageContext, get, post
-from moldau.console.pages.topic import find, topic_page
+from moldau.console.pages.topics.topic import find, topic_page
 from moldau.console.records.record_query import int_field
 
 PREFIX = "set."

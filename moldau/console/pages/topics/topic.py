@@ -9,7 +9,7 @@ from starlette.responses import Response
 from moldau.client.errors import NotFound
 from moldau.client.model import TopicDescription
 from moldau.console.page import ConsolePage, PageContext, get
-from moldau.console.pages.topics import TopicListing, load_topics, unhealthy_partitions
+from moldau.console.pages.topics.listing import TopicListing, load_topics, unhealthy_partitions
 from moldau.console.rendering.tables import paginate
 
 COLUMNS = ("id", "leader", "start", "end", "records")

@@ -8,7 +8,7 @@ from starlette.responses import Response
 
 from moldau.console.monitoring.cluster_monitor import latest_snapshot
 from moldau.console.page import ConsolePage, PageContext, get
-from moldau.console.pages.topic import find, topic_page
+from moldau.console.pages.topics.topic import find, topic_page
 from moldau.console.rendering.tables import paginate
 
 COLUMNS = ("name", "members", "records", "seconds")

@@ -8,8 +8,8 @@ from moldau.client.admin.offsets import delete_records, topic_offsets
 from moldau.client.model import LATEST, TopicDescription
 from moldau.console.errors import PageError, describe_error
 from moldau.console.page import ConsolePage, PageContext, post
-from moldau.console.pages.topics import load_topics
-from moldau.console.pages.trim import event_warning
+from moldau.console.pages.topics.listing import load_topics
+from moldau.console.pages.topics.trim import event_warning
 
 RECORDS, TOPICS = "records", "topics"
 

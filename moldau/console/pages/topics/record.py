@@ -9,7 +9,7 @@ from starlette.responses import Response
 
 from moldau.console.errors import PageError
 from moldau.console.page import ConsolePage, PageContext, get
-from moldau.console.pages.topic import find, topic_page
+from moldau.console.pages.topics.topic import find, topic_page
 from moldau.console.records.dead_letters import origin_of
 from moldau.console.records.display import DisplayContent, DisplayRecord, pretty
 from moldau.console.records.field_paths import RecordPath, literal_of

@@ -1,0 +1,1 @@
+"""The pages for users, ACLs, quotas and the audit log."""

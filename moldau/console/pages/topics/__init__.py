@@ -1,0 +1,1 @@
+"""The list of topics, and the tabs and records of a topic."""
