@@ -9,9 +9,9 @@ from __future__ import annotations
 from typing import Any
 
 import numpy as np
-from numba import njit
 
 from moldau.streams.columnar.avro_plan import MAX_DEPTH, AvroOp
+from moldau.streams.columnar.jit import kernel
 
 DONE, FAILED = -1, -2
 
@@ -19,7 +19,7 @@ _HEADER = 5
 _UUID_LENGTH = 36
 
 
-@njit(cache=True, nogil=True)
+@kernel
 def _long(data: Any, at: int, end: int) -> Any:
     """(value, next position); the position is -1 where the value ends early or has more than 64 bits."""
     value, shift = np.uint64(0), np.uint64(0)
@@ -35,7 +35,7 @@ def _long(data: Any, at: int, end: int) -> Any:
     return np.int64(0), -1
 
 
-@njit(cache=True, nogil=True)
+@kernel
 def _is_utf8(data: Any, at: int, end: int) -> bool:
     """As strict as Python: no overlong form, no surrogate, nothing above U+10FFFF."""
     while at < end:
@@ -56,7 +56,7 @@ def _is_utf8(data: Any, at: int, end: int) -> bool:
     return True
 
 
-@njit(cache=True, nogil=True)
+@kernel
 def _is_uuid(data: Any, at: int, end: int) -> bool:
     if end - at != _UUID_LENGTH:
         return False
@@ -70,7 +70,7 @@ def _is_uuid(data: Any, at: int, end: int) -> bool:
     return True
 
 
-@njit(cache=True, nogil=True)
+@kernel
 def project(
     data: Any,  # the values, each followed by one byte
     ends: Any,  # 0, then the position after each of these bytes
@@ -174,7 +174,7 @@ def project(
     return DONE
 
 
-@njit(cache=True, nogil=True)
+@kernel
 def gather(data: Any, constants: Any, starts: Any, lengths: Any, texts: Any, text_ends: Any) -> None:
     """Copy the strings of a column into one contiguous buffer. A negative start is one in the constants."""
     to = 0

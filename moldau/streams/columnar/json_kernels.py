@@ -9,7 +9,8 @@ from __future__ import annotations
 from typing import Any
 
 import numpy as np
-from numba import njit
+
+from moldau.streams.columnar.jit import kernel
 
 # JSON types, of fields and of values.
 TEXT, INTEGER, FRACTION, LITERAL, NULL = 1, 2, 3, 4, 5
@@ -22,7 +23,7 @@ _FALSE = np.frombuffer(b"false", np.uint8)
 _NULL = np.frombuffer(b"null", np.uint8)
 
 
-@njit(cache=True, nogil=True)
+@kernel
 def _text_end(data: Any, at: int) -> int:
     """The end of the string that starts at `at`; -1 if it has an escape or a control character."""
     while data[at] != _QUOTE:
@@ -32,7 +33,7 @@ def _text_end(data: Any, at: int) -> int:
     return at
 
 
-@njit(cache=True, nogil=True)
+@kernel
 def _after(data: Any, at: int, word: Any) -> int:
     """The position after `word`; -1 if the data does not match it."""
     for octet in word:
@@ -42,7 +43,7 @@ def _after(data: Any, at: int, word: Any) -> int:
     return at
 
 
-@njit(cache=True, nogil=True)
+@kernel
 def _number(data: Any, at: int) -> Any:
     """(kind, value, next position) of a number without exponent; the position is -1 where there is none."""
     negative = data[at] == _MINUS
@@ -64,7 +65,7 @@ def _number(data: Any, at: int) -> Any:
     return FRACTION, 0, at if 0 < at - begin <= _MAX_DIGITS else -1
 
 
-@njit(cache=True, nogil=True)
+@kernel
 def project(
     data: Any,  # the objects, each followed by a line feed
     names: Any,  # all field names, concatenated
@@ -151,7 +152,7 @@ def project(
     return at == len(data)
 
 
-@njit(cache=True, nogil=True)
+@kernel
 def gather(data: Any, begins: Any, ends: Any, texts: Any, text_ends: Any) -> None:
     """Copy the strings of a column into one contiguous buffer."""
     to = 0

@@ -10,7 +10,8 @@ from typing import Any
 
 import numpy as np
 import numpy.typing as npt
-from numba import njit
+
+from moldau.streams.columnar.jit import kernel
 
 Numbers = npt.NDArray[np.int64]
 
@@ -18,7 +19,7 @@ NULL = -1
 _LINE = 10
 
 
-@njit(cache=True, nogil=True)
+@kernel
 def _varint(data: Any, at: int, end: int) -> Any:
     """(value, next position); the position is -1 where the data ends early or the number is too long."""
     value, shift = np.uint64(0), np.uint64(0)
@@ -32,7 +33,7 @@ def _varint(data: Any, at: int, end: int) -> Any:
     return np.int64(0), -1
 
 
-@njit(cache=True, nogil=True)
+@kernel
 def read_records(
     data: Any,
     count: int,
