@@ -195,6 +195,8 @@ class _GraphBuilder:
                 node = replace(node, kind=NodeKind.PROGRAM, detail=library, internal_topics=internal)
             elif not topics_of(group):
                 continue  # such as the group of Kafka Connect's workers
+            elif not group.committed and all(topic.startswith("_") for topic in topics_of(group)):
+                continue  # the group in which schema registries elect their leader
             elif self._sample.connect is None and name.startswith(SINK_GROUP_PREFIX):
                 node = replace(node, kind=NodeKind.SINK, name=name.removeprefix(SINK_GROUP_PREFIX))
             if node.id in taken:  # a configured program has the name of another one's group

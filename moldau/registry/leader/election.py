@@ -129,7 +129,7 @@ class LeaderElection:
             raise errors.timed_out("The change was stored but is not readable yet; retry the request")
 
     def _resign(self, why: str) -> None:
-        logger.warning("no longer leading: %s", why)
+        logger.log(logging.INFO if self._stops.is_set() else logging.WARNING, "no longer leading: %s", why)
         self._writer = None
 
     def _check_confluent(self) -> None:

@@ -46,6 +46,9 @@ def test_programs_and_sinks_are_discovered_by_their_groups() -> None:
         group("plain", "in", client="ann@example.org"),
         group("connect-files", "in", client="c"),
         group("connect-cluster", client="c", assignor="sessioned"),
+        GroupDescription(
+            "registry", "stable", "classic", members=(MemberDescription("m", "c", "", None, (("_schemas", 0),)),)
+        ),
     ]
     ends = {key: 10 for topic in state.topics for key in topic.keys}
     graph = build_graph(PipelineSample(state, {each.name: each for each in groups}, LogExtents(ends=ends)))
