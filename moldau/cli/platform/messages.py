@@ -61,6 +61,8 @@ class CheckResult(msgspec.Struct, frozen=True):
     sources: list[str] = []  # a worker's connectors
     sinks: list[str] = []
     brokers: int = 0  # of the cluster, if the broker's section describes all of them
+    data_dirs: list[str] = []  # a broker's
+    application: str = ""  # a stream program's name, which is also its consumer group
     files: list[str] = []  # the user's, on which it depends
 
 

@@ -5,6 +5,7 @@ A key that is a flag of the command, such as `certificate`, becomes that flag. A
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 import signal
@@ -90,7 +91,7 @@ def _broker(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     except ConfigError as error:
         lines = str(error).splitlines()
         raise _SectionProblems(*(each if each.startswith("broker.") else f"broker: {each}" for each in lines)) from None
-    settings.values.setdefault("log.dirs", os.path.abspath("data"))
+    settings.values.setdefault("log.dirs", "data")  # relative: a comma in the absolute path would split it
     # The section does not reach the process list, unlike the flags that it stands for.
     warnings = [each for each in settings.warnings if "process list" not in each]
     warnings += config_warnings(parse_node_config(settings.values))
@@ -103,7 +104,11 @@ def _broker(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
         return runner.serve(settings.values) if count == 1 else runner.serve_multi_broker(settings.values, count)
 
     is_alone = not any(key.startswith("controller.quorum.") for key in settings.values)
-    found = CheckResult(files=[os.path.abspath(each) for each in files], brokers=int(brokers) if is_alone else 0)
+    found = CheckResult(
+        files=[os.path.abspath(each) for each in files],
+        brokers=int(brokers) if is_alone else 0,
+        data_dirs=[os.path.abspath(each) for each in _split(settings.values["log.dirs"])],
+    )
     return found, lambda _: command_line.run([], serve)
 
 
@@ -196,7 +201,7 @@ def _streams(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     outputs = [each.topic for each in nodes if isinstance(each, SinkNode)]
     outputs += [each.dead_letters for each in nodes if isinstance(each, SourceNode) and each.dead_letters]
     inputs = [*plan.sources, *(join.what.table.topic for join in plan.joins.values())]
-    found = CheckResult(inputs=inputs, outputs=outputs)
+    found = CheckResult(inputs=inputs, outputs=outputs, application=app.name)
     return found, _runner(run, [*flags, program], spec, settings)
 
 
@@ -234,7 +239,13 @@ def _service(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
 
     def start(_: StartRequest) -> int:
         signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # Python ignores it, which the command would inherit
-        os.execvp(command[0], command)
+        try:
+            os.execvp(command[0], command)
+        except (OSError, ValueError) as error:
+            is_script = isinstance(error, OSError) and error.errno == errno.ENOEXEC
+            reason = "it is no program, and has no first line such as #!/bin/sh" if is_script else error
+            click.echo(f"error: cannot run {program}: {reason}", err=True)
+            return 1
 
     return CheckResult(files=[os.path.abspath(each) for each in code if os.path.isfile(each)]), start
 

@@ -2,7 +2,7 @@
 
 Each process runs in a process group of its own, so the terminal's Ctrl-C does not reach it. The group's leader is a
 shell that waits for the end of a pipe from `up` and then kills the group. So nothing that a part has started outlives
-it or `up`, even after kill -9.
+it or `up`, even after kill -9, unless it has left the group.
 """
 
 from __future__ import annotations
@@ -14,9 +14,11 @@ import socket
 import subprocess
 import sys
 import threading
+import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
+from pathlib import Path
 
 import msgspec
 
@@ -30,6 +32,7 @@ _GUARD = ("/bin/sh", "-c", 'trap "" HUP INT TERM; read line; kill -s KILL 0', "m
 _NOT_INHERITED = ("MOLDAU_BOOTSTRAP", "MOLDAU_COMMAND_CONFIG", "MOLDAU_PROFILE", "MOLDAU_DATABASE", "MOLDAU_ONCE")
 _LAST_LINES = 20
 _READ_BYTES = 1 << 16
+_GROUP_POLL_S = 0.05
 
 
 class PartProcess:
@@ -52,6 +55,8 @@ class PartProcess:
         self._output, output = os.pipe()
         self._open.callback(os.close, self._output)
         self._partial_line = self._partial_message = b""
+        self._waits_for_group = False  # a service's children are shutting down
+        self._reaping = threading.Lock()
         try:
             self._guard, self._process = self._spawn(control.fileno(), lock, output)
         except OSError:
@@ -89,12 +94,17 @@ class PartProcess:
             await self._changed.wait()
 
     def send_signal(self, number: int) -> None:
+        if number == signal.SIGKILL:
+            self._waits_for_group = False
         self._process.send_signal(number)
 
     async def stop(self, timeout_s: float) -> bool:
         """SIGTERM, and SIGKILL after the timeout. Returns whether SIGTERM sufficed."""
-        self.send_signal(signal.SIGTERM)
-        self.send_signal(signal.SIGCONT)
+        # A service is often a shell or a launcher that forwards no signals. Our own parts stop their children.
+        self._waits_for_group = self.spec.kind is PartKind.SERVICES
+        send = self._signal_group if self._waits_for_group else self.send_signal
+        send(signal.SIGTERM)
+        send(signal.SIGCONT)
         with suppress(TimeoutError):
             await asyncio.wait_for(self.until(), timeout_s)
             return True
@@ -102,7 +112,7 @@ class PartProcess:
         return False
 
     async def kill(self) -> None:
-        self._process.kill()
+        self.send_signal(signal.SIGKILL)
         await self.until()
 
     def describe_exit(self) -> str:
@@ -145,11 +155,18 @@ class PartProcess:
         with suppress(OSError):  # it has ended, which the caller learns when it waits
             await self._loop.sock_sendall(self._control, encode(message))
 
+    def _signal_group(self, number: int) -> None:
+        with self._reaping, suppress(OSError):
+            if self._guard.returncode is None:  # once the guard is reaped, its id may be another group's
+                os.killpg(self._guard.pid, number)
+
     def _reap(self) -> None:
         code = self._process.wait()
-        with suppress(OSError):
-            os.killpg(self._guard.pid, signal.SIGKILL)  # the guard is not reaped yet, so the group is still this one
-        self._guard.communicate()
+        while self._waits_for_group and _has_followers(self._guard.pid):
+            time.sleep(_GROUP_POLL_S)
+        self._signal_group(signal.SIGKILL)
+        with self._reaping:
+            self._guard.communicate()
         with suppress(RuntimeError):  # the loop is closed
             self._loop.call_soon_threadsafe(self._ended, code)
 
@@ -206,6 +223,16 @@ class PartProcess:
             self.is_ready |= "READY" in notified
             self.status = f"STATUS={notified['STATUS']}" if "STATUS" in notified else self.status
             self._changed.set()
+
+
+def _has_followers(leader: int) -> bool:
+    """Whether a process group has a live member besides its leader."""
+    for path in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError, ValueError):  # it has ended meanwhile
+            state, _, group, *_ = (path / "stat").read_bytes().rpartition(b")")[2].split()
+            if int(group) == leader != int(path.name) and state != b"Z":
+                return True
+    return False
 
 
 def _signal_name(number: int) -> str:

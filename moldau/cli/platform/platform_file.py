@@ -34,6 +34,8 @@ _REQUIRED = {
 _SERVICE_KEYS = ("command", "env", "once")
 _PART_NAME = re.compile(r"\w[\w.-]{0,99}")  # it becomes a file name and a part of URLs
 _WITH_DEFAULT = re.compile(r"\$\{env:(\w+):-([^}]*)\}")
+_QUOTED = re.compile(r""""(?:\\.|[^"\\])*"|'[^']*'|\\.""")
+_SHELL_WORD = re.compile(r"&&?|\|\|?|\d?[<>]\S*|.*;|\$[A-Za-z_{(].*")
 _PROVIDERS = {"env": "EnvVarConfigProvider", "file": "FileConfigProvider", "directory": "DirectoryConfigProvider"}
 
 
@@ -268,6 +270,9 @@ def _service(name: str, section: str, content: Mapping[str, Any]) -> PartSection
         raise InvalidPlatform(name, f"{section}.command", str(error).lower()) from None
     if not isinstance(words, list) or not words:
         raise InvalidPlatform(name, f"{section}.command", 'must be a list such as ["python", "generate.py"]')
+    if isinstance(command, str) and (word := _shell_syntax(command)):
+        reason = f'{word} needs a shell: write ["sh", "-c", "COMMAND"], or quote it to pass it as an argument'
+        raise InvalidPlatform(name, f"{section}.command", reason)
     once = text_of(content.get("once", False), f"{name}: {section}.once")
     if once not in ("true", "false", "last"):
         raise InvalidPlatform(name, f"{section}.once", 'must be true, false or "last"')
@@ -278,6 +283,12 @@ def _service(name: str, section: str, content: Mapping[str, Any]) -> PartSection
         [text_of(each, f"{name}: {section}.command") for each in words],
         texts(_table(name, f"{section}.env", content.get("env", {})), f"{name}: {section}.env"),
     )
+
+
+def _shell_syntax(command: str) -> str:
+    """The first unquoted operator or variable, which the program would silently get as an argument."""
+    unquoted = _QUOTED.sub("%", command)
+    return next((word for word in unquoted.split() if _SHELL_WORD.fullmatch(word)), "")
 
 
 def _client(name: str, tables: Mapping[str, Any]) -> dict[str, str]:

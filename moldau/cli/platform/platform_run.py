@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 import signal
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from moldau.cli.common.errors import Exit
 from moldau.cli.common.readiness import notify_ready, service_manager
@@ -16,6 +16,7 @@ from moldau.cli.platform.once import run_once
 from moldau.cli.platform.state_dir import StateDirectory
 from moldau.cli.platform.supervisor import OWN_NAME, STAGES, PlatformSupervisor
 from moldau.cli.platform.watch import PlatformWatcher
+from moldau.cli.platform.watchdog import watchdog
 from moldau.cli.platform.wiring import WiredPlatform
 from moldau.client.pipeline.model import PipelineGraph
 from moldau.core.server.process.systemd_notify import STOPPING
@@ -65,7 +66,7 @@ class PlatformRun:
             service_manager().send(STOPPING)
             if work.cancelled():
                 self._output.announce("stopping")
-            is_orderly = await self._supervisor.stop(lambda: self._signals > 1)
+            is_orderly = await self._supervisor.stop(lambda: self._signals > 1 or not work.cancelled())
         finally:
             for each in display:
                 each.cancel()
@@ -96,11 +97,10 @@ class PlatformRun:
         self._is_up.set()
         if self._once:
             self._output.announce("processing the available records")
-            await run_once(supervisor)
-            return
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._announce_ready())
-            tasks.create_task(watcher.run() if watcher else asyncio.Event().wait())
+            jobs = [run_once(supervisor)]
+        else:
+            jobs = [self._announce_ready(), *([watcher.run()] if watcher else [])]
+        await _until_first_ends([*jobs, watchdog(supervisor, once=self._once)])
 
     async def _announce_ready(self) -> None:
         supervisor = self._supervisor
@@ -125,8 +125,7 @@ class PlatformRun:
 
     async def _draw(self) -> None:
         while self._view is not None:
-            if self._supervisor.parts:
-                self._view.refresh(self._supervisor, self._graph)
+            self._view.refresh(self._supervisor, self._graph)
             await asyncio.sleep(_REFRESH_S)
 
     async def _sample(self) -> None:
@@ -142,3 +141,16 @@ class PlatformRun:
         if self._view is not None and self._supervisor.parts:
             self._view.refresh(self._supervisor, PipelineGraph())
         self._output.close()
+
+
+async def _until_first_ends(jobs: Sequence[Coroutine[Any, Any, None]]) -> None:
+    """Raises that job's exception as it is, which a TaskGroup would wrap."""
+    tasks = [asyncio.create_task(job) for job in jobs]
+    try:
+        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        for task in done:
+            task.result()
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)

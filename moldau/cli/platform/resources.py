@@ -47,7 +47,7 @@ def apply_resources(connection: Connection, wanted: DeclaredState, links: Collec
     current, _ = current_state(connection, cluster, {key.kind for key in wanted.items}, None, named)
     found = plan(wanted.items, current, ())
     if found.problems:
-        raise PlanRejected("\n  ".join(["nothing was changed:", *found.problems]))
+        raise PlanRejected("\n  ".join(["no topic, user, ACL or quota was changed:", *found.problems]))
     # Without a ledger, so that `moldau apply --prune` with other files cannot delete what the platform needs.
     applier = Applier(connection, cluster, None, None)
     applier.check(found.changes)

@@ -38,8 +38,7 @@ class StateDirectory:
 
     def __enter__(self) -> Self:
         try:
-            self.path.mkdir(0o700, parents=True, exist_ok=True)  # logs may quote records
-            self.logs.mkdir(exist_ok=True)
+            self._create()
             self.lock = os.open(self.path / "up.lock", os.O_RDWR | os.O_CREAT, 0o600)
         except OSError as error:
             raise CliError(f"cannot write to {self.path}: {error.strerror}", hint=_HINT) from None
@@ -68,6 +67,8 @@ class StateDirectory:
         """A full disk must not stop the supervisor: it is reported once, and the lines are still displayed."""
         path = self.logs / f"{part}.log"
         try:
+            if not self.logs.is_dir():  # someone has cleaned up
+                self._create()
             with path.open("a", encoding="utf-8", errors="replace") as file:
                 file.write("\n".join(lines) + "\n")
                 is_full = file.tell() >= self._log_file_bytes
@@ -76,6 +77,10 @@ class StateDirectory:
             self._is_failing = False
         except OSError as error:
             self._failed(error)
+
+    def _create(self) -> None:
+        self.path.mkdir(0o700, parents=True, exist_ok=True)  # logs may quote records
+        self.logs.mkdir(exist_ok=True)
 
     def _failed(self, error: OSError) -> None:
         if not self._is_failing:

@@ -40,6 +40,7 @@ class SupervisedPart:
         self.process = process
         self.state = PartState.WAITING
         self.restarts = 0
+        self.failures = 0  # processes that exited with an error, not by a signal
         self.error = ""  # why its last process ended
         self.first_attempt = asyncio.Event()  # it became ready, or failed
         self.was_ready = asyncio.Event()
@@ -127,6 +128,7 @@ class SupervisedPart:
             self.first_attempt.set()
         await process.until()
         self.error = process.describe_exit()
+        self.failures += (process.exit_code or 0) > 0
 
     async def _replace_process(self) -> bool:
         """Whether the new process has passed its check: the user's code may have changed since the last."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import signal
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
@@ -19,7 +19,8 @@ from typing import TYPE_CHECKING, Protocol
 from moldau.cli.common.errors import CliError, Exit, describe_error
 from moldau.cli.common.readiness import SOURCES_STOPPED
 from moldau.cli.platform.drain import pending_nodes
-from moldau.cli.platform.messages import PartKind, PartSpec
+from moldau.cli.platform.hints import platform_hint
+from moldau.cli.platform.messages import CheckResult, PartKind, PartSpec
 from moldau.cli.platform.part_process import PartProcess
 from moldau.cli.platform.state_dir import STATUS, StateDirectory
 from moldau.cli.platform.supervised_part import PartState, SupervisedPart
@@ -46,6 +47,20 @@ class CheckFailed(CliError):
     def __init__(self, message: str, files: Sequence[str]) -> None:
         super().__init__(message, code=Exit.USAGE)
         self.files = files
+
+
+def name_conflicts(parts: Iterable[tuple[PartSpec, CheckResult]]) -> Iterator[str]:
+    """Different programs with one name would share a consumer group, so that each would get only some records."""
+    owners: dict[str, PartSpec] = {}
+    for spec, checked in parts:
+        if not checked.application:
+            continue
+        owner = owners.setdefault(checked.application, spec)
+        if owner.values["app"] != spec.values["app"]:
+            yield (
+                f"{spec.name}.app: {owner.name} also has App({checked.application!r}); "
+                "the name is a program's consumer group, so give each program its own"
+            )
 
 
 class PlatformOutput(Protocol):
@@ -75,13 +90,18 @@ class PlatformSupervisor:
     def of_kind(self, *kinds: PartKind) -> list[SupervisedPart]:
         return [part for part in self.parts.values() if part.spec.kind in kinds]
 
-    async def check(self, specs: Iterable[PartSpec]) -> dict[str, SupervisedPart]:
-        """Have a new process check each spec. Raises CheckFailed with all problems, and then leaves no process."""
+    async def check(self, specs: Iterable[PartSpec], kept: Iterable[SupervisedPart] = ()) -> dict[str, SupervisedPart]:
+        """Have a new process check each spec. Raises CheckFailed with all problems, and then leaves no process.
+
+        `kept` are the running parts that the new ones will join.
+        """
         processes = [self._spawn(spec) for spec in specs]
         checks = asyncio.gather(*(each.check() for each in processes))
         if self.platform.file.resources.items:
             await asyncio.to_thread(import_module, "moldau.cli.platform.resources")  # while there is nothing to do
-        problems = [problem for result in await checks for problem in result.problems]
+        results = list(zip((each.spec for each in processes), await checks, strict=True))
+        problems = [problem for _, result in results for problem in result.problems]
+        problems += name_conflicts([*((part.spec, part.checked) for part in kept), *results])
         if problems:
             await asyncio.gather(*(each.kill() for each in processes))
             lines = (f"{self.platform.file.name}: {problem}" for problem in problems)
@@ -122,7 +142,8 @@ class PlatformSupervisor:
         try:
             is_orderly = await self.stop_parts(self.of_kind(PartKind.SERVICES))
             try:
-                if self._has_started and not any(spec.once for spec in self.platform.specs.values()):
+                is_once = any(spec.once for spec in self.platform.specs.values())
+                if self._has_started and not is_once and not is_hurried():
                     await self._drain(is_hurried)
             finally:
                 is_orderly &= await self.stop_parts(list(self.parts.values()))
@@ -150,6 +171,8 @@ class PlatformSupervisor:
 
     def _spawn(self, spec: PartSpec) -> PartProcess:
         def on_lines(lines: list[str]) -> None:
+            if spec.kind is not PartKind.SERVICES:
+                lines = [platform_hint(line) if line.startswith("hint: ") else line for line in lines]
             self.state.log(spec.name, lines)
             self._output.write(spec.name, lines)
 
@@ -167,8 +190,10 @@ class PlatformSupervisor:
             await self._apply_resources()
         except Exception as error:
             known = describe_error(error)
-            if known is None or not self._has_started:
+            if known is None:
                 raise
+            if not self._has_started:
+                raise CliError(known.message, hint=known.hint and platform_hint(known.hint), code=known.code) from None
             self.note(f"error: {known.message}")
 
     async def _apply_resources(self) -> None:

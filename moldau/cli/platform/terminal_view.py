@@ -65,6 +65,10 @@ class TerminalView:
         with suppress(OSError):  # the terminal has gone
             self._live.start()
             self._print_lines()
+            self._live.transient = not supervisor.parts  # a failed check leaves only its error
+            if not supervisor.parts:
+                self._live.update(Text(_printable(f"checking {supervisor.platform.file.name}"), "dim"), refresh=True)
+                return
             view = render(self._headline, list(status_rows(supervisor, graph)), *self._console.size)
             footer = Text(f"Logs are in {supervisor.state.logs}. Ctrl-C stops the platform.", "dim", no_wrap=True)
             self._live.update(Group(view, footer) if self._headline.startswith("ready") else view, refresh=True)

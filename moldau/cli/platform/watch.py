@@ -79,9 +79,8 @@ class PlatformWatcher:
             files = {*old[name].checked.files, *(old[name].process.checked or old[name].checked).files}
             return old[name].spec != platform.specs[name] or not self._unapplied.isdisjoint(files)
 
-        new = await supervisor.check(
-            spec for name, spec in platform.specs.items() if name not in old or is_outdated(name)
-        )
+        kept = {name: old[name] for name in platform.specs if name in old and not is_outdated(name)}
+        new = await supervisor.check((spec for name, spec in platform.specs.items() if name not in kept), kept.values())
         self._unapplied.clear()
         self._of_failed_check.clear()
         gone = [name for name in old if name not in platform.specs]

@@ -43,6 +43,9 @@ def parsed(text, *overrides, **environment):
         (BROKER + "[services.load]", "services.load.command: must be a list"),
         (BROKER + '[services.load]\ncomand = "x"', "services.load.comand: unknown key; did you mean command?"),
         (BROKER + '[services.load]\ncommand = "x \'y"', "services.load.command: no closing quotation"),
+        (BROKER + '[services.load]\ncommand = "x && y"', "services.load.command: && needs a shell"),
+        (BROKER + '[services.load]\ncommand = "x -b $HOST"', "services.load.command: $HOST needs a shell"),
+        (BROKER + '[services.load]\ncommand = "x 2>log"', "services.load.command: 2>log needs a shell"),
         (BROKER + '[up]\n"drain.timeout.ms" = -1', "up.drain.timeout.ms: Invalid value -1"),
         (BROKER + '[client]\n"sasl.password" = "${env:UNSET}"', "client.sasl.password: ${env:UNSET} has no value"),
         (BROKER + '[registry]\nurl = "registry:8081"', "registry.url: must start with http"),
@@ -57,6 +60,11 @@ def test_an_error_names_the_key(text, error, ports):
     with pytest.raises(ConfigError) as raised:
         wire(parsed(text), ports)
     assert str(raised.value).startswith(f"platform.toml: {error}")
+
+
+def test_quoted_shell_syntax_is_an_argument():
+    file = parsed(BROKER + "[services.load]", ("services.load.command", r"""x "a && b" '$c' \; d?e&f"""))
+    assert file.sections[-1].command == ["x", "a && b", "$c", ";", "d?e&f"]
 
 
 def test_the_file_is_read_however_it_was_saved(tmp_path):

@@ -1,14 +1,19 @@
 """The decisions of `moldau up` that need no process: order, drain, log files and the terminal's table."""
 
 import io
+import re
+import shutil
 from itertools import pairwise
 
 from rich.console import Console
 
+from moldau.cli.common import errors
 from moldau.cli.platform.drain import pending_nodes
-from moldau.cli.platform.messages import CheckResult
+from moldau.cli.platform.hints import platform_hint
+from moldau.cli.platform.messages import CheckResult, PartKind, PartSpec
 from moldau.cli.platform.once import in_flow_order
 from moldau.cli.platform.state_dir import StateDirectory
+from moldau.cli.platform.supervisor import name_conflicts
 from moldau.cli.platform.terminal_view import StatusRow, render
 from moldau.client.pipeline.model import NodeKind, NodeState, PipelineEdge, PipelineGraph, PipelineNode
 
@@ -68,3 +73,24 @@ def test_the_table_fits_the_terminal_and_keeps_failures_and_users_text():
         assert lines[3].split() == ["streams.p0", "running", "12,346", "7", "2"]
         assert lines[-3].split() == ["streams.bad", "restarting"]
         assert lines[-1].startswith("streams.bad: [bold]record ]0;title  next")
+
+
+def test_logging_continues_after_the_directory_is_deleted(tmp_path):
+    with StateDirectory(tmp_path / "state", 1024) as state:
+        shutil.rmtree(state.path)
+        state.log("broker", ["later"])
+    assert (state.logs / "broker.log").read_text() == "later\n"
+
+
+def test_only_instances_of_one_program_may_share_its_name():
+    def part(section, app, name):
+        return PartSpec(PartKind.STREAMS, section, {"app": app}), CheckResult(application=name)
+
+    parts = [part("a", "jobs:app", "x"), part("b", "jobs:app", "x"), part("c", "y:app", "y"), part("d", "z:app", "x")]
+    assert [each.partition(";")[0] for each in name_conflicts(parts)] == ["d.app: a also has App('x')"]
+
+
+def test_no_hint_names_a_flag_that_up_lacks():
+    hints = [platform_hint(text) for name, text in vars(errors).items() if name.startswith("_HINT_")]
+    assert len(hints) > 10
+    assert [each for each in hints if re.search(r"(^| )--?[a-zA-Z]", re.sub("`.*?`", "", each))] == []

@@ -14,7 +14,7 @@ from base64 import b64encode
 
 import pytest
 
-from tests.support.apps.platform_project import BROKER, FILE_SOURCE, PIPELINE, PROGRAM, SQL_SINK, Project
+from tests.support.apps.platform_project import BROKER, FILE_SOURCE, PATIENCE_S, PIPELINE, PROGRAM, SQL_SINK, Project
 from tests.support.brokers.process import clean_environment
 from tests.support.security.certificates import Site
 
@@ -128,6 +128,34 @@ def test_ctrl_c_stops_the_sources_and_drains_the_rest(tmp_path):
         assert project.stop() == 0, project.output
     assert project.stored() == list(range(1500))
     assert project.processes() == {}
+
+
+def test_deleting_the_data_stops_the_platform_and_a_service_s_children_stop_cleanly(tmp_path):
+    child = """
+import pathlib, signal, time
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+print("child is waiting")
+signal.sigwait([signal.SIGTERM])
+time.sleep(0.3)  # its shell has ended by then
+pathlib.Path("flushed").touch()
+"""
+    service = f'[services.wrapped]\ncommand = ["sh", "-c", "{sys.executable} child.py; true"]'
+    project = Project(tmp_path, BROKER + service, child=child)
+    with project.cleaned_up():
+        project.start()
+        project.wait_for("child", lambda: "child is waiting" in project.output)
+        (tmp_path / "data").rename(tmp_path / "trash")
+        assert project.process.wait(PATIENCE_S) == 1
+    assert "was deleted or moved while it was running" in project.output
+    assert (tmp_path / "flushed").exists()
+    assert project.processes() == {}
+
+
+def test_a_comma_in_the_project_s_path_does_not_split_the_data_directory(tmp_path):
+    project = Project(tmp_path / "one, two", BROKER + "brokers = 2")
+    assert project.run("--once") == 0, project.output
+    found = sorted(str(each.parent.relative_to(tmp_path)) for each in tmp_path.rglob("meta.properties"))
+    assert found == ["one, two/data", "one, two/data-2"]
 
 
 def test_watch_restarts_what_has_changed_and_survives_mistakes(tmp_path):

@@ -121,7 +121,7 @@ def _unshared_settings(config: BrokerConfig, common: Mapping[str, str], node_id:
     """The directories and ports that brokers cannot share. Only the first broker runs the console."""
     found = {
         "moldau.console.listener": "",
-        "log.dirs": ",".join(f"{os.path.abspath(path)}-{node_id}" for path in config.log_dirs),
+        "log.dirs": ",".join(_sibling(path, node_id) for path in config.log_dirs),
     }
     for key in ("metadata.log.dir", "moldau.audit.dir"):
         if common.get(key):
@@ -209,3 +209,9 @@ def _check_ports(made: list[dict[str, str]], shared: list[ListenerAddress]) -> N
             f"--brokers {len(made)}: port {twice[0]} would be needed twice. Each listener needs the {len(made) + 1} "
             "ports after its own"
         )
+
+
+def _sibling(directory: str, node_id: int) -> str:
+    """DIRECTORY-ID. It is relative if the current directory has a comma, which separates the entries of log.dirs."""
+    path = f"{os.path.abspath(directory)}-{node_id}"
+    return os.path.relpath(path) if "," in path else path

@@ -1,0 +1,19 @@
+"""The commands' hints name flags that `moldau up` does not have. These name the keys of its file instead."""
+
+from __future__ import annotations
+
+_IN_THE_FILE = {
+    "-b HOST:PORT or MOLDAU_BOOTSTRAP selects": "the key bootstrap selects",
+    "pass client settings with --command-config FILE": "put the client settings into [client]",
+    "in the file of --command-config, a profile, or -X": "in [client], or in the part's section",
+    "--command-config FILE selects other credentials": "[client] or the part's section has the credentials",
+    "--timeout SECONDS waits longer; ": "",
+    "-X takes the setting names": "[client] takes the setting names",
+    "-X message.max.bytes=N for the client": "message.max.bytes in [client]",
+}
+
+
+def platform_hint(hint: str) -> str:
+    for flags, keys in _IN_THE_FILE.items():
+        hint = hint.replace(flags, keys)
+    return hint

@@ -1,0 +1,45 @@
+"""Ends a run of `moldau up` that must not continue, or cannot finish."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+
+from moldau.cli.common.errors import CliError
+from moldau.cli.platform.messages import PartKind
+from moldau.cli.platform.supervised_part import PartState
+from moldau.cli.platform.supervisor import PlatformSupervisor
+
+_POLL_S = 0.5
+_ONCE_FAILURES_MAX = 5
+
+
+async def watchdog(supervisor: PlatformSupervisor, *, once: bool) -> None:
+    """Runs until it is cancelled or raises CliError."""
+    while True:
+        _check_data(supervisor)
+        for part in supervisor.of_kind(PartKind.BROKER, PartKind.REGISTRY) if once else ():
+            if part.failures >= _ONCE_FAILURES_MAX:  # the stages would wait for it forever
+                log = supervisor.state.logs / f"{part.spec.name}.log"
+                raise CliError(f"{part.spec.name} keeps failing: {part.error}", hint=f"its output is in {log}")
+        await asyncio.sleep(_POLL_S)
+
+
+def _check_data(supervisor: PlatformSupervisor) -> None:
+    """A broker whose directory is deleted keeps acknowledging records, into open files that vanish when it stops."""
+    for part in supervisor.of_kind(PartKind.BROKER):
+        directories = part.checked.data_dirs
+        # With several directories, the broker survives the loss of one.
+        if part.state is PartState.RUNNING and directories and all(map(_is_deleted, directories)):
+            raise CliError(
+                f"the broker's data in {', '.join(directories)} was deleted or moved while it was running",
+                hint="the platform has stopped, because new records would be lost; `moldau up` starts it again",
+            )
+
+
+def _is_deleted(directory: str) -> bool:
+    try:
+        os.stat(os.path.join(directory, "meta.properties"))
+    except OSError as error:
+        return isinstance(error, FileNotFoundError)
+    return False
