@@ -17,12 +17,12 @@ from uuid import UUID
 import msgspec
 from msgspec import inspect as mi
 
-from moldau.serialization.schemas import ParsedSchema
+from moldau.serialization.schemas import ParsedSchema, exact_json
 from moldau.serialization.schemas.avro import AvroSchema
 from moldau.serialization.schemas.avro.typed_reader import compile_reader
 from moldau.serialization.schemas.avro.types import AvroArray, AvroMap, AvroRecord, AvroType, AvroUnion
 from moldau.serialization.schemas.values import NanoDatetime, ReadOptions, TypedReader
-from moldau.serialization.structs import shapes
+from moldau.serialization.structs import connect_json, shapes
 
 Adapter = Callable[[Any], Any]
 
@@ -51,11 +51,17 @@ def check_readable(kind: Any) -> None:
 
 def _json_reader(writer: ParsedSchema, kind: Any, *, validate: bool) -> TypedReader:
     decode, check = msgspec.json.Decoder(kind).decode, writer.typed_reader(ReadOptions(validate=True))
+    translate = connect_json.translator(writer, kind, writes=False)
 
     def read(data: bytes, start: int) -> Any:
         if validate:
             check(data, start)
-        return decode(data[start:])
+        if translate is None:
+            return decode(data[start:])
+        try:
+            return decode(exact_json.dumps(translate(exact_json.loads(data[start:]))))
+        except ArithmeticError as error:
+            raise ValueError(str(error)) from None
 
     return read
 

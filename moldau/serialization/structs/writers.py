@@ -15,7 +15,7 @@ from moldau.serialization.schemas.avro import AvroSchema
 from moldau.serialization.schemas.avro.types import AvroArray, AvroMap, AvroRecord, AvroType, AvroUnion
 from moldau.serialization.schemas.errors import SchemaError
 from moldau.serialization.schemas.values import EPOCH
-from moldau.serialization.structs import shapes
+from moldau.serialization.structs import connect_json, shapes
 
 # Where a schema has timestamps: True at one, a dict by field name at a record. Lists, maps and unions are transparent.
 TimestampPlaces = dict[str, "TimestampPlaces"] | bool
@@ -30,7 +30,8 @@ def struct_writer(schema: ParsedSchema, kind: Any, *, validate: bool = False) ->
     """
     if schema.kind == "JSON":
         as_json = schema.typed_writer(validate=validate)
-        return lambda value: as_json(msgspec.to_builtins(value, str_keys=True))
+        translate = connect_json.translator(schema, kind, writes=True) or (lambda value: value)
+        return lambda value: as_json(translate(msgspec.to_builtins(value, str_keys=True)))
     is_struct = isinstance(kind, type) and issubclass(kind, msgspec.Struct)
     if isinstance(schema, AvroSchema):
         write, places = schema.typed_writer(), _avro_timestamps(schema.type, {})

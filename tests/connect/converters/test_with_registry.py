@@ -12,13 +12,14 @@ from typing import Any
 from uuid import UUID
 
 import pytest
-from msgspec import structs
+from msgspec import defstruct, structs
 
 from moldau.connect import BadSettings, Schema
 from moldau.connect.converters import ConversionFailed, Converter, create_converter
 from moldau.connect.converters.base import UnsupportedSchema
 from moldau.serialization.errors import SchemaRejected
 from moldau.serialization.registry_client import RegistryClient
+from moldau.serialization.structs.json_derivation import json_schema
 from moldau.serialization.wire_format import prefix
 from tests.support.registry.confluent_serdes import CONVERTERS, deserialized, serialized
 
@@ -349,3 +350,25 @@ def test_ever_new_fields_give_a_bounded_number_of_versions(registry: str, new: N
     found = [_present(converter.decode(record).value) for record in records]
     assert [row.pop("other_fields", {}) | row for row in found] == values
     assert len(_versions(registry)) <= 5
+
+
+def test_a_field_may_be_dropped_from_a_json_schema(registry: str, new: New) -> None:
+    def row(names: str) -> Schema:
+        fields = dict.fromkeys(names, Schema("string", True))
+        return _struct(**fields, rows=Schema("array", True, items=Schema("struct", True, fields=fields)))
+
+    for names in ("abc", "ac", "ad", "ad"):
+        value = {**dict.fromkeys(names, "x"), "rows": [dict.fromkeys(names, "y")]}
+        record = new("JSON").encode(value, row(names))
+        assert new("JSON").decode(record).value == value
+    assert len(_versions(registry)) == 3
+
+
+def test_the_decimals_and_bytes_of_a_stream_programs_json_schema_keep_their_types(registry: str, new: New) -> None:
+    text = json_schema(defstruct("Row", [("price", Decimal), ("blob", bytes | None)]))
+    with RegistryClient(registry) as client:
+        schema_id = client.register("t-value", text, "JSON")
+    value, schema = new("JSON").decode(prefix(schema_id) + b'{"price": "0E-10", "blob": "AP8="}')
+    assert value == {"price": Decimal(0), "blob": b"\0\xff"}
+    assert schema is not None
+    assert [each.type for each in schema.fields.values()] == ["decimal", "bytes"]

@@ -262,3 +262,67 @@ def test_an_outage_is_not_an_unknown_schema() -> None:
         StructRegistry(memory_cache(Down())).fetch({1})
     with pytest.raises(InvalidData, match="does not have schema 1"):
         Subject("AVRO").read(b"\0\0\0\0\1", Place)
+
+
+def _connect_json_schema() -> str:
+    def logical(kind: str, name: str, **more: Any) -> dict[str, Any]:
+        return {"oneOf": [{"type": "null"}, {"type": kind, "title": f"org.apache.kafka.connect.data.{name}", **more}]}
+
+    decimal = {"connect.parameters": {"scale": "2"}}
+    properties = {
+        "price": logical("string", "Decimal", **decimal),
+        "prices": {"type": "array", "items": logical("string", "Decimal", **decimal)},
+        "numeric": logical("number", "Decimal", **decimal),
+        "share": logical("string", "Decimal", **decimal),
+        "at": logical("integer", "Timestamp"),
+        "at_ms": logical("integer", "Timestamp"),
+        "day": {  # bundled: the reference is relative to this id
+            "$id": "https://example.org/day",
+            "definitions": {"day": logical("integer", "Date")},
+            "anyOf": [{"$ref": "#/definitions/day"}],
+        },
+        "opens": logical("integer", "Time"),
+        "parent": {"$ref": "#"},
+    }
+    return json.dumps({"type": "object", "properties": properties})
+
+
+class Row(msgspec.Struct, omit_defaults=True):
+    price: Decimal | None = None
+    prices: list[Decimal | None] = []
+    numeric: Decimal | None = None
+    share: float = 0.0
+    at: datetime | None = None
+    at_ms: int = 0
+    day: date | None = None
+    opens: time | None = None
+    parent: Row | None = None
+
+
+def test_the_json_of_connects_logical_types_is_read_and_written() -> None:
+    subject = Subject("JSON", _connect_json_schema())
+    long, before_1970 = Decimal("9" * 28 + ".01"), datetime(1969, 12, 31, 23, 59, 59, 999_000, UTC)
+    parent = Row(Decimal("-0.01"))
+    row = Row(
+        Decimal("-26588.24"), [None, Decimal("1.00")], long, 0.5, before_1970, 7, date(1969, 12, 30), time(0, 0, 1)
+    )
+    row.parent = parent
+    data = subject.write(row, **LATEST)
+    assert json.loads(data[5:], parse_float=Decimal) == {
+        "price": "1234",  # Base64 that looks like a number
+        "prices": [None, "ZA=="],
+        "numeric": long,
+        "share": "Mg==",
+        "at": -1,
+        "at_ms": 7,
+        "day": -2,
+        "opens": 1000,
+        "parent": {"price": "/w=="},
+    }
+    assert subject.read(data, Row) == row
+    for rounded in (Row(Decimal("0.001")), Row(at=AT), Row(opens=AT.time())):
+        with pytest.raises(InvalidData, match="is not a"):
+            subject.write(rounded, **LATEST)
+    for damaged in (b'{"price": "1.5"}', b'{"day": 99999999}', b'{"opens": 86400000}'):
+        with pytest.raises(InvalidData):
+            subject.read(data[:5] + damaged, Row)

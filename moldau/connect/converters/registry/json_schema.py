@@ -47,7 +47,11 @@ class JsonSchemaConverter(RegistryConverter):
         # A property that is added to an open object is an incompatible change, and so is closing the object.
         is_open = latest is not None and _is_open(latest) if self.is_open is None else self.is_open
         mapping = JsonMapping(self.decimals == "NUMERIC", is_open, self.omits_nulls)
-        return msgspec.json.encode(to_json_schema(schema, mapping)).decode()
+        found = to_json_schema(schema, mapping)
+        if latest is not None and self.registry.settings.auto_register:
+            assert isinstance(latest.parsed, JsonSchema)
+            json_schemas.keep_dropped_properties(found, latest.parsed.document.contents)
+        return msgspec.json.encode(found).decode()
 
     def mapper(self, schema: Schema) -> Mapper:
         mapping = JsonMapping(numeric=self.decimals == "NUMERIC", omits_nulls=self.omits_nulls)

@@ -33,7 +33,11 @@ _BY_JSON_TYPE: dict[str, SchemaType] = {
     "boolean": "boolean",
     "string": "string",
 }
-_FORMATS = {"date-time": Schema("timestamp", micros=True), "date": Schema("date")}
+_FORMATS = {
+    "date-time": Schema("timestamp", micros=True),
+    "date": Schema("date"),
+    "decimal": Schema("decimal", scale=None),
+}
 
 
 class JsonMapping(NamedTuple):
@@ -89,6 +93,35 @@ def _json_type(schema: Schema, mapping: JsonMapping) -> dict[str, Any]:
     return {"type": kind, **({"connect.type": narrow} if narrow else {}), **formatted}
 
 
+def keep_dropped_properties(schema: dict[str, Any], before: Any) -> None:
+    """Add the fields that only the earlier version has, as optional ones: a closed object may not lose a property."""
+    schema, before = _not_null(schema), _not_null(before)
+    if not isinstance(before, dict):
+        return
+    for key in ("items", "additionalProperties"):
+        if isinstance(schema.get(key), dict):
+            keep_dropped_properties(schema[key], before.get(key))
+    if "properties" not in schema:
+        return
+    properties = schema["properties"]
+    for name, earlier in sorted(before.get("properties", {}).items(), key=_index):
+        if name in properties:
+            keep_dropped_properties(properties[name], earlier)
+        elif schema.get("additionalProperties") is False and isinstance(earlier, dict) and not _has_reference(earlier):
+            properties[name] = {**earlier, "connect.index": len(properties)}
+
+
+def _not_null(content: Any) -> Any:
+    choices = content.get("oneOf") if isinstance(content, dict) else None
+    return choices[1] if choices and len(choices) == 2 and choices[0] == {"type": "null"} else content
+
+
+def _has_reference(content: Any) -> bool:
+    if isinstance(content, dict):
+        return "$ref" in content or any(map(_has_reference, content.values()))
+    return isinstance(content, list) and any(map(_has_reference, content))
+
+
 class JsonSchemaReader:
     """Builds the Connect schema of one JSON Schema. What allows any value has none, and is left out of its struct."""
 
@@ -112,10 +145,10 @@ class JsonSchemaReader:
         kinds = content.get("type") or _implied_types(content)
         if not kinds and (choices := content.get("oneOf") or content.get("anyOf")):
             branches = [each for each in choices if not (isinstance(each, dict) and each.get("type") == "null")]
-            return _union([self.read(node.at(each)) for each in branches], len(branches) < len(choices))
+            return _union([self.read(node.child(each)) for each in branches], len(branches) < len(choices))
         kinds = [kinds] if isinstance(kinds, str) else kinds
         own = _union([self._of_kind(node, kind) for kind in kinds if kind != "null"], "null" in kinds)
-        parts = [part for part in (own, *(self.read(node.at(each)) for each in content.get("allOf", ()))) if part]
+        parts = [part for part in (own, *(self.read(node.child(each)) for each in content.get("allOf", ()))) if part]
         if len(parts) <= 1:
             return parts[0] if parts else None
         return structs.replace(parts[0], fields={name: each for part in parts for name, each in part.fields.items()})
@@ -124,12 +157,12 @@ class JsonSchemaReader:
         content = node.schema
         narrow = content.get("connect.type")
         if kind == "object":
-            values = self.read(node.at(content.get("additionalProperties")))
+            values = self.read(node.child(content.get("additionalProperties")))
             if narrow == "map" or (values is not None and not content.get("properties")):
                 return Schema("map", keys=Schema("string"), items=values)
             return Schema("struct", fields=self._fields(node))
         if kind == "array":
-            items = self.read(node.at(content.get("items")))
+            items = self.read(node.child(content.get("items")))
             if narrow == "map" and items is not None and "key" in items.fields:
                 key = items.fields["key"]
                 key = structs.replace(key, optional=key.optional or key.type == "string")  # it stays an array
@@ -137,6 +170,8 @@ class JsonSchemaReader:
             return Schema("array", items=items)
         if kind == "string" and str(content.get("format")) in _FORMATS:
             return _FORMATS[content["format"]]
+        if kind == "string" and content.get("contentEncoding") == "base64":
+            return Schema("bytes")
         if kind == "string" and "enum" in content:
             symbols = {f"{_ENUM}.{each}": each for each in content["enum"] if isinstance(each, str)}
             return Schema("string", parameters={_ENUM: "", **symbols})
@@ -146,7 +181,7 @@ class JsonSchemaReader:
         required = node.schema.get("required", ())
         fields = {}
         for name, content in sorted(node.schema.get("properties", {}).items(), key=_index):
-            if (schema := self.read(node.at(content))) is not None:
+            if (schema := self.read(node.child(content))) is not None:
                 fields[name] = schema if name in required else structs.replace(schema, optional=True)
         return fields
 

@@ -34,9 +34,17 @@ class SchemaNode(NamedTuple):
     schema: Any
     resolver: Any
     ref_hides_siblings: bool
+    specification: Any = DRAFT7
 
     def at(self, schema: Any) -> SchemaNode:
         return self._replace(schema=schema)
+
+    def child(self, schema: Any) -> SchemaNode:
+        """A subschema. In a bundled document it may have an id, which is the base of its own references."""
+        if not isinstance(schema, dict):
+            return self.at(schema)
+        resolver = self.resolver.in_subresource(self.specification.create_resource(schema))
+        return self._replace(schema=schema, resolver=resolver)
 
     def target(self, ref: str) -> SchemaNode:
         found = self.resolver.lookup(ref)
@@ -60,7 +68,8 @@ class SchemaDocument:
         registry: Registry[Any] = Registry(retrieve=partial(_named, self.others, self._resource)).combine(DRAFTS)  # type: ignore[call-arg]
         resources = [(urljoin(base, name), self._resource(other)) for name, other in self.others.items()]
         self.registry = registry.with_resources([*resources, (base, root)])
-        self.root = SchemaNode(contents, self.registry.resolver(base), not self.is_new)
+        specification = specification_with(self._draft, default=DRAFT7)
+        self.root = SchemaNode(contents, self.registry.resolver(base), not self.is_new, specification)
         self._check_references(root)
 
     @property
