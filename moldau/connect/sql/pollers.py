@@ -19,6 +19,7 @@ import sqlalchemy as sa
 from moldau.connect.records import Position, Schema, SourceBatch, SourceRecord
 from moldau.connect.sql.database import Column, Database, Selected, SqlTable
 from moldau.connect.sql.gaps import SequenceGaps, WriterBarrier
+from moldau.connect.sql.numeric_mapping import NONE, mapped
 from moldau.connect.sql.read_ahead import ReadAheadBuffer
 from moldau.connect.sql.values import ColumnKind
 
@@ -46,6 +47,7 @@ class PollerSettings(NamedTuple):
     once: bool = False  # whether to end with the rows that were there at the start
     granularity: str = MILLISECONDS  # of times and timestamps
     fixed_schemas: bool = False  # whether a column has one schema, even if a value does not fit it
+    numeric_mapping: str = NONE
 
 
 class TablePoller(ABC):
@@ -114,6 +116,8 @@ class TablePoller(ABC):
     def _field(self, name: str, values: Sequence[Any]) -> tuple[Schema | list[Schema], Sequence[Any]]:
         field = self._db.fixed_field if self._asked.fixed_schemas else self._db.field
         schema, values = field(self._table.columns[name], values)
+        if self._asked.numeric_mapping != NONE and self._table.kinds[name] is ColumnKind.DECIMAL:
+            return mapped(self._asked.numeric_mapping, schema, values)
         if self._table.kinds[name] in (ColumnKind.TIME, ColumnKind.TIMESTAMP, ColumnKind.LOCAL_TIMESTAMP):
             is_time = isinstance(schema, list) or schema.type in ("time", "timestamp")
             if is_time and self._asked.granularity == MICROSECONDS_TEXT:

@@ -21,6 +21,7 @@ from moldau.connect.sql import debezium, statement_groups
 from moldau.connect.sql.address import parse_address
 from moldau.connect.sql.database import Database, SqlTable, TableName
 from moldau.connect.sql.drivers import connect
+from moldau.connect.sql.jdbc_settings import JdbcSinkSettings
 from moldau.connect.sql.offsets_table import SinkOffsetsTable
 from moldau.connect.sql.statement_groups import RowChange
 from moldau.connect.sql.values import column_type
@@ -36,7 +37,7 @@ class UnusableTable(ConnectorTaskFailed):
     """No record can be written to a table. It is not the records' fault, so errors.tolerance does not apply."""
 
 
-class SqlSink(SinkConnector):
+class SqlSink(JdbcSinkSettings, SinkConnector):
     """Writes records into tables of PostgreSQL or SQLite."""
 
     url = Setting("connection.url", str, doc="The database: jdbc:postgresql://HOST/DATABASE or jdbc:sqlite:PATH.")
@@ -84,6 +85,7 @@ class SqlSink(SinkConnector):
             raise BadSettings(problems)
 
     def start(self) -> None:
+        self._warn_of_unused_settings()
         self._database = connect(parse_address(self.url, self.user, self.password), writes=True, once=self.once)
         self.takes_rows = self.pk_mode == "none" and not self.whitelist  # the values are the rows
         self._tables: dict[TableName, SqlTable] = {}

@@ -12,6 +12,8 @@ from moldau.connect.settings import BadSettings, Secret, Setting
 from moldau.connect.sql.address import parse_address
 from moldau.connect.sql.database import Database, SqlTable, TableName
 from moldau.connect.sql.drivers import connect
+from moldau.connect.sql.jdbc_settings import JdbcSourceSettings
+from moldau.connect.sql.numeric_mapping import BEST_FIT, NONE, PRECISION_ONLY
 from moldau.connect.sql.pollers import (
     MICROSECONDS,
     MICROSECONDS_TEXT,
@@ -27,7 +29,7 @@ _WAITING_MS = 50  # between checks of open transactions
 _LEAST_MS = 10
 
 
-class SqlSource(SourceConnector):
+class SqlSource(JdbcSourceSettings, SourceConnector):
     """Reads tables of PostgreSQL or SQLite."""
 
     url = Setting("connection.url", str, doc="The database: jdbc:postgresql://HOST/DATABASE or jdbc:sqlite:PATH.")
@@ -67,6 +69,13 @@ class SqlSource(SourceConnector):
         allowed=(MILLISECONDS, MICROSECONDS, MICROSECONDS_TEXT),
         doc="Whether times and timestamps have milliseconds or microseconds, or are ISO 8601 text.",
     )
+    numeric_mapping = Setting(
+        "numeric.mapping",
+        str,
+        NONE,
+        allowed=(NONE, PRECISION_ONLY, BEST_FIT),
+        doc="Whether decimal columns become integers, or also doubles, where that is exact.",
+    )
     _database: Database | None = None
 
     def check(self) -> None:
@@ -87,6 +96,7 @@ class SqlSource(SourceConnector):
             raise BadSettings(problems)
 
     def start(self, positions: Positions) -> None:
+        self._warn_of_unused_settings()
         self._database = connect(parse_address(self.url, self.user, self.password), writes=False, once=self.once)
         self._positions = positions
         self._pollers: dict[TableName, TablePoller] = {}
@@ -202,7 +212,12 @@ class SqlSource(SourceConnector):
             raise ValueError(f"{topic!r} is not a valid topic name: read the table through a view with another name")
         asked = PollerSettings(
             self.mode, self.counting, self.timestamps, self.key, self.rows, self.delay_ms, self.gap_ms, self.gaps
-        )._replace(once=self.once, granularity=self.granularity, fixed_schemas=self.fixed_schemas)
+        )._replace(
+            once=self.once,
+            granularity=self.granularity,
+            fixed_schemas=self.fixed_schemas,
+            numeric_mapping=self.numeric_mapping,
+        )
         partitions = [self._database.partition(table.name), *self._database.former_partitions(table.name)]
         stored = next(filter(None, map(self._positions.get, partitions)), None)
         return poller(self._database, table, topic, asked, stored)

@@ -389,3 +389,27 @@ def test_times_that_python_does_not_have(postgresql: Target) -> None:
     assert [record.value["at"] for record in topics.records] == [*far, datetime(2026, 3, 29, 2, 30, tzinfo=UTC), None]
     types = [record.value_schema.fields["until"].type for record in topics.records if record.value_schema]
     assert types == ["string"] * 4 + ["timestamp"] * 2
+
+
+def test_the_usual_settings_of_confluents_connectors(postgresql: Target, caplog: pytest.LogCaptureFixture) -> None:
+    postgresql.sql(
+        """CREATE TABLE t (id numeric(9) PRIMARY KEY, n numeric(18), price numeric(15, 2), big numeric(16, 2));
+        INSERT INTO t VALUES (1, 999999999999999999, 9999999999999.99, 0.1), (2, 'NaN', NULL, NULL)"""
+    )
+    both = {"connection.url": postgresql.url, "db.timezone": "UTC", "dialect.name": "PostgreSqlDatabaseDialect"}
+    own = {"mode": "incrementing", "numeric.mapping": "best_fit", "validate.non.null": "false", "table.types": "TABLE"}
+    source = SqlSource("in", {**SETTINGS, **both, **own, "connection.attempts": "5"})
+    source.start(Positions({}))
+    batch = source.poll(0)
+    source.stop()
+    assert batch is not None
+    first, second = batch.records
+    assert repr(first.value) == "{'id': 1, 'n': 999999999999999999, 'price': 9999999999999.99, 'big': Decimal('0.10')}"
+    assert first.value_schema is not None
+    assert [each.type for each in first.value_schema.fields.values()] == ["int32", "int64", "double", "decimal"]
+    assert second.value == {"id": 2, "n": "NaN", "price": None, "big": None}
+    assert "connection.attempts has no effect" in caplog.text
+
+    SqlSink("out", {**both, "batch.size": "3000", "max.retries": "10", "quote.sql.identifiers": "ALWAYS"})
+    with pytest.raises(BadSettings, match=r"db\.timezone"):
+        SqlSink("out", {**both, "db.timezone": "Europe/Prague"})

@@ -1,0 +1,44 @@
+"""`numeric.mapping`: decimal columns as integers or doubles, where their declared precision makes that exact."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from decimal import Decimal
+from typing import Any
+
+from moldau.connect.converters.logical_types import PRECISION
+from moldau.connect.records import Schema
+
+NONE, PRECISION_ONLY, BEST_FIT = "none", "precision_only", "best_fit"
+
+# By the most digits that each type always holds.
+_INTEGERS = {2: Schema("int8", True), 4: Schema("int16", True), 9: Schema("int32", True), 18: Schema("int64", True)}
+_DOUBLE, _DOUBLE_DIGITS = Schema("double", True), 15
+
+
+def mapped(
+    mapping: str, schema: Schema | list[Schema], values: Sequence[Any]
+) -> tuple[Schema | list[Schema], Sequence[Any]]:
+    """A column's schema, or that of each of its values, and the values. What is not a number stays as it is."""
+    if isinstance(schema, list):
+        kinds = [_narrowed(mapping, each) for each in schema]
+        return kinds, list(map(_value, kinds, values))
+    kind = _narrowed(mapping, schema)
+    return kind, values if kind is schema else [_value(kind, each) for each in values]
+
+
+def _narrowed(mapping: str, schema: Schema) -> Schema:
+    if schema.type != "decimal" or schema.scale is None or PRECISION not in schema.parameters:
+        return schema
+    digits = int(schema.parameters[PRECISION])
+    if schema.scale == 0:
+        return next((each for most, each in _INTEGERS.items() if digits <= most), schema)
+    return _DOUBLE if mapping == BEST_FIT and digits <= _DOUBLE_DIGITS else schema
+
+
+def _value(schema: Schema, value: Any) -> Any:
+    if schema.type == "decimal" or not isinstance(value, Decimal):
+        return value
+    if schema is _DOUBLE:
+        return float(value)
+    return int(value) if value.is_finite() and value == int(value) else value
