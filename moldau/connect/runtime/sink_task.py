@@ -41,6 +41,8 @@ logger = logging.getLogger("moldau.connect")
 _POLL_S = 0.25  # the longest that an idle topic delays a stop
 _ONCE_SILENCE_S = 60.0  # longer than a rebalance that waits for a killed member
 _LOGIN = ("bootstrap.servers", "security.", "sasl.", "ssl.", "enable.ssl.", "enable.sasl.")
+_NEW_TOPICS_MS = 10_000  # how often a sink with topics.regex looks for new topics
+_REFRESH_MAX_MS = 3_600_000  # librdkafka's limit
 _BATCH = 5000  # the maximum number of records per put
 
 
@@ -106,6 +108,10 @@ class SinkTask:
         self._commit_s = worker.commit_ms / 1000
         client = dict(config.client)
         self._batch = int(client.pop(MAX_POLL_RECORDS, _BATCH))
+        if self._settings.pattern is not None:
+            # librdkafka looks for new topics at this interval, whatever metadata.max.age.ms is.
+            refresh_ms = min(int(client.get("metadata.max.age.ms", _NEW_TOPICS_MS)), _REFRESH_MAX_MS)
+            client.setdefault("topic.metadata.refresh.interval.ms", str(refresh_ms))
         self._connection = replace(connection, settings={**connection.settings, **client})
         self._dead = DeadLetterQueue(config, self._settings, connection, task)
         self._written: dict[TopicPartition, int] = {}  # offsets after the records that the sink has accepted

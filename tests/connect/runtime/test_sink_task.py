@@ -119,3 +119,15 @@ def test_a_commit_waits_for_a_coordinator_that_moves(code: int, tries: int) -> N
         assert tries == 1
     assert group.commits == tries
     assert len(waits) == tries - 1
+
+
+def test_a_pattern_finds_a_topic_that_is_created_later(rig: ConnectRig) -> None:
+    config = rig.sink(**{"topics.regex": "lines.*", "consumer.override.metadata.max.age.ms": "200"})
+    del config["topics"]
+    rig.grow(1)
+    with rig.worker() as worker:
+        worker.create(rig.source())
+        worker.create(config)
+        until(lambda: len(written(rig.output)) == 1)
+        worker.create(rig.source(name="later", topic="lines-later"))
+        until(lambda: len(written(rig.output)) == 2)
