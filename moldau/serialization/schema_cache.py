@@ -148,7 +148,11 @@ class SchemaCache:
                 f"no schema to write to {topic} with: give one, or set auto.register.schemas=false and "
                 "use.latest.version=true"
             )
-        return self._existing(self._id_of(subject, kind, text, references))
+        schema_id = self._id_of(subject, kind, text, references)
+        if kind == "AVRO" and not references:
+            # Registering cannot change Avro's encoding, and a writer need not have the right to read schemas.
+            return CachedSchema(schema_id, RegisteredSchema(schema_id, kind, text), ())
+        return self._existing(schema_id)
 
     def parsed(self, kind: str, text: str, references: Sequence[SchemaReference] = ()) -> ParsedSchema:
         """A schema that need not be registered, with registered references. Raises SchemaRejected."""

@@ -92,6 +92,11 @@ def test_no_failure_of_the_registry_makes_a_record_bad(scripted: ScriptedRegistr
     assert (read(SEVEN), write(7)) == (7, SEVEN)
 
 
+def test_an_avro_writer_reads_no_schema(scripted: ScriptedRegistry, cache: SchemaCache) -> None:
+    assert RegistrySerializer(cache, "AVRO", "t", '"int"')(7) == SEVEN
+    assert scripted.requests == 1
+
+
 def test_a_registry_that_hangs_does_not_block_the_caller(
     scripted: ScriptedRegistry, cache: SchemaCache, monkeypatch: pytest.MonkeyPatch
 ) -> None:
