@@ -133,7 +133,9 @@ class DocumentTable:
         if content is None:
             content = {}
         if not isinstance(content, dict):
-            raise InvalidDeclaration(f"{where}: a mapping is expected, not {json.dumps(content)}")
+            # The value is not quoted, because it may be a password in the wrong place.
+            found = "a list" if isinstance(content, list) else "a single value"
+            raise InvalidDeclaration(f"{where}: a mapping is expected, not {found}")
         self.where = where
         self.left: dict[str, Any] = {str(name): value for name, value in content.items()}
 

@@ -72,6 +72,11 @@ def declare(document: dict[str, Any], source: str, wanted: DeclaredState) -> Non
 
 
 def _password(user: DocumentTable, source: str) -> PasswordSource:
+    if not isinstance(user.left.get("password"), dict | None):
+        raise InvalidDeclaration(
+            f"{user.where}: password: a mapping is expected that says where the password is, "
+            f"with one of the keys {', '.join(_PASSWORD)}"
+        )
     where = user.table("password")
     found = [(kind, where.text(kind)) for kind in _PASSWORD if kind in where.left]
     where.end(", ".join(_PASSWORD))

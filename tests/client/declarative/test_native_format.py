@@ -58,3 +58,10 @@ def test_everything() -> None:
 def test_what_cannot_be_is_named(document: dict[str, Any], problem: str) -> None:
     with pytest.raises(InvalidDeclaration, match=problem):
         items(**document)
+
+
+@pytest.mark.parametrize("user", ["pencil", {"password": "pencil"}, {"password": ["pencil"]}])
+def test_a_password_in_the_wrong_place_is_not_shown(user: Any) -> None:
+    with pytest.raises(InvalidDeclaration, match="a mapping is expected") as raised:
+        items(users={"ann": user})
+    assert "pencil" not in str(raised.value)
