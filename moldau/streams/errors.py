@@ -65,7 +65,7 @@ class RegistryTimeout(MoldauError):
     def __init__(self, problem: str, wait_s: float) -> None:
         super().__init__(
             f"gave up after {wait_s:g} s: {problem}. No record was skipped: run the program again when the registry "
-            "is available, or increase moldau.once.registry.wait.ms"
+            "is available, or increase moldau.once.registry.timeout.ms"
         )
 
 

@@ -56,8 +56,8 @@ class StreamsConfig:
         doc="The minimum time between snapshots of changed state in `state.dir`; 0 disables snapshots.",
     )
     registry_wait_ms: int = option(
-        "moldau.once.registry.wait.ms",
-        30_000,
+        "moldau.once.registry.timeout.ms",
+        60_000,
         at_least=0,
         doc="How long a run with `--once` waits for a schema registry that is unavailable. Other runs keep waiting.",
     )

@@ -252,7 +252,7 @@ def test_an_outage_delays_records_and_breaks_none(
         with running(app, broker, f"http://127.0.0.1:{port}"):
             wait_until("a failed request", lambda: "retrying" in caplog.text)
         impatient, _ = worker_of(
-            app, broker, f"http://127.0.0.1:{port}", once=True, **{"moldau.once.registry.wait.ms": "100"}
+            app, broker, f"http://127.0.0.1:{port}", once=True, **{"moldau.once.registry.timeout.ms": "100"}
         )
         with pytest.raises(RegistryTimeout, match="cannot reach the schema registry"):
             impatient.run()
