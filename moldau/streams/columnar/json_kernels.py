@@ -9,7 +9,8 @@ from __future__ import annotations
 from typing import Any
 
 import numpy as np
-from numba import njit
+
+from moldau.streams.columnar.jit import kernel
 
 # JSON types, of fields and of values.
 TEXT, INTEGER, FRACTION, LITERAL, NULL, NESTED, INSTANT, ANYTHING = 1, 2, 3, 4, 5, 6, 7, 8
@@ -29,7 +30,7 @@ _FALSE = np.frombuffer(b"false", np.uint8)
 _NULL = np.frombuffer(b"null", np.uint8)
 
 
-@njit(cache=True, nogil=True)
+@kernel
 def _hex(data: Any, at: int) -> int:
     """The number of the escape `uXXXX` at `at`, or -1."""
     if data[at] != _LOWER_U:
@@ -46,7 +47,7 @@ def _hex(data: Any, at: int) -> int:
     return number
 
 
-@njit(cache=True, nogil=True)
+@kernel
 def _escape(data: Any, at: int) -> Any:
     """(code point, next position) of the escape whose backslash is at `at`; the position is -1 if it is invalid."""
     if _ESCAPED[data[at + 1]]:
@@ -58,7 +59,7 @@ def _escape(data: Any, at: int) -> Any:
     return 0x10000 + ((code - 0xD800) << 10) + low - 0xDC00, at + 12 if 0xDC00 <= low <= 0xDFFF else -1
 
 
-@njit(cache=True, nogil=True)
+@kernel
 def _plain_end(data: Any, at: int) -> int:
     """The position of the next quote, backslash or control character."""
     while data[at] != _QUOTE and data[at] >= _SPACE and data[at] != _BACKSLASH:
@@ -66,7 +67,7 @@ def _plain_end(data: Any, at: int) -> int:
     return at
 
 
-@njit(cache=True, nogil=True)
+@kernel
 def _text_end(data: Any, at: int) -> int:
     """The end of the string that continues at `at`; -1 if it is invalid."""
     while at >= 0:
@@ -77,7 +78,7 @@ def _text_end(data: Any, at: int) -> int:
     return -1
 
 
-@njit(cache=True, nogil=True)
+@kernel
 def _after(data: Any, at: int, word: Any) -> int:
     """The position after `word`; -1 if the data does not match it."""
     for octet in word:
@@ -87,7 +88,7 @@ def _after(data: Any, at: int, word: Any) -> int:
     return at
 
 
-@njit(cache=True, nogil=True)
+@kernel
 def _number(data: Any, at: int) -> Any:
     """(kind, value, next position) of a number; the position is -1 where there is none, or it may be out of range."""
     negative = data[at] == _MINUS
@@ -117,7 +118,7 @@ def _number(data: Any, at: int) -> Any:
     return FRACTION, 0, at
 
 
-@njit(cache=True, nogil=True)
+@kernel
 def _literal(data: Any, at: int) -> Any:
     """As `_number`, for true, false and null."""
     if data[at] == _TRUE[0]:
@@ -127,7 +128,7 @@ def _literal(data: Any, at: int) -> Any:
     return NULL, 0, _after(data, at, _NULL)
 
 
-@njit(cache=True, nogil=True)
+@kernel
 def _nested_end(data: Any, at: int) -> int:
     """The position after the object or array at `at`; -1 if it may be invalid."""
     objects, depth = 0, 0
@@ -161,7 +162,7 @@ def _nested_end(data: Any, at: int) -> int:
         at += 2 if data[at + 1] == _SPACE else 1
 
 
-@njit(cache=True, nogil=True)
+@kernel
 def _digits(data: Any, at: int, count: int) -> int:
     """The number that has `count` digits, or -1."""
     number = 0
@@ -172,7 +173,7 @@ def _digits(data: Any, at: int, count: int) -> int:
     return number
 
 
-@njit(cache=True, nogil=True)
+@kernel
 def _instant(data: Any, at: int, end: int) -> Any:
     """(is valid, microseconds since 1970) of RFC 3339 text with a time zone and up to six decimal places."""
     if end - at < 20 or data[at + 4] != _MINUS or data[at + 7] != _MINUS or data[at + 10] != _UPPER_T:
@@ -202,7 +203,7 @@ def _instant(data: Any, at: int, end: int) -> Any:
     return True, (((days * 24 + hour) * 60 + minute - offset) * 60 + second) * 1_000_000 + micros
 
 
-@njit(cache=True, nogil=True)
+@kernel
 def project(
     data: Any,  # the objects, each followed by a line feed
     names: Any,  # all field names, concatenated
@@ -285,7 +286,7 @@ def project(
     return at == len(data)
 
 
-@njit(cache=True, nogil=True)
+@kernel
 def gather(data: Any, begins: Any, ends: Any, texts: Any, text_ends: Any) -> None:
     """Copy the strings of a column into one contiguous buffer, without their escapes."""
     to = 0
