@@ -192,9 +192,9 @@ class StreamEngine:
         budget = self.clock.budget
         budget.begin()
         for place, task in list(self._tasks.items()):
-            had_time = not budget.is_spent
+            had_time = budget.has_time
             task.commit(now_ms)
-            if had_time and budget.is_spent:  # the others come first next time
+            if had_time and not budget.has_time:  # the others come first next time
                 self._tasks = {other: each for other, each in self._tasks.items() if other != place} | {place: task}
         self.memory.check()
 

@@ -197,8 +197,8 @@ class OperatorTask:
 
     def in_pieces(self, work: Callable[[int], int]) -> bool:
         budget = self.clock.budget
-        while not budget.is_spent:
-            rows = budget.run(work, self._piece_rows, calls_functions=self._calls_functions)
+        while budget.has_time:
+            rows = budget.spend(work, self._piece_rows, calls_functions=self._calls_functions)
             if rows is None:
                 return True
             self._piece_rows = rows

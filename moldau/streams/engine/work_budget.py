@@ -17,19 +17,34 @@ class WorkBudget:
 
     def __init__(self, seconds: Callable[[], float] = time.monotonic) -> None:
         self.seconds = seconds
-        self.deadline_s = math.inf
+        self.deadline_s = math.inf  # of the running piece
+        self._left_s = WORK_S
         self.calling_rows = _LARGEST_CALLING_PIECE
         self._has_called = False
 
     def begin(self) -> None:
         """Start the work of a commit."""
-        self.deadline_s = self.seconds() + WORK_S
+        self._left_s = WORK_S
         if self._has_called:
             self.calling_rows, self._has_called = min(2 * self.calling_rows, _LARGEST_CALLING_PIECE), False
 
     @property
+    def has_time(self) -> bool:
+        """Whether another piece may start. Only pieces count, so that no other task can starve the operators."""
+        return self._left_s > 0
+
+    @property
     def is_spent(self) -> bool:
+        """Whether the running piece should end."""
         return self.seconds() >= self.deadline_s
+
+    def spend(self, work: Callable[[int], int], rows: int, *, calls_functions: bool) -> int | None:
+        """`run`, charged to this commit."""
+        self.deadline_s = self.seconds() + self._left_s
+        following = self.run(work, rows, calls_functions=calls_functions)
+        if following is not None:
+            self._left_s = self.deadline_s - self.seconds()
+        return following
 
     def run(self, work: Callable[[int], int], rows: int, *, calls_functions: bool) -> int | None:
         """Run one piece of at most `rows`. Returns the size of the next one, or None if there was nothing to do."""

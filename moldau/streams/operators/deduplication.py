@@ -7,7 +7,6 @@
 from __future__ import annotations
 
 from functools import partial
-from itertools import islice
 
 import msgspec
 import polars as pl
@@ -38,10 +37,10 @@ class DeduplicationOperator:
         return self._buffer.save(progress)
 
     def _work(self, progress: InputProgress, most: int) -> int:
-        self._forget(self._buffer.expired_before(progress) - self._within_ms)
+        forgotten = self._forget(self._buffer.expired_before(progress) - self._within_ms)
         rows = self._buffer.peek(progress, most)
         if rows is None:
-            return 0
+            return forgotten
         is_first = pl.Series(self._remember(rows.frame[GROUP_KEY].to_list(), rows.times.tolist()))
         kept = rows.frame.filter(is_first)
         if kept.height < rows.frame.height:
@@ -74,13 +73,16 @@ class DeduplicationOperator:
     def _schedule(self, ids: list[bytes], time: int) -> None:
         self._store.put(_EXPIRY + time_key(time) + ids[-1], msgspec.msgpack.encode(ids))
 
-    def _forget(self, before: int) -> None:
-        """Delete ids that were kept before a time: at least as many as a piece adds, but not all after a long pause."""
-        for key, data in list(islice(self._store.range(_EXPIRY, _EXPIRY + time_key(before)), 256)):
+    def _forget(self, before: int) -> int:
+        """Delete ids that were kept before a time, while the commit has time. Returns how many were looked at."""
+        count = 0
+        for key, data in self._store.range(_EXPIRY, _EXPIRY + time_key(before)):
             ids = [_ID + each for each in msgspec.msgpack.decode(data)]
             for each, time in zip(ids, self._store.get_many(ids), strict=True):
                 if time is not None and key_time(time) < before:
                     self._store.delete(each)
             self._store.delete(key)
+            count += len(ids)
             if self._context.clock.budget.is_spent:
-                return
+                break
+        return count
