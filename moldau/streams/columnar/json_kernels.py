@@ -13,12 +13,12 @@ import numpy as np
 from moldau.streams.columnar.jit import kernel
 
 # JSON types, of fields and of values.
-TEXT, INTEGER, FRACTION, LITERAL, NULL, NESTED, INSTANT, ANYTHING = 1, 2, 3, 4, 5, 6, 7, 8
+TEXT, INTEGER, FRACTION, LITERAL, NULL, NESTED, ANYTHING = 1, 2, 3, 4, 5, 6, 7
 
 _MAX_DIGITS = 19
 _MAX_TENTH = ((1 << 63) - 10) // 10  # one more digit could overflow a larger number
 _MAX_DEPTH = 60  # the open brackets are bits of one integer
-_OPEN_ARRAY, _CLOSE_ARRAY, _PLUS, _LOWER_E, _LOWER_U, _UPPER_T, _UPPER_Z = 91, 93, 43, 101, 117, 84, 90
+_CLOSE_ARRAY, _PLUS, _LOWER_E, _LOWER_U, _UPPER_T, _UPPER_Z = 93, 43, 101, 117, 84, 90
 _CASE = 32
 _MONTH_DAYS = np.array([0, 31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31])
 _ESCAPED = np.zeros(256, np.uint8)  # what a backslash and one character stand for
@@ -139,7 +139,7 @@ def _nested_end(data: Any, at: int) -> int:
                 return -1
             at += 3 if data[at + 2] == _SPACE else 2
         octet = data[at]
-        if octet in (_OPEN, _OPEN_ARRAY):
+        if octet | _CASE == _OPEN:  # either bracket
             if data[at + 1] != octet + 2:  # not its closing bracket
                 objects, depth, at = objects << 1 | int(octet == _OPEN), depth + 1, at + 1
                 if depth > _MAX_DEPTH:
@@ -204,6 +204,17 @@ def _instant(data: Any, at: int, end: int) -> Any:
 
 
 @kernel
+def instants(data: Any, numbers: Any, ends: Any, present: Any) -> bool:
+    """Turn a column of strings into microseconds. It is separate, because few programs need to compile it."""
+    for record in range(len(numbers)):
+        if present[record]:
+            is_valid, numbers[record] = _instant(data, numbers[record], ends[record])
+            if not is_valid:
+                return False
+    return True
+
+
+@kernel
 def project(
     data: Any,  # the objects, each followed by a line feed
     names: Any,  # all field names, concatenated
@@ -252,7 +263,7 @@ def project(
                 at = end + 1 if end >= 0 else -1
             elif data[at] <= _NINE:
                 kind, number, at = _number(data, at)
-            elif data[at] in (_OPEN, _OPEN_ARRAY):
+            elif data[at] | _CASE == _OPEN:  # either bracket
                 kind, at = NESTED, _nested_end(data, at)
             else:
                 kind, number, at = _literal(data, at)
@@ -263,13 +274,9 @@ def project(
                 if seen >> field & 1:
                     return False
                 seen |= 1 << field
-                if wanted == FRACTION and kind in (INTEGER, FRACTION):
+                if wanted == FRACTION and INTEGER <= kind <= FRACTION:
                     number, end = begin, at
-                elif wanted == INSTANT and kind == TEXT:
-                    is_valid, number = _instant(data, begin + 1, end)
-                    if not is_valid:
-                        return False
-                elif wanted not in (kind, ANYTHING) and not (kind == NULL and nullable >> field & 1):
+                elif wanted != kind and wanted < ANYTHING and not (kind == NULL and nullable >> field & 1):
                     return False
                 column = places[field]
                 if column >= 0 and kind != NULL:

@@ -31,15 +31,17 @@ class JsonProjection:
     """Created by `projection_of`."""
 
     def __init__(self, value: ValueType, needed: Iterable[str], kernels: ModuleType) -> None:
-        codes = (kernels.INTEGER, kernels.TEXT, kernels.FRACTION, kernels.LITERAL, kernels.INSTANT, kernels.ANYTHING)
+        codes = (kernels.INTEGER, kernels.TEXT, kernels.FRACTION, kernels.LITERAL, kernels.TEXT, kernels.ANYTHING)
         kinds = dict(zip(_CLASSES, codes, strict=True))
         fields = msgspec.structs.fields(value.type)
         self._kernels = kernels
         self._columns = {name: value.schema[name] for name in needed}
         names = [field.encode_name.encode() for field in fields]
-        places = {name: place for place, name in enumerate(self._columns)}
+        times = [name for name in value.schema if value.is_datetime(name)]  # all are parsed, to validate them
+        places = {name: place for place, name in enumerate(dict.fromkeys([*self._columns, *times]))}
+        self._width, self._times = len(places), [places[name] for name in times]
         # A missing field is read as null, so it must occur if its default is anything else.
-        required = [field.required or (field.name in places and field.default is not None) for field in fields]
+        required = [field.required or (field.name in self._columns and field.default is not None) for field in fields]
         self._schema = (
             np.frombuffer(b"".join(names), np.uint8),
             np.cumsum([0, *map(len, names)]),
@@ -61,15 +63,17 @@ class JsonProjection:
         return found
 
     def _read(self, data: Any, count: int) -> dict[str, pl.Series] | None:
-        shape = (len(self._columns), count)
+        shape = (self._width, count)
         found = np.zeros(shape, np.int64), np.zeros(shape, np.int64), np.zeros(shape, np.bool_)
         if not count or not self._kernels.project(data, *self._schema, *found):
+            return None
+        if not all(self._kernels.instants(data, *(each[place] for each in found)) for place in self._times):
             return None
         try:
             data.tobytes().decode()
         except UnicodeDecodeError:
             return None
-        columns = zip(self._columns.items(), *found, strict=True)
+        columns = zip(self._columns.items(), *found, strict=False)
         return {name: self._column(name, kind, data, *parts) for (name, kind), *parts in columns}
 
     def _column(self, name: str, kind: FieldType, data: Any, numbers: Any, ends: Any, present: Any) -> pl.Series:

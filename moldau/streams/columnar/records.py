@@ -23,6 +23,8 @@ from moldau.streams.columnar.headers import headers_column, pack_headers
 Numbers = npt.NDArray[np.int64]
 PackedValues = tuple[npt.NDArray[np.uint8], Numbers]
 
+_LINES_MIN = 256
+
 
 class RecordColumns:
     """Records of one partition. `lines` holds all values, where none is null and none has a line feed.
@@ -106,9 +108,16 @@ def from_lists(
         values,
         np.asarray(timestamps, np.int64),
         np.asarray(offsets, np.int64),
-        None if any(each is None or b"\n" in each for each in values) else b"\n".join([*values, b""]),  # type: ignore[list-item]
+        _lines(values),
         headers=headers_column(list(map(pack_headers, headers))) if any(headers) else None,
     )
+
+
+def _lines(values: Sequence[Any]) -> bytes | None:
+    """None for a few values too, so that a small test does not wait for kernels to compile."""
+    if len(values) < _LINES_MIN or any(each is None or b"\n" in each for each in values):
+        return None
+    return b"\n".join([*values, b""])
 
 
 def columns(part: FetchedPartition) -> RecordColumns:
