@@ -146,9 +146,9 @@ class StepRunner:
             return "" if topic in declared else f"the topic {topic!r} is not one of topics={sorted(declared)}"
         if topic is None or not _TOPIC.fullmatch(topic) or topic in (".", ".."):
             return f"{topic!r:.300} is not a valid name for a topic"
-        return (
-            f"{topic} is an internal topic" if topic in self._formats.internal_topics or topic.startswith("__") else ""
-        )
+        if topic in self._formats.internal_topics or topic.startswith("__"):
+            return f"{topic} is an internal topic"
+        return "" if self._formats.topic_exists(topic) else f"topic {topic} does not exist: create it first"
 
     def _map_records(self, what: RecordMapNode, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         """Only a sink that follows directly gets the function's tombstones."""

@@ -37,6 +37,7 @@ class TopicFormats:
     def __init__(self, plan: ExecutionPlan, registry: StructRegistry | None = None) -> None:
         self._registry = registry
         self.internal_topics = frozenset(plan.internal_topics)
+        self.topic_exists: Callable[[str], bool] = lambda _: True  # for routes; a worker asks the cluster
         self._sinks = {step.what: step.value for step in plan.steps if isinstance(step.what, SinkNode)}
         self._encoders: dict[SinkNode, ValueEncoder] = {}
         self._with_schemas = {

@@ -59,6 +59,7 @@ from moldau.streams.runtime.peers import client_id_with_address
 from moldau.streams.runtime.process_identity import ProcessIdentity
 from moldau.streams.runtime.registry_gate import RegistryGate
 from moldau.streams.runtime.rejected_records import PERMANENT, RejectedRecords, fingerprint
+from moldau.streams.runtime.route_targets import RouteTargets
 from moldau.streams.runtime.state_restorer import RestoreInterrupted, StateRestorer, pieces
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.snapshot_manager import StateSnapshotManager
@@ -197,6 +198,7 @@ class StreamWorker:
                     memory,
                 )
                 engine.clock.budget, engine.clock.user_loop = self._budget, self._user_loop
+                engine.formats.topic_exists = RouteTargets(self.connection).exists
                 engine.fed.update(session.fed)
                 engine.dropped.update(session.dropped)
                 engine.recent_drops = self.recent_drops

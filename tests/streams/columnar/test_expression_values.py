@@ -124,7 +124,7 @@ def test_a_result_that_would_be_wrong_fails(expr: Expr) -> None:
     [
         (lambda: PRICE * 0.9, "Decimal"),
         (lambda: SIZE == 3, "not a value of Size"),
-        (lambda: AT > datetime.fromisoformat("2020-01-01"), "no time zone"),
+        (lambda: col("at") > datetime.fromisoformat("2020-01-01"), "no time zone"),
         (lambda: AT.dt.hour("Prague"), "unknown time zone"),
         (lambda: URL.str.extract("a(?=b)"), "look-around"),
         (lambda: URL.str.extract("a"), "no group 1"),
