@@ -20,7 +20,7 @@ def read_external(cls: Any, value: Any) -> Any:
 
 
 def write_external(value: Any) -> Any:
-    return _adapter(type(value)).dump_python(value, mode="json", by_alias=True)
+    return _adapter(value.__class__).dump_python(value, mode="json", by_alias=True)
 
 
 def read_typed(cls: Any, value: Any) -> Any:

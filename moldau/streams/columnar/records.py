@@ -5,6 +5,7 @@ The kernels put one value on each line of a buffer, so that JSON is decoded in o
 
 from __future__ import annotations
 
+import builtins
 from collections.abc import Iterable, Sequence
 from functools import cache
 from types import ModuleType
@@ -91,7 +92,7 @@ class RecordColumns:
         at = np.asarray(places, dtype=np.int64)
         return self._taken(at, [values[place] for place in places])
 
-    def _taken(self, at: slice | Numbers, values: Any) -> RecordColumns:
+    def _taken(self, at: builtins.slice | Numbers, values: Any) -> RecordColumns:
         headers = None if self.headers is None else self.headers[at]
         return RecordColumns(self.keys[at], values, self.timestamps[at], self.offsets[at], headers=headers)
 

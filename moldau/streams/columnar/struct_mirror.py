@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import types
 import typing
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from datetime import date, datetime, time
 from decimal import Decimal
 from functools import cache, partial
@@ -81,7 +81,7 @@ def _default(cls: Any, field: ValueField, kind: Any) -> Any:
     if factory not in (None, dataclasses.MISSING):
         return msgspec.field(default_factory=factory)
     default = field.default
-    if default is msgspec.NODEFAULT or default is None or (kind is field.type and type(default).__hash__):
+    if default is msgspec.NODEFAULT or default is None or (kind is field.type and isinstance(default, Hashable)):
         return msgspec.field(default=default)
     if isinstance(default, list | dict | set) and not default:
         return msgspec.field(default_factory=type(default))

@@ -116,7 +116,8 @@ def _operation(expr: OperationExpr, schema: FieldTypes) -> FieldType:
     if name in ARITHMETIC:
         return _arithmetic(expr, first, type_of(expr.of[1], schema))
     if name.startswith("str."):
-        _require(expr, [first], "str")
+        takes_text = name in _TEXT_RESULTS and len(expr.of) > 1
+        _require(expr, [first, *([type_of(expr.of[1], schema)] if takes_text else [])], "str")
         return _TEXT_RESULTS.get(name, FieldType.STR)
     if name.startswith("dt."):
         return _temporal(expr, first)

@@ -151,7 +151,7 @@ def _annotated(kind: FieldType, metadata: Sequence[Any]) -> FieldType:
     return kind
 
 
-def _class_type(cls: type, within: Sequence[Any]) -> FieldType:
+def _class_type(cls: Any, within: Sequence[Any]) -> FieldType:
     if cls in _SCALARS:
         return _SCALARS[cls]
     if issubclass(cls, Enum):

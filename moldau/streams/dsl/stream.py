@@ -245,8 +245,9 @@ class Stream:
         """Write the records into a topic. `format` is as for `App.stream`; a schema is derived and registered.
 
         `topic` may be an expression or a function of the value, which chooses a topic for each record. If `topics`
-        lists the choices, a record with any other fails; without it, the topics must exist. `tombstones`: also write the source's records that have no
-        value, whatever the filters say.
+        lists the choices, a record with any other fails; without it, the topics must exist.
+
+        `tombstones`: also write the source's records that have no value, whatever the filters say.
         """
         add_sink(self._step, topic, format, topics, tombstones=tombstones)
 

@@ -98,7 +98,10 @@ class Aggregator:
         window += "" if what.group.ttl_ms is None else " with a time to live"
         if what.reduces:
             return f"a reduced {what.of.type.__name__} by ({groups}){window}"
-        return f"{', '.join(f'{name}={each!r}' for name, each in what.aggregates.items())} by ({groups}){window}"
+        aggregates = ", ".join(f"{name}={each!r}" for name, each in what.aggregates.items())
+        # Stored Decimals would be rounded to a smaller scale.
+        scales = "".join(f", {part.name} as {part.kind.value}" for part in self.parts if part.kind.family == "decimal")
+        return f"{aggregates} by ({groups}){window}{scales}"
 
     @property
     def grouping(self) -> str:

@@ -120,8 +120,7 @@ class StepRunner:
             self.run(arms[0], batch, rejections)
             return
         for matching, others in self._evaluator.split(arm.condition, batch, rejections):
-            # After a flat_map, records of two arms may be one object.
-            self.run(arms[0], matching.copied() if calls_functions(arms[0]) else matching, rejections)
+            self.run(arms[0], matching, rejections)
             self._branch(arms[1:], others, rejections)
 
     def _route(self, what: RouteNode, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:

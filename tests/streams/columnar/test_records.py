@@ -42,7 +42,8 @@ def part(batches: Sequence[Sequence[Record]], position: int = 0, codec: str = "n
 
 
 def content(records: RecordColumns) -> list[list[object]]:
-    return [records.keys.to_list(), list(records.values), records.timestamps.tolist(), records.offsets.tolist()]
+    cells = [None] * len(records) if records.headers is None else records.headers.to_list()
+    return [records.keys.to_list(), list(records.values), records.timestamps.tolist(), records.offsets.tolist(), cells]
 
 
 @settings(deadline=None)

@@ -6,6 +6,7 @@ import dataclasses
 from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
 from enum import Enum
+from operator import attrgetter
 from typing import Annotated, Any, NotRequired, TypedDict
 from uuid import UUID, uuid4
 
@@ -14,6 +15,8 @@ import pydantic
 import pytest
 
 from moldau.streams import App, TaskFailed, TestDriver, col, count, last, max, min, sum
+from moldau.streams.columnar.headers import unpack_headers
+from moldau.streams.state.internal_formats import decode_join_record
 
 PRAGUE = timezone(timedelta(hours=2))
 NOON = datetime(2023, 7, 1, 12, tzinfo=UTC)
@@ -61,6 +64,8 @@ def test_equal_values_are_one_group(field: str, key: str) -> None:
     result = driver.read("out")[-1]
     assert (result.key, result.json()["n"]) == (key.encode(), 2)
     assert result.json()[field.rpartition(".")[2]] == (msgspec.json.decode(key) if key[0] in "[{" else key)
+    if field not in ("tags", "place"):
+        assert (app.view("n").get(attrgetter(field)(Sale())) or {})["n"] == 2
 
 
 def test_decimals_and_datetimes_are_aggregated_exactly() -> None:
@@ -214,3 +219,16 @@ def test_each_kind_of_value_is_written_and_read_in_each_format(form: str, kind: 
     driver.send("in", 1)
     assert driver.read("carts")[0].decode(kind) == cart
     assert Decimal(driver.read("out")[0].json()["price"]) == Decimal("1.5")
+
+
+def test_the_stored_form_of_the_types_and_of_headers() -> None:
+    app = App("test")
+    sales = app.stream("in", value=Sale)
+    sales.group_by("color", "id", "place").aggregate("t", total=sum("price"), end=max("at"))
+    driver = TestDriver(app)
+    driver.send("in", Sale())
+    key = b"\x94\x00\xa3red\xd9$00000000-0000-0000-0000-000000000001\x82\xa4city\xa4Brno\xa5since\xaa2020-01-02"
+    stored = {each.key: each.value for each in driver.read("test-t-changelog")}
+    assert stored[key] == b"\x92\xab1.500000000\xd6\xffd\xa0\x15@"
+    record = decode_join_record(b"\x96\x01\xc4\x01x\x02\x03\x04\xc4\x05\x02\x02a\x02b")
+    assert unpack_headers(record.headers) == [("a", b"b")]

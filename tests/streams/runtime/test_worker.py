@@ -318,6 +318,32 @@ def test_traces_go_through_the_program(tmp_path: Path, monkeypatch: pytest.Monke
     assert f"{span.parent.span_id:x}" == "b7ad6b7169203331"
 
 
+def test_a_record_for_a_missing_topic_is_a_dead_letter(tmp_path: Path) -> None:
+    def routing() -> App:
+        app = App("routing")
+        app.stream("words", value=str, dead_letters="copies").to(lambda word: word)
+        return app
+
+    with InProcessBroker(tmp_path) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        connection = Connection.build(address, "")
+        make_topic(address, "words", 1)
+        make_topic(address, "copies", 1)
+        producer = Producer({"bootstrap.servers": address})
+        for word in ("missing", "copies"):
+            producer.produce("words", word, headers=[("tenant", "blue")])
+        assert producer.flush(30) == 0
+        with BulkReader(connection) as reader, working(connection, routing):
+            reader.seek({("copies", 0): 0})
+            copies = (record for _ in range(300) for part in reader.read(0.1) for record in part.records())
+            dead, routed = dict(next(copies).headers), next(copies)
+    assert (dead["tenant"], dead["__streams.errors.message"]) == (
+        b"blue",
+        b"topic missing does not exist: create it first",
+    )
+    assert (routed.value, list(routed.headers)) == (b"copies", [("tenant", b"blue")])
+
+
 def test_parts_are_fed_in_pieces_without_cutting_batches() -> None:
     batches = [
         RecordBatch(build_batch([Record(at + n, 0, None, b"") for n in range(3)], base_offset=at))
