@@ -61,7 +61,7 @@ class TableView:
         start = self._latest() if window is None else window
         for table in self._tables():
             if (found := table.queried.find(start, group)).height:
-                return _readable(table.aggregator.finish(found).row(0, named=True))
+                return _readable(table.aggregator.finish(found).row(0, named=True), table)
         return None
 
     def rows(self, window: int | None = None, *, by: str = "", first: int = 100, ascending: bool = False) -> list[Row]:
@@ -76,7 +76,7 @@ class TableView:
                 frame = table.aggregator.finish(parts)
                 if by in frame.columns:  # a table may have millions of rows: convert only the first
                     frame = frame.sort(by, descending=not ascending, nulls_last=True, maintain_order=True).head(first)
-                found += [_readable(row) for row in frame.to_dicts()]
+                found += [_readable(row, table) for row in frame.to_dicts()]
                 if by and found:
                     if by not in found[0]:
                         raise ValueError(f"{self._name} has no column {by!r}; it has {', '.join(found[0])}")
@@ -93,7 +93,10 @@ class TableView:
             yield from [table for (name, _), table in list(engine.tables.items()) if name == self._name]
 
 
-def _readable(row: Row) -> Row:
+def _readable(row: Row, table: TablePartition) -> Row:
+    for name, kind in zip(table.aggregator.columns, table.aggregator.kinds, strict=True):
+        if kind.family == "decimal" and name in row:
+            (row[name],) = kind.from_cells([row[name]])
     if REDUCED in row:
         row["value"] = msgspec.json.decode(row.pop(REDUCED))
     return row

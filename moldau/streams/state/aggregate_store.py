@@ -12,6 +12,7 @@ from typing import Any
 
 import polars as pl
 
+from moldau.streams.columnar.columns import to_column
 from moldau.streams.engine.partial_aggregates import WINDOW, Aggregator
 from moldau.streams.state.disk_store import DiskStore
 from moldau.streams.state.layered_frame import LayeredFrame
@@ -93,9 +94,11 @@ class AggregateView:
 
     def _key(self, values: Sequence[Any]) -> pl.DataFrame | None:
         """A row of the first key columns, or None if they cannot hold the values."""
-        pairs = zip(self._aggregator.keys, values, strict=False)
+        columns = zip(self._aggregator.keys, self._aggregator.kinds, values, strict=False)
         try:
-            key = pl.DataFrame([pl.Series(name, [value], self._empty.schema[name]) for name, value in pairs])
+            key = pl.DataFrame(
+                [to_column(name, kind, [value], is_untyped=not kind.is_exact) for name, kind, value in columns]
+            )
         except (TypeError, ValueError, OverflowError, pl.exceptions.PolarsError):
             return None
         return None if any(column.null_count() for column in key) else key

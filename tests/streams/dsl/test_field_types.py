@@ -64,8 +64,7 @@ def test_equal_values_are_one_group(field: str, key: str) -> None:
     result = driver.read("out")[-1]
     assert (result.key, result.json()["n"]) == (key.encode(), 2)
     assert result.json()[field.rpartition(".")[2]] == (msgspec.json.decode(key) if key[0] in "[{" else key)
-    if field not in ("tags", "place"):
-        assert (app.view("n").get(attrgetter(field)(Sale())) or {})["n"] == 2
+    assert (app.view("n").get(attrgetter(field)(Sale())) or {})["n"] == 2
 
 
 def test_decimals_and_datetimes_are_aggregated_exactly() -> None:
