@@ -292,7 +292,7 @@ class TablePartition:
 
     def _unexpired(self, parts: pl.DataFrame) -> pl.DataFrame:
         """Count and leave out the parts of windows that can no longer be corrected."""
-        gone = list(filter(self.windows.is_gone, set(parts[WINDOW].to_list())))
+        gone = list(filter(self.windows.is_gone, parts[WINDOW].unique().to_list()))
         if not gone:
             return parts
         is_gone = parts[WINDOW].is_in(gone)

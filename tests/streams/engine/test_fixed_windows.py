@@ -38,7 +38,7 @@ def results(driver):
     ]
 
 
-@pytest.mark.parametrize("seed", range(amount("hopping", test=6, prove=300)))
+@pytest.mark.parametrize("seed", range(amount("hopping", test=4, prove=300)))
 def test_hopping_windows_equal_a_model_under_any_batching_idleness_and_restart(seed):
     random_ = random.Random(seed)
     size, every = random_.choice([(30, 10), (25, 10), (10, 10), (12, 3)])
@@ -46,6 +46,8 @@ def test_hopping_windows_equal_a_model_under_any_batching_idleness_and_restart(s
     source = {"idle": ms(10) if idles else None}
     app, table = counting(hopping(ms(size), every=ms(every)), grace=ms(grace), emit=emit, source=source)
     table.late.to("late")
+    if is_regrouped := seed % 3 < 2:
+        table.group_by("item", "window_start").aggregate("again", n=sum("n")).to("again")
     driver = TestDriver(app, partitions=2, now_ms=NOW)
     expected, late, times = Counter(), [], [0, 0]
     for step in range(40):
@@ -75,6 +77,8 @@ def test_hopping_windows_equal_a_model_under_any_batching_idleness_and_restart(s
         else:
             found[key] = row["n"]
     assert found == expected
+    if is_regrouped:
+        assert {tuple(msgspec.json.decode(each.key)): each.json()["n"] for each in driver.read("again")} == expected
     assert sorted(each.json()["at"] for each in driver.read("late")) == sorted(late)
     state = {(each.partition, each.key): each.value for each in driver.read("app-t-changelog")}
     assert {msgspec.msgpack.decode(key) for (_, key), value in state.items() if value} <= {"times", "shape"}

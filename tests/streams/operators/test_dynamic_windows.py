@@ -1,5 +1,6 @@
 """Sessions and sliding windows equal a batch model, and keep bounded state."""
 
+import builtins
 import random
 from collections import defaultdict
 from datetime import UTC, datetime, timedelta
@@ -25,7 +26,7 @@ from moldau.streams.operators.windows import fragments, numbered_parts, timeline
 from tests.support.scale import amount
 
 NOW = 1_700_000_000_000
-SEEDS = range(amount("dynamic_windows", test=6, prove=300))
+SEEDS = range(amount("dynamic_windows", test=4, prove=300))
 
 
 class Bid(msgspec.Struct):
@@ -56,11 +57,13 @@ def play(seed, window, reach, monkeypatch):
     monkeypatch.setattr(timelines, "_PAGE_ENTRIES", 1 + seed % 2)
     monkeypatch.setattr(timelines, "_TIMERS_PER_RECORD", 2)
     monkeypatch.setattr(numbered_parts, "_DIRECT_ROWS", seed % 4 * 10)
-    monkeypatch.setattr(fragments, "_ROWS_MIN", [2, 4, 1000][seed // 2 % 3])
+    monkeypatch.setattr(fragments, "_ROWS_MIN", [2, 1000, 4][seed % 5 % 3])
     random_, idles = random.Random(seed), seed % 2 == 1
     grace, emit = random_.choice([0, 5, 60]), ["close", "update", ms(20)][seed % 3]
     app, table = counting(window, grace=ms(grace), emit=emit, source={"idle": ms(10) if idles else None})
     table.late.to("late")
+    if is_regrouped := seed % 3 < 2:
+        table.group_by("user").aggregate("all", n=sum("n"), windows=count()).to("all")
     driver, accepted, late, times = TestDriver(app, partitions=2, now_ms=NOW), defaultdict(list), [], [0, 0]
     for step in range(50):
         partition, user = random_.randrange(2), random_.choice("aab")
@@ -86,6 +89,13 @@ def play(seed, window, reach, monkeypatch):
     assert (emit != "close") >= any("moldau.early" in headers for _, headers in output)
     if not idles:
         assert all("moldau.early" in headers for _, headers in output if headers)
+    if is_regrouped:
+        closed = [(user, value[0]) for (user, _, _), value in standing(output, retracts=False).items()]
+        assert {each.key.decode(): each.json() for each in driver.read("all")} == {
+            user: {"user": user, "n": builtins.sum(sizes), "windows": len(sizes)}
+            for user in accepted
+            for sizes in [[n for each, n in closed if each == user]]
+        }
     return output, accepted
 
 
@@ -123,7 +133,7 @@ def test_sessions_equal_a_model_under_any_batching_idleness_and_restart(seed, mo
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_sliding_windows_equal_a_model_under_any_batching_idleness_and_restart(seed, monkeypatch):
-    size, per_record = (30, seed % 5 == 4)
+    size, per_record = (30, seed % 5 == 2)
     output, accepted = play(seed, sliding(ms(size), per_record=per_record), size + 1, monkeypatch)
     expected = {}
     for user, records in accepted.items():
@@ -134,10 +144,7 @@ def test_sliding_windows_equal_a_model_under_any_batching_idleness_and_restart(s
 
 
 def total(records):
-    found = 0
-    for _, price, _ in records:
-        found += price
-    return found
+    return builtins.sum(price for _, price, _ in records)
 
 
 def test_a_record_between_two_closed_sessions_retracts_both():

@@ -21,7 +21,15 @@ from moldau.streams.engine.stream_time import Timestamps
 from moldau.streams.engine.window_assignment import Mask
 from moldau.streams.operators.windows.dynamic_windows import ENTRY_BYTES, DynamicWindows, SortedRecords, WindowResult
 from moldau.streams.operators.windows.fragments import LAST
-from moldau.streams.operators.windows.timelines import NEVER, Emitted, Entry, Timeline, entry_time
+from moldau.streams.operators.windows.timelines import (
+    CLOSED,
+    EMITTED_EARLY,
+    NEVER,
+    PENDING,
+    Entry,
+    Timeline,
+    entry_time,
+)
 
 _start = attrgetter("start")
 
@@ -86,11 +94,11 @@ class Sessions(DynamicWindows):
                 self._changed(key, line, end)
 
     def _absorb(self, key: bytes, line: Timeline, session: Entry, member: Entry) -> None:
-        session.revision = max(session.revision, member.revision + (member.emitted is Emitted.CLOSED))
+        session.revision = max(session.revision, member.revision + (member.emitted == CLOSED))
         session.replaces += member.replaces
-        if member.emitted is Emitted.EARLY:
+        if member.emitted == EMITTED_EARLY:
             session.replaces += ((member.start, member.time, member.parts),)
-        elif member.emitted is Emitted.CLOSED:  # at once, while later windows can still take it back
+        elif member.emitted == CLOSED:  # at once, while later windows can still take it back
             self._results.append((key, line.group, member.start, member.time, member.parts, ChangeKind.RETRACT, None))
 
     def _close(self, keys: list[bytes], until: int) -> Iterator[tuple[int, int]]:
@@ -100,12 +108,12 @@ class Sessions(DynamicWindows):
                     self._timelines.unfold(key, line, line.due)
                 entries, place, line.due = line.entries, bisect_left(line.entries, line.due, key=entry_time), NEVER
                 for session in entries[place:]:
-                    if session.emitted is Emitted.CLOSED:
+                    if session.emitted == CLOSED:
                         continue
                     if session.time > until:
                         line.due = session.time
                         break
-                    self._publish(key, line, session, Emitted.CLOSED)
+                    self._publish(key, line, session, CLOSED)
                     self._delete_timers.added.append((session.time, key))
                     yield session.time, ENTRY_BYTES + len(key) + len(session.parts)
             if line.due != NEVER:
@@ -116,16 +124,16 @@ class Sessions(DynamicWindows):
             self._timelines.unfold(key, line, line.changed)
             line.changed = NEVER
             for session in line.entries:
-                if session.emitted is Emitted.NOTHING:
-                    self._publish(key, line, session, Emitted.EARLY)
+                if session.emitted == PENDING:
+                    self._publish(key, line, session, EMITTED_EARLY)
 
-    def _publish(self, key: bytes, line: Timeline, session: Entry, kind: Emitted) -> None:
+    def _publish(self, key: bytes, line: Timeline, session: Entry, kind: int) -> None:
         results, group = self._results, line.group
         for start, end, parts in session.replaces:
             results.append((key, group, start, end, parts, ChangeKind.RETRACT, EARLY))
-        if session.emitted is Emitted.EARLY:
+        if session.emitted == EMITTED_EARLY:
             results.append((key, group, session.start, session.time, session.parts, ChangeKind.UPDATE_BEFORE, EARLY))
-        headers = EARLY if kind is Emitted.EARLY else revision_headers(session.revision)
+        headers = EARLY if kind == EMITTED_EARLY else revision_headers(session.revision)
         results.append((key, group, session.start, session.time, session.parts, ChangeKind.INSERT, headers))
         session.emitted, session.replaces = kind, ()
 

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
-from enum import IntEnum
 from operator import attrgetter, itemgetter
 
 import msgspec
@@ -32,10 +31,8 @@ _TIMERS_AT_ONCE = 50_000
 _RETENTION_STEPS = 64
 
 
-class Emitted(IntEnum):
-    NOTHING = 0
-    EARLY = 1
-    CLOSED = 2
+# What has been emitted for a session. Plain numbers, because an enum is far slower to encode and decode.
+PENDING, EMITTED_EARLY, CLOSED = 0, 1, 2
 
 
 class Entry(msgspec.Struct, array_like=True, gc=False):
@@ -47,7 +44,7 @@ class Entry(msgspec.Struct, array_like=True, gc=False):
     time: int
     start: int
     parts: bytes
-    emitted: Emitted = Emitted.NOTHING
+    emitted: int = PENDING
     revision: int = 0
     replaces: tuple[tuple[int, int, bytes], ...] = ()
 
