@@ -35,6 +35,7 @@ from moldau.streams.dsl.expressions import Expr, col, header, lit, record_key, r
 from moldau.streams.dsl.processors import Context
 from moldau.streams.dsl.stateless import StreamRecord
 from moldau.streams.dsl.stream import Cogrouped, Grouped, SourceTable, Stream, Table
+from moldau.streams.dsl.table_lookups import GlobalTable
 from moldau.streams.dsl.windows import Tumbling, Window, calendar, hopping, session, sliding, tumbling
 from moldau.streams.errors import MissingExtra, StateMismatch, TaskFailed, require_streams_extra
 
@@ -48,6 +49,7 @@ __all__ = [
     "Cogrouped",
     "Context",
     "Expr",
+    "GlobalTable",
     "Grouped",
     "MissingExtra",
     "SourceTable",

@@ -18,7 +18,7 @@ from moldau.serialization.schema_cache import wait_for_registry
 from moldau.serialization.structs.memory_registry import memory_cache
 from moldau.serialization.structs.registry import StructRegistry
 from moldau.streams.columnar.headers import pack_headers, unpack_headers
-from moldau.streams.columnar.records import from_lists
+from moldau.streams.columnar.records import RecordColumns, from_lists
 from moldau.streams.columnar.serde import ValueSerde, schema_id, to_json
 from moldau.streams.columnar.struct_mirror import StructMirror
 from moldau.streams.dsl.app import App
@@ -173,14 +173,16 @@ class TestDriver:
         while True:
             worked = False
             for (topic, partition), position in list(self._positions.items()):
+                self._read_global_tables()
                 if not self._engine.ready(topic, partition):
                     continue
                 records = self._log(topic)[partition][position:]
-                if records:
+                if not records:
+                    self._engine.wait(topic, partition, self.now_ms)
+                elif self._has_table_rows(topic, partition):
                     self._feed(topic, partition, position, records)
                     worked = True
-                else:
-                    self._engine.wait(topic, partition, self.now_ms)
+            self._engine.reached(self._positions)
             self._engine.commit(self.now_ms)
             self._engine.committed()
             self._memory.enforce()
@@ -243,10 +245,13 @@ class TestDriver:
         self._formats = TopicFormats(self._plan, self._registry)
         wait_for_registry(self._formats.register)
         inputs = self._plan.inputs
+        self._global_positions = {
+            (topic, at): 0 for topic in self._plan.global_topics for at in range(self._partitions)
+        }
         self._memory.close()
         self._engine = StreamEngine(
             self._plan,
-            dict.fromkeys(inputs, self._partitions),
+            dict.fromkeys([*inputs, *self._plan.global_topics], self._partitions),
             self._write,
             self._clock,
             formats=self._formats,
@@ -267,16 +272,27 @@ class TestDriver:
         begin = 0 if saved is None else saved.offset
         pairs = [(each.key, each.value) for each in records[begin:]]
         size = len(pairs) // _RESTORE_BATCHES + 1
-        return Changelog(lambda: [pairs[at : at + size] for at in range(0, len(pairs), size)], len(records), saved)
+        times = [each.timestamp for each in records[begin:]]
+        timed = [(pairs[at : at + size], times[at : at + size]) for at in range(0, len(pairs), size)]
+        return Changelog(lambda: [each for each, _ in timed], len(records), saved, lambda: timed)
+
+    def _read_global_tables(self) -> None:
+        tables = self._engine.join_tables
+        for (topic, partition), position in self._global_positions.items():
+            if records := self._log(topic)[partition][position:]:
+                columns = _columns(records, position)
+                _fetch(self._formats, tables.row_schema_ids(topic, columns))
+                tables.feed_global(topic, columns)
+                self._global_positions[topic, partition] += len(records)
+        tables.reached_global(self._global_positions)
+
+    def _has_table_rows(self, topic: str, partition: int) -> bool:
+        tables = self._engine.join_tables
+        ends = {(table, at): len(self._log(table)[at]) for table, at in tables.awaited(topic, partition)}
+        return tables.have_rows(topic, partition, ends)
 
     def _feed(self, topic: str, partition: int, position: int, records: list[DriverRecord]) -> None:
-        columns = from_lists(
-            [each.key for each in records],
-            [each.value for each in records],
-            [each.timestamp for each in records],
-            range(position, position + len(records)),
-            [each.headers for each in records],
-        )
+        columns = _columns(records, position)
         _fetch(self._formats, self._engine.schema_ids(topic, partition, columns))
         self._engine.feed(topic, partition, columns)
         self._positions[topic, partition] = position + len(records)
@@ -301,6 +317,16 @@ class TestDriver:
             written(len(self._log(topic)[partition]))
         self._log(topic)[partition].append(record)
         self._order.setdefault(topic, []).append(record)
+
+
+def _columns(records: list[DriverRecord], position: int) -> RecordColumns:
+    return from_lists(
+        [each.key for each in records],
+        [each.value for each in records],
+        [each.timestamp for each in records],
+        range(position, position + len(records)),
+        [each.headers for each in records],
+    )
 
 
 def _fetch(formats: TopicFormats, schema_ids: set[int]) -> None:

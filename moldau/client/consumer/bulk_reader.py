@@ -170,15 +170,18 @@ class BulkReader:
         return next((leader.topic_id for leader in self._leaders.all(topic)), bytes(16))
 
     def offsets(
-        self, keys: Iterable[PartitionKey], timestamp: int, *, with_open: bool = False
+        self, keys: Iterable[PartitionKey], timestamp: int, *, with_open: bool = False, refresh: bool = True
     ) -> dict[PartitionKey, int]:
         """The first offset at or after `timestamp` (ms, EARLIEST or LATEST) of each partition; -1 if there is none.
 
         In read_committed, LATEST is the last stable offset. `with_open` returns the high watermark instead, which
         `read` reaches when the open transactions have ended. Raises Unreachable, KafkaError.
+
+        Without `refresh`, it uses the leaders that it knows.
         """
         wanted = dict.fromkeys(keys)
-        self._leaders.refresh({topic for topic, _ in [*wanted, *self._positions]})
+        if refresh or any(self._leaders.of(key) is None for key in wanted):
+            self._leaders.refresh({topic for topic, _ in [*wanted, *self._positions]})
         asked: dict[Address, dict[str, list[ListOffsetsPartition]]] = {}
         for topic, partition in wanted:
             leader = self._leaders.of((topic, partition))
@@ -188,8 +191,8 @@ class BulkReader:
             asked.setdefault(leader.address, {}).setdefault(topic, []).append(part)
         found: dict[PartitionKey, int] = {}
         for address, topics in asked.items():
-            self._in_flight.pop(address, None)
-            self._leaders.drop(address)  # it may have a request in flight
+            if self._in_flight.pop(address, None) or refresh:
+                self._leaders.drop(address)  # it may have a request in flight
             isolation = 0 if with_open else self._isolation
             request = ListOffsetsRequest(
                 -1, isolation, [ListOffsetsTopic(name, parts) for name, parts in topics.items()]

@@ -137,6 +137,14 @@ def with_deletes(frame: pl.DataFrame) -> pl.DataFrame:
     return frame.with_columns(frame[CHANGE].set(is_alone, int(ChangeKind.DELETE)))
 
 
+def with_keys(frame: pl.DataFrame, keys: pl.Series) -> pl.DataFrame:
+    """Under another key, a tombstone might delete other rows too. It becomes a retraction, which names its row."""
+    if CHANGE in frame.columns:
+        is_moved = (frame[CHANGE] == ChangeKind.DELETE) & frame[KEY].ne_missing(keys)
+        frame = frame.with_columns(frame[CHANGE].set(is_moved, int(ChangeKind.RETRACT)))
+    return frame.with_columns(keys.alias(KEY))
+
+
 def row_numbers(name: str, count: int) -> pl.Series:
     return pl.Series(name, np.arange(count, dtype=np.uint32))
 

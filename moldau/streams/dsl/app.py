@@ -12,15 +12,17 @@ from moldau.streams.dsl.async_steps import Lifespan
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.schema import value_type
 from moldau.streams.dsl.stream import SourceTable, Stream
+from moldau.streams.dsl.table_lookups import GlobalTable, table_source
 from moldau.streams.dsl.tables import read_table
 from moldau.streams.dsl.timestamps import check_timestamp
 from moldau.streams.dsl.topology import (
     AHEAD,
+    HISTORY,
+    HISTORY_ROWS,
     IDLE,
     JSON,
     SourceNode,
     Step,
-    TableSource,
     checked_format,
     checked_name,
 )
@@ -108,6 +110,9 @@ class App:
         *,
         value: Any = dict,
         format: str = JSON,
+        timestamp: str | Callable[[Any], Any] | None = None,
+        history: timedelta = HISTORY,
+        history_rows: int = HISTORY_ROWS,
         partitioned_by_key: bool = False,
         name: str = "",
         errors: str = "stop",
@@ -117,11 +122,14 @@ class App:
 
         `format` and `partitioned_by_key` are as for `stream`; with the latter, a join does not copy the table.
 
+        A stream is joined with the row as of its record's time. `timestamp` is a row's time, as for `stream`. A row
+        that was replaced is kept until the stream is `history` past that, but at most `history_rows` per partition.
+
         Unless only streams look it up, the program stores its rows as the table `name`, by default "TOPIC-table".
         With a `name` it always does. `errors` and `dead_letters` apply to that table, and are as for `stream`.
         """
-        source = TableSource(
-            checked_name(topic, "a topic"), value_type(value), partitioned_by_key, checked_format(format)
+        source = table_source(
+            topic, value_type(value), format, timestamp, history, history_rows, partitioned_by_key=partitioned_by_key
         )
         _check_errors(errors, dead_letters)
 
@@ -133,6 +141,20 @@ class App:
 
         stored = read() if name else None
         return SourceTable(source, lambda: stored or read(), self._register)
+
+    def global_table(
+        self,
+        topic: str,
+        *,
+        value: Any = dict,
+        format: str = JSON,
+        timestamp: str | Callable[[Any], Any] | None = None,
+        history: timedelta = HISTORY,
+        history_rows: int = HISTORY_ROWS,
+    ) -> GlobalTable:
+        """A table of which every process has all rows, so that a join needs no repartitioning. See `table`."""
+        source = table_source(topic, value_type(value), format, timestamp, history, history_rows, is_global=True)
+        return GlobalTable(source)
 
     def lifespan(self, function: Callable[[], AsyncIterator[None]]) -> Callable[[], AsyncIterator[None]]:
         """Decorates an `async def` with one `yield`, which opens and closes what the `async def` functions share.

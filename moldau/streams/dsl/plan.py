@@ -51,7 +51,7 @@ class JoinPlan:
 
     @property
     def waiting(self) -> str:
-        """The topic that is not consumed until the table is loaded."""
+        """The topic whose records must not overtake the table's rows."""
         return self.repartition or self.source
 
 
@@ -84,8 +84,11 @@ class ExecutionPlan:
         self.tables: dict[str, TablePlan] = {}
         self.joins: dict[str, JoinPlan] = {}
         self.operators: dict[str, OperatorPlan] = {}
-        joined = [step.what.table for _, step in steps(list(roots)) if isinstance(step.what, JoinNode)]
-        self._copied = {table.topic for table in joined if not table.partitioned_by_key}
+        self._join_nodes = {
+            step.what.name: step.what for _, step in steps(list(roots)) if isinstance(step.what, JoinNode)
+        }
+        joined = [what.table for what in self._join_nodes.values()]
+        self._copied = {table.topic for table in joined if not (table.partitioned_by_key or table.is_global)}
         for root in roots:
             assert isinstance(root.what, SourceNode)
             self.sources.setdefault(root.what.topic, []).append(root)
@@ -100,17 +103,22 @@ class ExecutionPlan:
 
     @property
     def table_sources(self) -> dict[str, list[JoinPlan]]:
-        """The source topics that are copied for joins."""
+        """The source topics that are copied for joins, with one join for each copy."""
         found: dict[str, list[JoinPlan]] = {}
-        for join in self.joins.values():
-            if join.copied:
-                found.setdefault(join.what.table.topic, []).append(join)
+        for join in {join.table: join for join in self.joins.values() if join.copied}.values():
+            found.setdefault(join.what.table.topic, []).append(join)
         return found
+
+    @property
+    def global_topics(self) -> list[str]:
+        """The topics that every process reads completely, outside the consumer group."""
+        return list(dict.fromkeys(join.table for join in self.joins.values() if join.what.table.is_global))
 
     @property
     def inputs(self) -> list[str]:
         """The topics that the consumer group subscribes to."""
-        joins = [topic for join in self.joins.values() for topic in (join.table, join.repartition) if topic]
+        partitioned = [join for join in self.joins.values() if not join.what.table.is_global]
+        joins = [topic for join in partitioned for topic in (join.table, join.repartition) if topic]
         tables = [table.repartition for table in self.tables.values() if table.repartition]
         operators = [operator.repartition for operator in self.operators.values()]
         return list(dict.fromkeys([*self.sources, *self.table_sources, *joins, *tables, *operators]))
@@ -132,7 +140,7 @@ class ExecutionPlan:
         own = [topic for table in self.tables.values() for topic in (table.repartition, table.changelog)]
         own += [each for join in self.joins.values() for each in (join.repartition, join.table if join.copied else "")]
         own += [topic for each in self.operators.values() for topic in (each.repartition, each.changelog)]
-        return [topic for topic in own if topic]
+        return list(dict.fromkeys(topic for topic in own if topic))
 
     @property
     def steps(self) -> list[Step]:
@@ -207,12 +215,17 @@ class ExecutionPlan:
 
     def _join(self, step: Step, what: JoinNode, root: Step, source: str, *, by_key: bool) -> JoinPlan:
         topic = what.table.topic
+        if what.table.is_global:
+            return JoinPlan(root, step, what, source, "", topic, copied=False)
         # If a topic is also read as a stream, the table is read from a copy.
         copied = topic in self._copied or topic in self.sources
         # A join without repartitioning waits for the table, so the task that copies the table must not be one.
-        stays = what.on is None and by_key and not (copied and topic in self.sources)
-        repartition = "" if stays else f"{self.app}-{what.name}-repartition"
-        table = f"{self.app}-{what.name}-table" if copied else topic
+        stays = not what.on and by_key and not (copied and topic in self.sources)
+        # A join that is added to a program shares the first one's copy, which has the rows that were read already.
+        first = self._join_nodes.get(f"{topic}-join", what)
+        owner = first if copied and not what.is_named and first.table.has_same_rows(what.table) else what
+        repartition = "" if stays and owner is what else f"{self.app}-{what.name}-repartition"
+        table = f"{self.app}-{owner.name}-table" if copied else topic
         return JoinPlan(root, step, what, source, repartition, table, copied)
 
     def describe(self) -> str:
@@ -227,7 +240,9 @@ class ExecutionPlan:
             elif isinstance(step.what, JoinNode):
                 join = self.joins[step.what.name]
                 through = f"through {join.repartition}, " if join.repartition else ""
-                lines.append(f"{'  ' * (depth + 2)}({through}the table in {join.table})")
+                lines.append(
+                    f"{'  ' * (depth + 2)}({through}the {'global ' * join.what.table.is_global}table in {join.table})"
+                )
             elif isinstance(step.what, OperatorNode):
                 operator = self.operators[step.what.name]
                 lines.append(f"{'  ' * (depth + 2)}(through {operator.repartition}, state in {operator.changelog})")

@@ -28,7 +28,6 @@ from moldau.streams.dsl.schema import (
     FieldType,
     ValueType,
     column_name,
-    combined_type,
     type_of,
     value_type,
 )
@@ -43,6 +42,7 @@ from moldau.streams.dsl.stateless import (
     add_sink,
 )
 from moldau.streams.dsl.stream_joins import JoinKey, NotGiven, join_bound, join_streams
+from moldau.streams.dsl.table_lookups import GlobalTable, HistoryLimits, join_computed_table, join_table, reject_history
 from moldau.streams.dsl.tables import join_tables
 from moldau.streams.dsl.topology import (
     JSON,
@@ -55,7 +55,6 @@ from moldau.streams.dsl.topology import (
     AggregationNode,
     FilterNode,
     Grouping,
-    JoinNode,
     MapNode,
     OperatorNode,
     Step,
@@ -156,7 +155,7 @@ class Stream:
 
     def join(
         self,
-        other: Stream,
+        other: Stream | GlobalTable,
         on: JoinKey = None,
         *,
         right_on: JoinKey = None,
@@ -169,6 +168,8 @@ class Stream:
         grace: timedelta | None = None,
         revise_for: timedelta = REVISE_FOR,
         revise_bytes: int = REVISE_BYTES,
+        history: timedelta | None = None,
+        history_rows: int | None = None,
     ) -> Stream:
         """Join with a table's row as of each record's time, or with the records of another stream.
 
@@ -180,21 +181,18 @@ class Stream:
         record; `window`, which both must be in; `ttl`, how long a record is kept, or None for ever. `grace` is how far
         records may be out of order; by default `within` or `ttl`. `revise_for` and `revise_bytes` are as for windows.
 
+        `history` and `history_rows` are for a table that the program computes, and are as for `App.table`.
+
         Two tables without windows give a table: by key, with any `how`; with `on`, by the left one's foreign key.
         """
         is_bounded = within is not None or window is not None or ttl is not NotGiven.NOT_GIVEN
-        if not isinstance(other, Stream):
+        if not isinstance(other, Stream | GlobalTable):
             raise TypeError(f"join takes a stream or a table, not {other!r}")
-        if isinstance(other, SourceTable) or (other._step.is_table and not is_bounded):
+        if isinstance(other, SourceTable | GlobalTable) or (not is_bounded and self._looks_up(other)):
             if is_bounded or right_on is not None or grace is not None:
                 raise ValueError("a table is joined by its key: right_on, within, window, ttl and grace need a stream")
-            if self._step.is_table:
-                return Table(
-                    join_tables(self._step, other._step, on, how, prefix, name, self._register), self._register
-                )
-            if not isinstance(other, SourceTable):
-                raise ValueError("a stream looks up only an app.table(...): write the other table into a topic first")
-            return self._join_table(other.source, on, how, prefix, name)
+            return self._join_table(other, on, how, prefix, name, (history, history_rows))
+        reject_history(history, history_rows)
         step = join_streams(
             (self._step, other._step),
             (on, on if right_on is None else right_on),
@@ -208,20 +206,21 @@ class Stream:
         )
         return Stream(step, self._register)
 
-    def _join_table(self, table: TableSource, on: Any, how: str, prefix: str, name: str) -> Stream:
-        if how not in ("inner", "left"):
-            raise ValueError(f"how must be 'inner' or 'left', not {how!r}")
-        if self._step.is_updating:
-            raise ValueError("results that are updated cannot be joined: write them into a topic first")
-        expr = None if on is None else as_expr(on)
-        if expr is not None and type_of(expr, self._step.value.schema) in (FieldType.FLOAT, FieldType.BOOL):
-            raise TypeError(f"{expr!r} cannot be a join key: it is a float or a bool")
-        joined, combine = combined_type(self._step.value, table.value, prefix, right_optional=how == "left")
-        what = JoinNode(checked_name(name or f"{table.topic}-join", "a join"), table, expr, how == "left", combine)
-        self._register(what.name)
-        step = self._step.then(what, joined)
-        step.is_keyed = True
-        return Stream(step, self._register)
+    def _looks_up(self, other: Stream) -> bool:
+        """Whether `other` is a table for this stream. The results of two windows are both streams."""
+        return other._step.is_table or (isinstance(other, Table) and not isinstance(self, Table))
+
+    def _join_table(
+        self, table: Stream | GlobalTable, on: JoinKey, how: str, prefix: str, name: str, history: HistoryLimits
+    ) -> Stream:
+        step, register = self._step, self._register
+        if isinstance(table, Stream) and step.is_table:
+            reject_history(*history)
+            return Table(join_tables(step, table._step, on, how, prefix, name, register), register)
+        if isinstance(table, SourceTable | GlobalTable):
+            reject_history(*history)
+            return Stream(join_table(step, table.source, on, how, prefix, name, register), register)
+        return Stream(join_computed_table(step, table._step, on, how, prefix, name, register, history), register)
 
     def merge(self, *others: Stream, name: str = "") -> Stream:
         """The records of this stream and of `others`, which have the same value type, in timestamp order.

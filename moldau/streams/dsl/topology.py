@@ -32,6 +32,8 @@ IDLE = timedelta(seconds=5)
 AHEAD = timedelta(hours=1)
 REVISE_FOR = timedelta(hours=24)
 REVISE_BYTES = 64 << 20
+HISTORY = timedelta(hours=24)
+HISTORY_ROWS = 1_000_000
 
 # These names become part of topic names.
 _NAME = re.compile(r"[A-Za-z0-9._-]{1,150}")
@@ -238,21 +240,30 @@ class TableSource:
     value: ValueType
     partitioned_by_key: bool = False
     format: str = JSON
+    timestamp: str | Callable[[Any], Any] | None = None
+    history_ms: int = milliseconds(HISTORY, "history")
+    history_rows: int = HISTORY_ROWS
+    is_global: bool = False
+
+    def has_same_rows(self, other: TableSource) -> bool:
+        """Whether the keys, times and encoded values are the same."""
+        return (self.topic, self.timestamp, self.is_global) == (other.topic, other.timestamp, other.is_global)
 
 
 @dataclass(frozen=True, eq=False)
 class JoinNode:
-    """A stream-table join on a field, or on the record key."""
+    """A stream-table join on fields, or on the record key."""
 
     name: str
     table: TableSource
-    on: Expr | None
+    on: Sequence[Expr]
     keeps_unmatched: bool
     combine: Callable[[Any, Any], Any]
+    is_named: bool = False
 
     def __str__(self) -> str:
         kind = "left join" if self.keeps_unmatched else "join"
-        return f"{kind} {self.table.topic}{_as(self.table.format)} on {'key' if self.on is None else repr(self.on)}"
+        return f"{kind} {self.table.topic}{_as(self.table.format)} on {', '.join(map(repr, self.on)) or 'key'}"
 
 
 @dataclass(frozen=True, eq=False)
@@ -265,6 +276,10 @@ class OperatorNode(ABC):
     @abstractmethod
     def shape(self) -> str:
         """What its stored state depends on. State of another shape is rejected."""
+
+    def awaits_table(self, input: int) -> bool:  # noqa: ARG002
+        """Whether it needs to know how far a table without windows has read, although its results have no time."""
+        return False
 
     @property
     def calls_functions(self) -> bool:
@@ -285,6 +300,11 @@ class InputNode:
     wanted: InputFields
     keeps_null_keys: bool
     is_timed: bool
+
+    @property
+    def awaits_table(self) -> bool:
+        assert isinstance(self.operator.what, OperatorNode)
+        return self.operator.what.awaits_table(self.index)
 
     @property
     def fields(self) -> Sequence[str] | None:

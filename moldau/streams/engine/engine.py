@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
+from functools import partial
 
 import numpy as np
 import polars as pl
@@ -19,11 +20,12 @@ from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, OperatorPlan, Table
 from moldau.streams.dsl.topology import AggregationNode, Step, needs_retractions, steps
 from moldau.streams.dsl.windowing import early_interval_of
 from moldau.streams.engine.error_handling import DroppedRecords, ErrorPolicy, OriginalRecord, RecordWriter
-from moldau.streams.engine.joins import LOOKUP_SHAPE, JoinTable, StreamTableJoin
+from moldau.streams.engine.join_tables import JoinTables, TableCopier, table_shape
+from moldau.streams.engine.joins import StreamTableJoin
 from moldau.streams.engine.operator_task import OperatorTask
 from moldau.streams.engine.partial_aggregates import Aggregator
 from moldau.streams.engine.recent_drops import RecentDrops
-from moldau.streams.engine.repartition import AggregateRepartitioner, JoinRepartitioner, TableCopier
+from moldau.streams.engine.repartition import AggregateRepartitioner, JoinRepartitioner
 from moldau.streams.engine.result_headers import early_writer
 from moldau.streams.engine.shuffle import ShuffleWriter
 from moldau.streams.engine.step_runner import result_batch
@@ -31,7 +33,6 @@ from moldau.streams.engine.stream_time import UNKNOWN, EngineClock, StreamTime
 from moldau.streams.engine.table_partition import TablePartition
 from moldau.streams.engine.tasks import (
     JoinTask,
-    LookupTask,
     MergeTask,
     SourceTask,
     StreamReader,
@@ -71,18 +72,14 @@ class StreamEngine:
         self.recent_drops = RecentDrops()
         self.fed: Counter[str] = Counter()  # records, by topic
         self.tables: dict[tuple[str, int], TablePartition] = {}
-        self._lookups: dict[tuple[str, int], JoinTable] = {}
+        self.join_tables = JoinTables(plan, partitions, self.formats, self.memory, write)
         self.partitions = partitions
         self._tasks: dict[Partition, StreamTask] = {}
         self._merges = {table.repartition: table for table in plan.tables.values() if table.repartition}
         self._joins = {join.repartition: join for join in plan.joins.values() if join.repartition}
         self._operators = {operator.repartition: operator for operator in plan.operators.values()}
         self.operators: dict[tuple[str, int], OperatorTask] = {}  # by name and partition
-        self._sides: dict[str, list[JoinPlan]] = {}
-        self._waiting: dict[str, list[JoinPlan]] = {}
-        for join in plan.joins.values():
-            self._sides.setdefault(join.table, []).append(join)
-            self._waiting.setdefault(join.waiting, []).append(join)
+        self._sides = self.join_tables.joins
 
     def logs(self, topic: str) -> list[str]:
         """The topics whose partition must be read completely before `open`."""
@@ -97,17 +94,15 @@ class StreamEngine:
         for table in self.plan.tables.values():
             if table.changelog == log:
                 return Aggregator(table.what).columns_shape
-        return next((each.what.shape for each in self._operators.values() if each.changelog == log), LOOKUP_SHAPE)
+        if log in self._sides:
+            return table_shape(self._sides[log][0])
+        return next(each.what.shape for each in self._operators.values() if each.changelog == log)
 
     def states(self) -> dict[Partition, Stateful]:
         """The state that can be snapshotted, by changelog partition."""
         tables = {(table.changelog, partition): table for (_, partition), table in self.tables.items()}
         operators = {(self.plan.operators[name].changelog, at): each for (name, at), each in self.operators.items()}
-        return {
-            **tables,
-            **operators,
-            **{(self.plan.joins[name].table, at): each for (name, at), each in self._lookups.items()},
-        }
+        return {**tables, **operators, **self.join_tables.opened}
 
     def repartition_partitions(self) -> list[Partition]:
         """The assigned partitions of repartition topics."""
@@ -119,10 +114,8 @@ class StreamEngine:
         return topic in self._sides
 
     def ready(self, topic: str, partition: int) -> bool:
-        """Whether a partition may be fed: a join waits until its table is loaded."""
-        if self._has_backlog((topic, partition)):
-            return False
-        return all(self._lookup(join, partition).ready for join in self._waiting.get(topic, ()))
+        """Whether a partition may be read. Before it is fed, `join_tables` must also have the rows that it awaits."""
+        return not self._has_backlog((topic, partition))
 
     def open(self, topic: str, partition: int, times: str, logs: Logs) -> None:
         """Start the task of a partition. `times` is what `times()` returned when its offset was committed.
@@ -144,14 +137,11 @@ class StreamEngine:
         elif topic in self._operators:
             self._tasks[topic, partition] = self._operator(self._operators[topic], partition, logs)
         elif topic in self._sides:
-            lookups = [self._lookup(join, partition) for join in self._sides[topic]]
-            for join, lookup in zip(self._sides[topic], lookups, strict=True):
-                lookup.restore(logs[topic], whole=not join.copied)
-            self._tasks[topic, partition] = LookupTask(lookups)
+            self._tasks[topic, partition] = self.join_tables.open(topic, partition, logs[topic])
         elif topic in self._joins:
             join = self._joins[topic]
             flow = self._flow(join.step, topic, partition, int(times) if times else UNKNOWN, logs)
-            joining = StreamTableJoin(join, self._lookup(join, partition))
+            joining = self._joining(join, partition)
             self._tasks[topic, partition] = JoinTask(join.what.name, joining, flow, _step_before(join), times)
         else:
             self._tasks[topic, partition] = self._source(topic, partition, times, logs)
@@ -163,8 +153,7 @@ class StreamEngine:
             task := self.operators.pop((self._operators[topic].what.name, partition), None)
         ):
             task.close()
-        for join in self._sides.get(topic, ()):
-            self._lookups.pop((join.what.name, partition), None)
+        self.join_tables.close(topic, partition)
         for plan in self.plan.tables.values():
             if (plan.repartition or plan.source) == topic and (
                 table := self.tables.pop((plan.what.name, partition), None)
@@ -173,10 +162,7 @@ class StreamEngine:
 
     def schema_ids(self, topic: str, partition: int, records: RecordColumns) -> set[int]:
         """The schemas that `formats` must have fetched before `records` are fed: `feed` never asks the registry."""
-        found = self.formats.schema_ids(topic, records)
-        for join in self._waiting.get(topic, ()):
-            found |= self._lookup(join, partition).schema_ids
-        return found
+        return self.formats.schema_ids(topic, records) | self.join_tables.schema_ids(topic, partition, records)
 
     def feed(self, topic: str, partition: int, records: RecordColumns) -> None:
         """Process records. Raises TaskFailed."""
@@ -187,6 +173,14 @@ class StreamEngine:
         """A partition was read to its end. `now_ms`: the time of the last empty fetch at its high watermark."""
         self._tasks[topic, partition].wait(now_ms)
 
+    def reached(self, positions: Mapping[Partition, int]) -> None:
+        """Before a commit: every record before these offsets was fed."""
+        for place, offset in positions.items():
+            if isinstance(task := self._tasks.get(place), SourceTask):
+                task.reached(offset)
+            elif table := self.join_tables.opened.get(place):
+                table.reached(place[1], offset)
+
     def commit(self, now_ms: int) -> None:
         """Write the outputs and state changes of everything that was fed."""
         budget = self.clock.budget
@@ -196,6 +190,7 @@ class StreamEngine:
             task.commit(now_ms)
             if had_time and not budget.has_time:  # the others come first next time
                 self._tasks = {other: each for other, each in self._tasks.items() if other != place} | {place: task}
+        self.join_tables.commit()
         self.memory.check()
 
     def committed(self) -> None:
@@ -228,9 +223,8 @@ class StreamEngine:
             time = StreamTime(self.plan.stream_of(root), self.clock, known[index] if index < len(known) else "")
             flow = self._flow(root, topic, partition, time.shown, logs)
             streams.append(StreamReader((topic, partition), flow, time, self._warned))
-        place = (partition, self.partitions[topic])
         copies = [
-            TableCopier(join, place, self.partitions[join.table], self.write, self._drop)
+            TableCopier(join, partition, self.partitions[join.table], self.formats, self.write, self._drop)
             for join in self.plan.table_sources.get(topic, [])
         ]
         return SourceTask(streams, copies)
@@ -252,7 +246,7 @@ class StreamEngine:
                 flow.attach(plan.step, table)
         for join in self.plan.joins.values():
             if join.root is root and not join.repartition:
-                flow.attach(join.step, StreamTableJoin(join, self._lookup(join, partition)))
+                flow.attach(join.step, self._joining(join, partition))
             elif join.root is root:
                 later = [step.what.group for _, step in steps([join.step]) if isinstance(step.what, AggregationNode)]
                 targets = self.partitions[join.repartition]
@@ -271,11 +265,8 @@ class StreamEngine:
         self.operators[plan.what.name, partition] = task
         return task
 
-    def _lookup(self, join: JoinPlan, partition: int) -> JoinTable:
-        place = (join.what.name, partition)
-        if place not in self._lookups:
-            self._lookups[place] = JoinTable(join, self.formats)
-        return self._lookups[place]
+    def _joining(self, join: JoinPlan, partition: int) -> StreamTableJoin:
+        return StreamTableJoin(join, partial(self.join_tables.of, join, partition), self.formats)
 
     def _table(self, plan: TablePlan, partition: int) -> TablePartition:
         flow = self._flow(plan.step, plan.repartition or plan.source, partition, UNKNOWN, {})

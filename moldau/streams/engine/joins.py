@@ -1,129 +1,88 @@
-"""A stream-table join within one co-partitioned partition."""
+"""A stream-table join: looks up each record in a table that this process has, as of the record's time."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from itertools import chain, islice
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import polars as pl
 
-from moldau.streams.columnar.batch import KEY, ORIGIN, ROW, ColumnBatch, internal_columns, row_numbers
-from moldau.streams.columnar.serde import Broken, schema_id
+from moldau.streams.columnar.batch import KEY, ORIGIN, ROW, TIME, ColumnBatch, internal_columns, row_numbers
+from moldau.streams.columnar.keys import group_keys
+from moldau.streams.columnar.polars_expressions import to_polars
+from moldau.streams.columnar.serde import Broken
+from moldau.streams.dsl.expressions import Expr, fields_of
 from moldau.streams.dsl.plan import JoinPlan
-from moldau.streams.dsl.topology import REGISTRY_FORMATS
 from moldau.streams.engine.error_handling import NULL_KEY, UNMATCHED, DroppedRecords
+from moldau.streams.engine.join_tables import JoinTable
+from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.engine.topic_formats import TopicFormats
-from moldau.streams.state.changelog import Changelog
-from moldau.streams.state.internal_formats import copied_marker, parse_copied_marker
-from moldau.streams.state.snapshot_file import PendingSnapshot
 
-LOOKUP_SHAPE = "values by key"
-_DECODED_MAX = 1 << 17
-_ROWS = 1 << 13  # rows per frame, so that other threads get the GIL in between
-
-
-class JoinTable:
-    """The table side: the latest value of each key."""
-
-    def __init__(self, plan: JoinPlan, formats: TopicFormats) -> None:
-        self._format = formats.decoder(plan.what.table.format, plan.what.table.value)
-        self._has_schemas = plan.what.table.format in REGISTRY_FORMATS
-        self.schema_ids: set[int] = set()  # of the values, which are decoded only when they are looked up
-        self._is_nested = plan.what.table.value.is_nested
-        self._values: dict[bytes, bytes] = {}
-        self._decoded: dict[bytes, Any] = {}  # those that were looked up
-        self.offset = 0  # the next offset of the table's topic
-        self._read: set[int] = set()
-        self._expected = -1
-
-    @property
-    def ready(self) -> bool:
-        """Whether everything that the source topic held at startup is loaded."""
-        return len(self._read) == self._expected
-
-    def restore(self, log: Changelog, *, whole: bool) -> None:
-        """Load the table's topic. `whole`: it is the source topic itself, not a copy that may be incomplete."""
-        if whole:
-            self._expected = 0
-        for frame in log.saved.frames if log.saved is not None else ():
-            self.put(frame.iter_rows())
-        self.put(log.pairs)
-        self.offset = log.end
-
-    def snapshot(self) -> PendingSnapshot:
-        values = self._values.copy()
-        marks = [copied_marker(partition, self._expected) for partition in self._read]
-        return PendingSnapshot(self.offset, LOOKUP_SHAPE, b"", lambda: _frames(chain(marks, values.items())))
-
-    def put(self, pairs: Iterable[tuple[bytes | None, bytes | None]]) -> None:
-        for key, value in pairs:
-            if key is None:
-                continue
-            partition = parse_copied_marker(key)
-            if partition is not None:
-                self._read.add(partition)
-                # A process that started before partitions were added reports fewer.
-                self._expected = max(self._expected, int(value or b"-1"))
-            elif value is None:
-                self._values.pop(key, None)
-                self._decoded.pop(key, None)
-            else:
-                self._values[key] = value
-                self._decoded.pop(key, None)
-                if self._has_schemas and (found := schema_id(value)) is not None:
-                    self.schema_ids.add(found)
-
-    def get(self, key: bytes) -> Any:
-        """The value, or None. Raises Broken where it cannot be decoded."""
-        found = self._decoded.get(key)
-        if found is None and (value := self._values.get(key)) is not None:
-            (found,) = self._format.decode([value])
-            if len(self._decoded) >= _DECODED_MAX:
-                self._decoded.clear()
-            if not self._is_nested:  # else joined records would share what a function may change
-                self._decoded[key] = found
-        return found
-
-
-def _frames(pairs: Iterator[tuple[bytes, bytes]]) -> Iterator[pl.DataFrame]:
-    while rows := list(islice(pairs, _ROWS)):
-        yield pl.DataFrame(rows, schema={"key": pl.Binary, "value": pl.Binary}, orient="row")
+_DECODED_BYTES = 4 << 20  # of encoded values
 
 
 class StreamTableJoin:
-    """The stream side: joins records with the table."""
+    """`table` gives its table, which is there whenever a record is."""
 
-    def __init__(self, plan: JoinPlan, lookup: JoinTable) -> None:
-        self._plan = plan
-        self._lookup = lookup
+    def __init__(self, plan: JoinPlan, table: Callable[[], JoinTable | None], formats: TopicFormats) -> None:
+        self._what = plan.what
+        self._table = table
         self._row = plan.step.value
+        self._format = formats.decoder(plan.what.table.format, plan.what.table.value)
+        self._is_nested = plan.what.table.value.is_nested
+        self._decoded: dict[bytes, Any] = {}
+        self._decoded_bytes = 0
 
-    def matched(self, batch: ColumnBatch, rejections: DroppedRecords) -> ColumnBatch:
-        """The records joined with the table's values for their keys. A null key matches nothing."""
+    def matched(self, batch: ColumnBatch, rejections: DroppedRecords) -> list[ColumnBatch]:
+        """The records joined with the table's values. A null key matches nothing."""
+        if not (self._what.table.is_global and self._what.on):  # else the key is the join key already
+            return [self._matched(batch, batch.frame[KEY], rejections)]
+        keyed = rejections.attempt(batch, lambda some: (some, join_keys(some, self._what.on)))
+        return [self._matched(some, keys, rejections) for some, keys in keyed]
+
+    def commit(self, progress: TimeProgress, now_ms: int) -> None:  # noqa: ARG002
+        if table := self._table():
+            table.passed(progress.shown)
+
+    def _matched(self, batch: ColumnBatch, key_column: pl.Series, rejections: DroppedRecords) -> ColumnBatch:
+        table, what = self._table(), self._what
+        assert table is not None
         rows, places = [], []
         left_out: dict[str, list[int]] = {NULL_KEY: [], UNMATCHED: []}
-        origins = batch.frame[ORIGIN].to_list()
-        for place, (key, value) in enumerate(zip(batch.frame[KEY].to_list(), batch.selected(), strict=True)):
+        keys, origins = key_column.to_list(), batch.frame[ORIGIN].to_list()
+        found = table.rows.get_many(keys, batch.frame[TIME].to_list())
+        for place, (data, value) in enumerate(zip(found, batch.selected(), strict=True)):
+            if data is None and not what.keeps_unmatched:
+                left_out[NULL_KEY if keys[place] is None else UNMATCHED].append(origins[place])
+                continue
             try:
-                match = None if key is None else self._lookup.get(key)
+                match = None if data is None else self._decoded.get(data) or self._decode(data)
+                rows.append(what.combine(value, match))
             except Broken as broken:
-                name = self._plan.what.table.topic
-                rejections.fail(origins[place], Broken(place, f"the value of {key!r} in table {name}: {broken}"))
-                continue
-            if match is None and not self._plan.what.keeps_unmatched:
-                left_out[NULL_KEY if key is None else UNMATCHED].append(origins[place])
-                continue
-            try:
-                rows.append(self._plan.what.combine(value, match))
+                reason = f"the value of {keys[place]!r} in table {what.table.topic}: {broken}"
+                rejections.fail(origins[place], Broken(place, reason))
             except TypeError as error:  # a user's function returned another type than it declared
                 rejections.fail(origins[place], error)
-                continue
-            places.append(place)
-        for reason, found in left_out.items():
-            rejections.count(reason, found)
-        return ColumnBatch(
-            batch.frame.select(internal_columns(batch.frame))[places].with_columns(row_numbers(ROW, len(rows))),
-            self._row,
-            rows,
-        )
+            else:
+                places.append(place)
+        for reason, dropped in left_out.items():
+            rejections.count(reason, dropped)
+        frame = batch.frame.select(internal_columns(batch.frame))[places]
+        return ColumnBatch(frame.with_columns(row_numbers(ROW, len(rows))), self._row, rows)
+
+    def _decode(self, data: bytes) -> Any:
+        """Raises Broken."""
+        (value,) = self._format.decode([data])
+        if not self._is_nested:  # else joined records would share what a function may change
+            if self._decoded_bytes > _DECODED_BYTES:
+                self._decoded, self._decoded_bytes = {}, 0
+            self._decoded[data] = value
+            self._decoded_bytes += len(data)
+        return value
+
+
+def join_keys(batch: ColumnBatch, on: Sequence[Expr]) -> pl.Series:
+    """The table's key for each record."""
+    frame = batch.with_fields(dict.fromkeys(name for expr in on for name in fields_of(expr)))
+    columns = [to_polars(expr, batch.value.schema).alias(str(index)) for index, expr in enumerate(on)]
+    return group_keys(frame.with_columns(columns).select(map(str, range(len(on))))).alias(KEY)

@@ -1,43 +1,37 @@
-"""Writers of repartition topics: partial aggregates, stream records for joins, and copies of tables.
+"""Writers of repartition topics: partial aggregates, and stream records for joins.
 
 Each source partition also broadcasts its stream time to all target partitions whenever that may close a window.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
 
 import polars as pl
 
-from moldau.client.pipeline.model import RecordPosition
-from moldau.streams.columnar.batch import HEADERS, KEY, ORIGIN, STREAM_TIME, TIME, ColumnBatch
-from moldau.streams.columnar.polars_expressions import to_polars
-from moldau.streams.columnar.records import RecordColumns
-from moldau.streams.columnar.serde import ValueSerde, key_of
-from moldau.streams.dsl.expressions import fields_of
+from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, ORIGIN, STREAM_TIME, TIME, ColumnBatch, with_keys
+from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.plan import JoinPlan, TablePlan
 from moldau.streams.dsl.topology import Grouping, InputNode, steps
 from moldau.streams.engine.error_handling import NULL_KEY, DroppedRecords, RecordWriter
+from moldau.streams.engine.joins import join_keys
 from moldau.streams.engine.partial_aggregates import Aggregator
 from moldau.streams.engine.stream_time import TimeProgress
-from moldau.streams.errors import TaskFailed, Unwritable
+from moldau.streams.errors import Unwritable
 from moldau.streams.state import part_chunks
 from moldau.streams.state.internal_formats import (
     NO_KEY,
     JoinRecord,
     RepartitionFormat,
-    copied_marker,
     encode_join_record,
     encode_time,
 )
-from moldau.worker.failures import caused_by
 
 # Stream time is repeated at this interval, for targets that have restarted.
 REPEAT_MS = 10_000
 IDLE_STEP_MS = 1000  # each broadcast is a transaction, and the time of an idle partition never stops
-
-Dropped = Callable[[str, tuple[str, int, int]], None]
+_HISTORY_STEP_MS = 3_600_000  # idleness does not prune the history of a joined table
 
 
 class StreamTimeBroadcaster:
@@ -90,7 +84,11 @@ class AggregateRepartitioner:
         self._topic = plan.repartition
         self._write = write
         self._format = RepartitionFormat(self.aggregator)
-        self._times = StreamTimeBroadcaster(plan.repartition, source, targets, [plan.what.group], write)
+        is_awaited = any(isinstance(step.what, InputNode) and step.what.awaits_table for _, step in steps([plan.step]))
+        step_ms = IDLE_STEP_MS if is_awaited else 0
+        self._times = StreamTimeBroadcaster(
+            plan.repartition, source, targets, [plan.what.group], write, step_ms=step_ms
+        )
         self._new: list[pl.DataFrame] = []
 
     def add(self, parts: pl.DataFrame) -> None:
@@ -140,15 +138,22 @@ class JoinRepartitioner:
         self._plan = plan
         self._write = write
         self._partition = source[0] % targets
-        step_ms = IDLE_STEP_MS if any(isinstance(step.what, InputNode) for _, step in steps([plan.step])) else 0
+        has_operators = any(isinstance(step.what, InputNode) for _, step in steps([plan.step]))
+        step_ms = IDLE_STEP_MS if has_operators else _HISTORY_STEP_MS
         self._times = StreamTimeBroadcaster(plan.repartition, source, targets, groups, write, step_ms=step_ms)
 
     def add(self, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         form, without_key = ValueSerde(batch.value), []
         for keyed in rejections.attempt(batch, self._keyed):
-            optional = [HEADERS] if HEADERS in keyed.frame.columns else []
-            rows = keyed.frame.select(KEY, TIME, STREAM_TIME, ORIGIN, *optional).iter_rows()
-            for (key, time, stream_time, origin, *headers), value in zip(rows, keyed.selected(), strict=True):
+            frame = keyed.frame
+            optional = [
+                frame[name].to_list() if name in frame.columns else [default] * frame.height
+                for name, default in ((HEADERS, None), (CHANGE, 1))
+            ]
+            rows = zip(
+                frame.select(KEY, TIME, STREAM_TIME, ORIGIN).iter_rows(), keyed.selected(), *optional, strict=True
+            )
+            for (key, time, stream_time, origin), value, headers, change in rows:
                 if key is None and not self._plan.what.keeps_unmatched:
                     without_key.append(origin)
                     continue
@@ -158,7 +163,9 @@ class JoinRepartitioner:
                     rejections.fail(origin, error)
                     continue
                 _, partition, offset, *_ = rejections.original(origin)
-                carried = encode_join_record(JoinRecord(stream_time, data, time, partition, offset or 0, *headers))
+                carried = encode_join_record(
+                    JoinRecord(stream_time, data, time, partition, offset or 0, headers, change)
+                )
                 try:
                     if key is None:
                         self._write(self._plan.repartition, NO_KEY, carried, None, self._partition)
@@ -170,46 +177,10 @@ class JoinRepartitioner:
 
     def _keyed(self, batch: ColumnBatch) -> ColumnBatch:
         on = self._plan.what.on
-        if on is None:
+        if not on:
             return batch
-        frame = batch.with_fields(dict.fromkeys(fields_of(on)))
-        found = frame.select(to_polars(on, batch.value.schema).alias("on"))["on"].to_list()
-        keys = [None if value is None else key_of([value]) for value in found]
-        return batch.having(frame.with_columns(pl.Series(KEY, keys, dtype=pl.Binary)))
+        keys = join_keys(batch, on)
+        return batch.having(with_keys(batch.frame, keys))
 
     def commit(self, progress: TimeProgress, now_ms: int) -> None:
         self._times.broadcast(progress, now_ms)
-
-
-class TableCopier:
-    """Copies a partition of a table's source topic to the join's co-partitioned topic."""
-
-    def __init__(
-        self, plan: JoinPlan, source: tuple[int, int], targets: int, write: RecordWriter, dropped: Dropped
-    ) -> None:
-        self._plan = plan
-        self._topic = plan.table
-        self._source = source
-        self._targets = targets
-        self._write = write
-        self._dropped = dropped
-        self._marked = False
-
-    def feed(self, records: RecordColumns) -> None:
-        for key, value, offset in zip(records.keys.to_list(), records.values, records.offsets.tolist(), strict=True):
-            if key is None:
-                self._dropped(NULL_KEY, (self._plan.what.table.topic, self._source[0], offset))
-                continue
-            try:
-                self._write(self._topic, key, value)  # without its timestamp, which the copy's topic might reject
-            except Unwritable as error:
-                record = RecordPosition(self._plan.what.table.topic, self._source[0], offset)
-                failed = TaskFailed(f"{record.topic}-{record.partition}, offset {offset}: {error}")
-                raise caused_by(failed, record) from error
-
-    def mark_copied(self) -> None:
-        """Tell every target partition that this source partition is fully copied, so that joins may start."""
-        if not self._marked:
-            self._marked = True
-            for target in range(self._targets):
-                self._write(self._topic, *copied_marker(*self._source), None, target)

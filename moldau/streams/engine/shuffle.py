@@ -26,6 +26,7 @@ from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import ValueSerde, to_json
 from moldau.streams.dsl.expressions import fields_of
 from moldau.streams.dsl.plan import InputPlan
+from moldau.streams.dsl.topology import AggregationNode
 from moldau.streams.engine.error_handling import (
     BROKEN,
     NULL_KEY,
@@ -73,6 +74,10 @@ class ShuffleWriter:
         serde = ValueSerde(value)
         self._encode = partial(_with_tombstones, serde) if plan.root.is_table else serde.encode_column
         self._new: list[pl.DataFrame] = []
+        table = plan.root.what
+        self._is_timeless = (
+            isinstance(table, AggregationNode) and table.group.window is None and not plan.what.awaits_table
+        )
         self._sent: TimeProgress | None = None
         self._sent_ms = 0
 
@@ -89,6 +94,8 @@ class ShuffleWriter:
                 self._new.append(frame.with_columns(locate(frame[ORIGIN].to_numpy())).drop(ROW, ORIGIN))
 
     def commit(self, progress: TimeProgress, now_ms: int) -> None:
+        if self._is_timeless:
+            progress = TimeProgress(idle=True)
         new, self._new = self._new, []
         if new:
             self._send(new[0] if len(new) == 1 else concat_rows(new))

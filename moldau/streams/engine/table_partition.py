@@ -215,7 +215,7 @@ class TablePartition:
     def _result_progress(self, progress: TimeProgress) -> TimeProgress:
         """The timestamp of the first window that is not final, and of the first that has no result."""
         if self._group.window is None:
-            return TimeProgress(idle=True)  # its results have no event time
+            return progress  # that of its input, for the joins that wait for it
         shown, closing = (
             each if each == UNKNOWN else self._group.fixed_window.end(each) - 1
             for each in (self._closings.final_before, self._closing_before)

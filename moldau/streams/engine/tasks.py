@@ -2,10 +2,9 @@
 
 SourceTask   a source topic: streams, and tables that are copied for joins
 MergeTask    an aggregation's repartition topic: merges parts into the table
-LookupTask   the table side of a join
 JoinTask     the stream side of a join, and the steps after it
 
-`operator_task` has the task of an operator's repartition topic.
+`operator_task` has the task of an operator's repartition topic, and `join_tables` that of a join's table.
 """
 
 from __future__ import annotations
@@ -21,12 +20,14 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.batch import (
+    CHANGE,
     HEADERS,
     KEY,
     ORIGIN,
     ROW,
     STREAM_TIME,
     TIME,
+    ChangeKind,
     ColumnBatch,
     LazyValues,
     row_numbers,
@@ -46,9 +47,10 @@ from moldau.streams.engine.error_handling import (
     Places,
     RecordWriter,
 )
-from moldau.streams.engine.joins import JoinTable, StreamTableJoin
+from moldau.streams.engine.join_tables import TableCopier
+from moldau.streams.engine.joins import StreamTableJoin
 from moldau.streams.engine.partial_aggregates import OFFSET, PARTITION, RECORDS, Aggregator, PartialAggregates
-from moldau.streams.engine.repartition import AggregateRepartitioner, JoinRepartitioner, TableCopier
+from moldau.streams.engine.repartition import AggregateRepartitioner, JoinRepartitioner
 from moldau.streams.engine.shuffle import ShuffleWriter
 from moldau.streams.engine.step_runner import StepRunner
 from moldau.streams.engine.stream_time import UNKNOWN, StreamTime, TimeProgress, Timestamps
@@ -113,13 +115,13 @@ class Subtopology:
 
     def commit(self, progress: TimeProgress, now_ms: int) -> None:
         for target in self._targets.values():
-            if not isinstance(target, StreamTableJoin):
-                target.commit(progress, now_ms)
+            target.commit(progress, now_ms)
 
     def _forward(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         target = self._targets[id(step)]
         if isinstance(target, StreamTableJoin):
-            self._runner.run(step, target.matched(batch, rejections), rejections)
+            for matched in target.matched(batch, rejections):
+                self._runner.run(step, matched, rejections)
             return
         if isinstance(target, JoinRepartitioner):
             target.add(batch, rejections)
@@ -285,8 +287,10 @@ class SourceTask:
         if now_ms is not None:
             for stream in self._streams:
                 stream.time.wait(now_ms)
+
+    def reached(self, offset: int) -> None:
         for copy in self._copies:
-            copy.mark_copied()
+            copy.reached(offset)
 
     def commit(self, now_ms: int) -> None:
         for stream in self._streams:
@@ -314,24 +318,6 @@ class MergeTask:
 
     def commit(self, now_ms: int) -> None:
         self._table.commit(self._table.times.progress(), now_ms)
-
-    def times(self) -> str:
-        return ""
-
-
-class LookupTask:
-    def __init__(self, lookups: Sequence[JoinTable]) -> None:
-        self._lookups = lookups
-
-    def feed(self, records: RecordColumns) -> None:
-        keys = records.keys.to_list()
-        for lookup in self._lookups:
-            lookup.put(zip(keys, records.values, strict=True))
-            lookup.offset = int(records.offsets[-1]) + 1
-
-    def wait(self, now_ms: int | None) -> None: ...
-
-    def commit(self, now_ms: int) -> None: ...
 
     def times(self) -> str:
         return ""
@@ -371,6 +357,8 @@ class JoinTask:
         frame = pl.DataFrame(own).with_columns(row_numbers(ORIGIN, len(keys)))
         if (headers := headers_column([each.headers for each in carried])) is not None:
             frame = frame.with_columns(headers.alias(HEADERS))
+        if any(each.change != ChangeKind.INSERT for each in carried):
+            frame = frame.with_columns(pl.Series(CHANGE, [each.change for each in carried], pl.Int8))
         if rows is None:
             rows, broken = self._left.decode_valid([each.value for each in carried])
             if not self._flow.policy.source.tolerant:
@@ -383,7 +371,8 @@ class JoinTask:
         batch = ColumnBatch(frame.with_columns(row_numbers(ROW, len(rows))), self._value, rows)
         partitions = np.asarray([each.partition for each in carried], np.int64)
         offsets = np.asarray([each.offset for each in carried], np.int64)
-        self._flow.run(self._joining.matched(batch, rejections), rejections, partitions, offsets)
+        for matched in self._joining.matched(batch, rejections):
+            self._flow.run(matched, rejections, partitions, offsets)
 
     def wait(self, now_ms: int | None) -> None:
         """Time comes from the source partitions."""
@@ -391,7 +380,9 @@ class JoinTask:
     def commit(self, now_ms: int) -> None:
         shown, closing, idle, ended = self._times.progress()
         self._shown = max(self._shown, shown)
-        self._flow.commit(TimeProgress(self._shown, max(self._shown, closing), idle, ended), now_ms)
+        progress = TimeProgress(self._shown, max(self._shown, closing), idle, ended)
+        self._joining.commit(progress, now_ms)
+        self._flow.commit(progress, now_ms)
 
     def times(self) -> str:
         return "" if self._shown == UNKNOWN else str(self._shown)

@@ -12,7 +12,6 @@ import polars as pl
 from moldau.streams.columnar.batch import (
     CHANGE,
     HEADERS,
-    KEY,
     ORIGIN,
     ROW,
     TIME,
@@ -20,6 +19,7 @@ from moldau.streams.columnar.batch import (
     ColumnBatch,
     internal_columns,
     row_numbers,
+    with_keys,
 )
 from moldau.streams.columnar.headers import pack_headers, unpack_headers
 from moldau.streams.columnar.keys import group_keys
@@ -62,7 +62,7 @@ class Evaluator:
     def keyed(self, key: Selector, batch: ColumnBatch, rejections: DroppedRecords) -> Iterator[ColumnBatch]:
         for some, results in self.evaluated(key, batch, rejections, _key, pl.Binary):
             frame = some.frame.drop(name for name in some.frame.columns if name.startswith(RECORD_MARK))
-            yield some.having(_with_keys(frame, group_keys(results.alias("key").to_frame())))
+            yield some.having(with_keys(frame, group_keys(results.alias("key").to_frame())))
 
     def evaluated(
         self,
@@ -161,7 +161,7 @@ def mapped_records(
 
     own, rows = _flattened(batch, _results(apply, given, batch, rejections))
     keys, values, times, headers = zip(*rows, strict=True) if rows else ((), (), (), ())
-    own = _with_keys(own, pl.Series(keys, dtype=pl.Binary)).drop(HEADERS, strict=False)
+    own = with_keys(own, pl.Series(keys, dtype=pl.Binary)).drop(HEADERS, strict=False)
     added = [pl.Series(TIME, times, pl.Int64), row_numbers(ROW, len(rows))]
     if any(headers):
         added.append(pl.Series(HEADERS, headers, pl.Binary))
@@ -185,14 +185,6 @@ def _record_row(record: object, fixed_time: int | None) -> tuple[Any, ...]:
         raise ValueError("map_record cannot change the timestamp before a stateful step: use app.stream(timestamp=...)")
     headers = record.headers.items() if isinstance(record.headers, dict) else record.headers
     return _key(record.key), record.value, time, pack_headers(headers)
-
-
-def _with_keys(frame: pl.DataFrame, keys: pl.Series) -> pl.DataFrame:
-    """Under another key, a tombstone might delete other rows too. It becomes a retraction, which names its row."""
-    if CHANGE in frame.columns:
-        is_moved = (frame[CHANGE] == ChangeKind.DELETE) & frame[KEY].ne_missing(keys)
-        frame = frame.with_columns(frame[CHANGE].set(is_moved, int(ChangeKind.RETRACT)))
-    return frame.with_columns(keys.alias(KEY))
 
 
 def _results(

@@ -10,6 +10,7 @@ from moldau.streams.dsl.merging import DeduplicationNode, MergeNode
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.stream_joins import StreamJoinNode
+from moldau.streams.dsl.table_lookups import TableLookupNode
 from moldau.streams.dsl.tables import ForeignKeyJoinNode, LatestRowsNode, MatchNode, TableJoinNode
 from moldau.streams.dsl.topology import OperatorNode
 from moldau.streams.dsl.windowing import SessionNode, SlidingNode
@@ -20,6 +21,7 @@ from moldau.streams.operators.operator import Operator, OperatorContext
 from moldau.streams.operators.processor import ProcessOperator
 from moldau.streams.operators.stored_aggregation import StoredAggregation
 from moldau.streams.operators.stream_join import StreamJoinOperator
+from moldau.streams.operators.table_lookup import TableLookupOperator
 from moldau.streams.operators.tables import ForeignKeyJoin, LatestRows, MatchFinder, TableJoin
 from moldau.streams.operators.windows.sessions import Sessions
 from moldau.streams.operators.windows.sliding import SlidingWindows
@@ -37,6 +39,7 @@ OPERATORS: dict[type[OperatorNode], Callable[[Any, OperatorContext], Operator]] 
     SlidingNode: SlidingWindows,
     StoredAggregationNode: StoredAggregation,
     StreamJoinNode: StreamJoinOperator,
+    TableLookupNode: TableLookupOperator,
     TableJoinNode: TableJoin,
 }
 

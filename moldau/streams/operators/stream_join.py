@@ -6,7 +6,7 @@
     "4", "5"   outer joins: rows that were emitted without a partner and may have to be retracted, by their key's code
 
 The prefixes are those of `SortedRows`. The code of an int key is the int, so that keys that grow with time stay
-together; that of any other key is its hash.
+together; that of any other key is its hash. Results that the next steps had no time for wait in a `RowQueue`.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from moldau.streams.engine.partial_aggregates import OFFSET, PARTITION
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.errors import StateMismatch
 from moldau.streams.operators.operator import GROUP_KEY, TOPIC, VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.state.row_queue import RowQueue
 from moldau.streams.state.sorted_rows import CODE, SEQUENCE, ChunkCache, Numbers, SortedRows, in_order
 
 _STATE_KEY = b"s"
@@ -35,6 +36,7 @@ _KEY_CODE = "\0key_code"  # of a row whose CODE is the time at which it closes
 _VALUES = ("\0left", "\0right")
 _ORDER = ("\0later", "\0earlier")  # the sequences of a result's two rows
 _OWN = {GROUP_KEY, KEY, TIME, STREAM_TIME, CHANGE, CODE, SEQUENCE, VALUE, *_PLACES}
+_QUEUED_ROWS = 1 << 14
 _SIDES = (LEFT, RIGHT)
 
 
@@ -53,6 +55,7 @@ class StreamJoinOperator:
         cache = ChunkCache()
         stores = [SortedRows(context.store, b"%d" % number, cache) for number in range(6)]
         self._rows, self._waiting, self._unmatched = stores[:2], stores[2:4], stores[4:]
+        self._output = RowQueue(context.store, b"")
         self._kept = context.store.get(_STATE_KEY) or msgspec.msgpack.encode(StreamJoinState())
         self._state = msgspec.msgpack.decode(self._kept, type=StreamJoinState)
         self._fields = [node.stored_fields(side) for side in _SIDES]
@@ -83,7 +86,9 @@ class StreamJoinOperator:
         for side in _SIDES:
             if self._is_outer(side):
                 self._close(side, time)
-        self._emit()
+        self._queue_results()
+        self._context.in_pieces(self._emit)
+        self._output.save()
         if self._bound.grace_ms != FOREVER:
             self._evict(time, now_ms)
         if self._state.sequence:
@@ -91,7 +96,8 @@ class StreamJoinOperator:
             if (stored := msgspec.msgpack.encode(self._state)) != self._kept:
                 self._kept = stored
                 self._context.store.put(_STATE_KEY, stored)
-        return time._replace(shown=self._output_time(time.shown), closing=self._output_time(time.closing))
+        time = time._replace(shown=self._output_time(time.shown), closing=self._output_time(time.closing))
+        return self._output.limited(time)
 
     # Input.
 
@@ -292,7 +298,7 @@ class StreamJoinOperator:
             return [rows[VALUE].alias(_VALUES[side])]
         return [rows[name].alias(self._node.sides[side].prefix + name) for name in fields]
 
-    def _emit(self) -> None:
+    def _queue_results(self) -> None:
         """Retractions come first: they concern only the results of earlier commits."""
         retraction = pl.lit(int(ChangeKind.RETRACT), pl.Int8).alias(CHANGE)
         frames = [
@@ -304,9 +310,23 @@ class StreamJoinOperator:
         if not frames:
             return
         frame = concat_rows(frames)
-        if None not in self._fields:
+        if not self._keeps_stream_time:
+            frame = frame.hstack([frame[TIME].alias(STREAM_TIME)])
+        for rows in frame.iter_slices(_QUEUED_ROWS):
+            self._output.append(rows)
+
+    def _emit(self, most: int) -> int:
+        if not len(self._output):
+            return 0
+        frame = self._output.peek(most)
+        if None in self._fields:
+            self._emit_values(frame)
+        else:
             self._context.emit(frame)
-            return
+        self._output.consume(frame.height)
+        return frame.height
+
+    def _emit_values(self, frame: pl.DataFrame) -> None:
         values, failed = [], []
         for at, pair in enumerate(zip(*(self._whole_values(side, frame) for side in _SIDES), strict=True)):
             try:
@@ -372,7 +392,7 @@ class StreamJoinOperator:
         for side, stored, rows in zip(_SIDES, self._state.columns, self._rows, strict=True):
             needed = self._columns[side].items()
             lacking = [kind if name == VALUE else name for name, kind in needed if stored.get(name) != kind]
-            if lacking and rows.chunks:
+            if lacking and (rows.chunks or len(self._output)):
                 which = "left" if side == LEFT else "right"
                 raise StateMismatch(self._node.name, f"the stored rows of its {which} side lack {', '.join(lacking)}")
 

@@ -32,7 +32,9 @@ def prepare_topics(cluster: Admin, plan: ExecutionPlan) -> dict[str, int]:
 
     Raises MissingSourceTopic, StateMismatch, KafkaException.
     """
-    partitions = {topic: _partitions(cluster, topic) for topic in [*plan.sources, *plan.table_sources]}
+    partitions = {
+        topic: _partitions(cluster, topic) for topic in [*plan.sources, *plan.table_sources, *plan.global_topics]
+    }
     for stage in plan.stages:
         if isinstance(stage, JoinPlan):
             partitions.update(_prepare_join(cluster, stage, partitions))
@@ -56,7 +58,11 @@ def topic_ids(cluster: Admin, plan: ExecutionPlan) -> dict[str, str]:
 
 def _prepare_join(cluster: Admin, join: JoinPlan, known: Mapping[str, int]) -> dict[str, int]:
     """The partition counts of both sides, which must be equal for co-partitioning."""
-    found = {}
+    found: dict[str, int] = {}
+    if join.what.table.is_global:
+        return found
+    if join.copied and join.table in known:  # it shares the copy of an earlier join
+        found[join.table] = known[join.table]
     if not join.repartition:
         found[join.source] = known[join.source]
     if not join.copied:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import sys
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import partial
 from typing import TextIO
 
@@ -13,7 +13,7 @@ from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition
 from moldau.client.model import EARLIEST, LATEST
 from moldau.client.pipeline.reports import RestoreProgress
 from moldau.core.protocol.batch import RecordBatch
-from moldau.streams.state.changelog import Changelog, Pair
+from moldau.streams.state.changelog import Changelog, Pair, TimedPairs
 from moldau.streams.state.snapshot_manager import ChangelogExtent, Partition, StateSnapshotManager
 
 logger = logging.getLogger("moldau.streams")
@@ -89,33 +89,37 @@ class StateRestorer:
                 log, ChangelogExtent(self._reader.topic_id(log[0]), first[log], ends[log]), shape(log[0])
             )
             start = self._reached[log] = first[log] if saved is None else saved.offset
-            found[log] = Changelog(partial(self._batches, log, start, ends[log]), ends[log], saved)
+            timed = partial(self._batches, log, start, ends[log])
+            found[log] = Changelog(partial(_without_times, timed), ends[log], saved, timed)
             self._snapshots += saved is not None
         self.progress = RestoreProgress(0, sum(ends[log] - self._reached[log] for log in logs))
         return found
 
-    def _batches(self, log: Partition, start: int, end: int) -> Iterator[list[Pair]]:
+    def _batches(self, log: Partition, start: int, end: int) -> Iterator[TimedPairs]:
         self._reader.seek({log: start})
         batch: list[Pair] = []
+        times: list[int] = []
         size = 0
         while self._reader.forget_finished({log: end}):
             self._poll()
             for piece in (piece for part in self._reader.read(_READ_S) for piece in pieces(part, _BATCH_RECORDS // 8)):
-                pairs = [(record.key, record.value) for record in piece.records()]
+                records = list(piece.records())
+                pairs = [(record.key, record.value) for record in records]
+                times += [record.timestamp for record in records]
                 batch += pairs
                 size += sum(len(value) for _, value in pairs if value)
                 if len(batch) >= _BATCH_RECORDS or size >= _BATCH_BYTES:
-                    yield batch
+                    yield batch, times
                     self._advance(log, min(piece.next_position, end), len(batch))
-                    batch, size = [], 0
+                    batch, times, size = [], [], 0
                     self._poll()
         if batch:
-            yield batch
+            yield batch, times
         self._advance(log, end, len(batch))
 
     def _advance(self, log: Partition, offset: int, records: int) -> None:
         self._records += records
-        gained = max(0, offset - self._reached[log])  # a topic that two joins share is read twice
+        gained = max(0, offset - self._reached[log])
         self._reached[log] += gained
         self.progress = RestoreProgress(self.progress.done + gained, self.progress.total)
         self._display.show(self.progress)
@@ -128,6 +132,10 @@ class StateRestorer:
         if self._reached:
             counts = self._snapshots, self._records, len(self._reached)
             logger.info("restored state from %d snapshots and %d records of %d changelogs", *counts)
+
+
+def _without_times(batches: Callable[[], Iterator[TimedPairs]]) -> Iterator[Sequence[Pair]]:
+    return (pairs for pairs, _ in batches())
 
 
 def pieces(part: FetchedPartition, most: int) -> Iterator[FetchedPartition]:

@@ -61,6 +61,7 @@ from moldau.streams.runtime.registry_gate import RegistryGate
 from moldau.streams.runtime.rejected_records import PERMANENT, RejectedRecords, fingerprint
 from moldau.streams.runtime.route_targets import RouteTargets
 from moldau.streams.runtime.state_restorer import RestoreInterrupted, StateRestorer, pieces
+from moldau.streams.runtime.table_readers import GlobalTableReader, TableBarrier
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.snapshot_manager import StateSnapshotManager
 from moldau.streams.state.state_dir import remove_abandoned_spills
@@ -283,6 +284,8 @@ class WorkerSession:
         self._has_functions = False
         self._engine: StreamEngine
         self._ids: OffsetMetadataCodec
+        self._barrier: TableBarrier
+        self._global_tables: GlobalTableReader
         self._assigned: list[Partition] | None = None  # a new assignment that is not initialized yet
         self._open: set[Partition] = set()
         self._waiting: dict[Partition, int] = {}  # next offsets of the partitions that are not ready
@@ -389,10 +392,13 @@ class WorkerSession:
         self._engine = engine
         self._ids = OffsetMetadataCodec(engine.plan, engine.topic_ids)
         self._has_functions = any(calls_functions(root) for roots in engine.plan.sources.values() for root in roots)
+        self._barrier = TableBarrier(self._connection, engine, self._reader)
+        self._global_tables = GlobalTableReader(self._connection, engine, self._registry)
         clean = False
         try:
             with explain_authorization("write", TRANSACTIONAL_ID, self._transactional_id):
                 self._producer.init_transactions(_REQUEST_TIMEOUT_S)
+            self._global_tables.load(self._stopping)
             self._consumer.subscribe(topics, on_assign=self._assign, on_revoke=self._revoke, on_lost=self._lose)
             due = busy_s = time.monotonic()
             while not self._stopping.is_requested:
@@ -401,10 +407,11 @@ class WorkerSession:
                     raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, "our partitions were reassigned to other members")
                 if self._assigned is not None:
                     self._begin()
+                self._global_tables.read()
                 self._read()
                 if self._owns_partitions and time.monotonic() >= due:
                     is_busy = self._commit() or self._waiting or self._parts or self._reader.drained() < self._open
-                    is_busy = is_busy or engine.has_more_work
+                    is_busy = is_busy or engine.has_more_work or self._barrier.positions
                     self._pause(engine.backlogged())
                     committed()
                     self.has_run = self.has_run or bool(self.committed) or not is_busy
@@ -440,9 +447,8 @@ class WorkerSession:
             self._waiting = {place: at for place, at in self._waiting.items() if place not in ready}
         if not self._parts:
             try:
-                self._parts.extend(
-                    piece for part in self._reader.read(_READ_S) for piece in pieces(part, _PIECE_RECORDS)
-                )
+                parts = self._barrier.passed(self._reader.read(_READ_S))
+                self._parts.extend(piece for part in parts for piece in pieces(part, _PIECE_RECORDS))
             except OffsetOutOfRange as gone:
                 ((key, first),) = self._reader.offsets([gone.key], EARLIEST).items()
                 logger.warning(
@@ -487,8 +493,10 @@ class WorkerSession:
     def _commit(self) -> bool:
         """Commit the work since the last commit. Returns whether there was any."""
         now_ms = time.time_ns() // 1_000_000
-        reached = {**self._reader.positions, **{part[:2]: part.position for part in reversed(self._parts)}}
-        for place in self._open & self._reader.drained() - {part[:2] for part in self._parts}:
+        unfed = self._barrier.positions | {part[:2]: part.position for part in reversed(self._parts)}
+        reached = {**self._reader.positions, **unfed}
+        self._engine.reached(reached)
+        for place in self._open & self._reader.drained() - unfed.keys():
             self._engine.wait(*place, now_ms if self.once else self._reader.empty_at_ms.get(place))
         self._engine.clock.now_ms = now_ms
         self._engine.commit(now_ms)
@@ -570,6 +578,7 @@ class WorkerSession:
 
     def _stop_reading(self, gone: set[Partition]) -> None:
         self._reader.forget(gone)
+        self._barrier.forget(gone)
         if self._parts and self._parts[0][:2] in gone:
             self._rest = None
             self._registry.stop_waiting()
@@ -633,6 +642,8 @@ class WorkerSession:
     def _end(self, *, clean: bool) -> None:
         self._engine.clock.user_loop.cancel()
         self._reader.close()
+        self._barrier.close()
+        self._global_tables.close()
         self._end_span(sys.exc_info()[1])
         try:
             if self._in_transaction:

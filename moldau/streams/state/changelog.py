@@ -9,6 +9,7 @@ from typing import NamedTuple
 from moldau.streams.state.snapshot_file import LoadedSnapshot
 
 Pair = tuple[bytes | None, bytes | None]
+TimedPairs = tuple[Sequence[Pair], Sequence[int]]
 
 
 class Changelog(NamedTuple):
@@ -20,6 +21,7 @@ class Changelog(NamedTuple):
     batches: Callable[[], Iterable[Sequence[Pair]]] = tuple
     end: int = 0
     saved: LoadedSnapshot | None = None
+    timed_batches: Callable[[], Iterable[TimedPairs]] = tuple  # the same with the records' timestamps
 
     @property
     def pairs(self) -> Iterator[Pair]:

@@ -1,4 +1,4 @@
-r"""The record formats of changelog and repartition topics, in msgpack.
+"""The record formats of changelog and repartition topics, in msgpack.
 
     changelog    key    [window, group...]            value  [part...], or null once the window is dropped
                  key    "times"                       value  a `TableCheckpoint`
@@ -9,8 +9,6 @@ r"""The record formats of changelog and repartition topics, in msgpack.
                  key    "chunk"                       value  many such parts; see `part_chunks`
     of a join    key    the table's key               value  a `JoinRecord`
                  key    null                          value  [4, source partition, their count, shown, closing, idle]
-    its table    key    the table's key               value  as in the source topic
-                 key    "\0moldau.read:N"              value  the partition count: source partition N is fully copied
 
 `window` is the window's start in ms, 0 without windows, and the id of a pane for hopping windows. These earlier formats
 are still read; their times count as `shown`, and null is a partition without records:
@@ -67,6 +65,7 @@ class JoinRecord(msgspec.Struct, array_like=True):
     partition: int = -1
     offset: int = -1
     headers: bytes | None = None  # as in a Kafka record
+    change: int = 1  # a `ChangeKind`
 
 
 _encode = msgspec.msgpack.encode
@@ -217,16 +216,3 @@ def encode_join_record(record: JoinRecord) -> bytes:
 
 def decode_join_record(value: bytes) -> JoinRecord:
     return _carried.decode(value)
-
-
-_READ = b"\0moldau.read:"
-
-
-def copied_marker(partition: int, partitions: int) -> tuple[bytes, bytes]:
-    """The marker record that says a source partition of a table is fully copied."""
-    return _READ + str(partition).encode(), str(partitions).encode()
-
-
-def parse_copied_marker(key: bytes) -> int | None:
-    """The source partition of a `copied_marker`; None for an ordinary key."""
-    return int(key[len(_READ) :]) if key.startswith(_READ) else None

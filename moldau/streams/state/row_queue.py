@@ -16,6 +16,7 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.batch import STREAM_TIME, concat_rows
+from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.state.keyed_store import KeyedStore, time_key
 from moldau.streams.state.shuffle_format import frame_from_bytes, frame_to_bytes
 
@@ -68,6 +69,12 @@ class RowQueue:
     def earliest(self) -> int:
         """No row has an earlier stream time."""
         return min([self._at.first_time, *(time for _, time in self._at.dips)])
+
+    def limited(self, progress: TimeProgress) -> TimeProgress:
+        """The progress of the output, given that of the input."""
+        if not len(self):
+            return progress
+        return TimeProgress(min(progress.shown, self.earliest), min(progress.closing, self.earliest))
 
     def append(self, frame: pl.DataFrame) -> None:
         times = frame[STREAM_TIME].to_numpy()

@@ -11,9 +11,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from moldau.streams import App, TaskFailed, TestDriver, count, tumbling
-from moldau.streams.engine.joins import JoinTable
-from moldau.streams.engine.topic_formats import TopicFormats
-from moldau.streams.state.internal_formats import copied_marker
 
 
 class View(msgspec.Struct):
@@ -141,7 +138,7 @@ def test_fields_of_both_sides() -> None:
         views.join(people, on="user")
     views.join(people, on="user", prefix="their_").to("joined")
     with pytest.raises(ValueError, match="two tables named 'people-join'"):
-        views.join(people, on="page", prefix="their_")
+        views.join(people, on="page", prefix="their_", name="people-join")
     with pytest.raises(ValueError, match="how must be 'inner' or 'left'"):
         views.join(people, on="user", how="outer")
 
@@ -151,21 +148,3 @@ def test_a_broken_value_of_the_table_is_named() -> None:
     driver.send("users", "{", key="ann")
     with pytest.raises(TaskFailed, match="the value of b'ann' in table users"):
         driver.send("views", View("ann", "/"))
-
-
-def test_a_table_is_read_when_all_its_partitions_are_also_if_some_were_added() -> None:
-    """Whoever began before that says that there are two."""
-    plan = program().plan()
-    (join,) = plan.joins.values()
-    lookup = JoinTable(join, TopicFormats(plan))
-    ready = []
-    for mark in (
-        copied_marker(0, 2),
-        copied_marker(1, 2),
-        copied_marker(3, 4),
-        copied_marker(2, 4),
-        copied_marker(0, 2),
-    ):
-        lookup.put([mark])
-        ready.append(lookup.ready)
-    assert ready == [False, True, False, True, True]

@@ -153,7 +153,7 @@ def test_a_table_without_windows_retracts_the_results_of_its_old_rows():
     assert [row[:2] for row in net(driver.read("out"))] == [(7, 10)]
 
 
-@pytest.mark.parametrize("how", ["inner"])
+@pytest.mark.parametrize("how", ["inner", "outer"])
 def test_a_window_after_a_self_join_sees_every_result_and_only_its_fields_are_stored(how):
     app, random_ = App("app"), random.Random(1)
     events = app.stream("a", value=Event, timestamp="at", idle=None)

@@ -31,7 +31,7 @@ from moldau.streams.errors import WriteFailed
 from moldau.streams.runtime import worker
 from moldau.streams.runtime.state_restorer import pieces
 from moldau.streams.runtime.worker import StreamWorker
-from moldau.streams.state.internal_formats import parse_copied_marker
+from moldau.streams.state.table_copy_format import parse_offset_marker
 from moldau.worker.shutdown import ShutdownFlag
 from moldau.worker.tracing import Tracer
 from tests.support.brokers.in_process import InProcessBroker
@@ -280,12 +280,11 @@ def test_topics_that_get_more_partitions_while_it_runs(tmp_path: Path) -> None:
         (log,) = [name for name in joining().plan().inputs if name.endswith("-table")]
         with BulkReader(connection) as marks:
             marks.seek({(log, 0): 0})
-            found: dict[int, bytes | None] = {}
+            found: dict[int, int] = {}
             while 3 not in found:
-                records = [record for part in marks.read(0.3) for record in part.records()]
-                sources = [(parse_copied_marker(record.key or b""), record.value) for record in records]
-                found |= {source: value for source, value in sources if source is not None}
-        assert found[3] == b"4"
+                for record in (record for part in marks.read(0.3) for record in part.records()):
+                    found |= parse_offset_marker(record.key or b"", record.value)
+        assert found[3] == 1
 
 
 def test_traces_go_through_the_program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

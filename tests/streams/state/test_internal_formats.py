@@ -21,11 +21,9 @@ from moldau.streams.state.internal_formats import (
     SourceTimes,
     TableCheckpoint,
     closing_record,
-    copied_marker,
     decode_join_record,
     encode_join_record,
     encode_time,
-    parse_copied_marker,
     restored_checkpoint,
 )
 
@@ -89,12 +87,6 @@ def test_parts_on_their_way() -> None:
     assert form.decode(value for _, value in records).rows() == parts.rows()
     assert records[0][0] == '["ü",-5]'.encode()
     assert encode_join_record(JoinRecord(1, b"x", 2, 3, 4)) == b"\x95\x01\xc4\x01x\x02\x03\x04"
-
-
-def test_marks_in_tables() -> None:
-    key, value = copied_marker(12, 16)
-    assert (key, value) == (b"\0moldau.read:12", b"16")
-    assert (parse_copied_marker(key), parse_copied_marker(b"moldau.read:12")) == (12, None)
 
 
 def test_times_wait_for_partitions_that_were_added() -> None:

@@ -1,0 +1,148 @@
+"""Joins of a stream with a table's row as of each record's time, in the topology. Does not import polars."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Any
+
+from moldau.streams.dsl.expressions import Expr
+from moldau.streams.dsl.merging import registered_name
+from moldau.streams.dsl.schema import CombinedType, ValueType, combined_type
+from moldau.streams.dsl.stream_joins import JoinKey, join_key
+from moldau.streams.dsl.timestamps import TimestampSource, check_timestamp
+from moldau.streams.dsl.topology import (
+    HISTORY,
+    HISTORY_ROWS,
+    REGISTRY_FORMATS,
+    AggregationNode,
+    JoinNode,
+    OperatorInput,
+    OperatorNode,
+    Step,
+    TableSource,
+    add_operator,
+    checked_format,
+    checked_name,
+)
+from moldau.streams.dsl.windows import milliseconds
+
+HistoryLimits = tuple[timedelta | None, int | None]
+
+
+@dataclass(frozen=True, eq=False)
+class GlobalTable:
+    """A table of which every process has all rows. Streams can join it by any field without repartitioning."""
+
+    source: TableSource
+
+
+@dataclass(frozen=True, eq=False)
+class TableLookupNode(OperatorNode):
+    """The join with a table that the program computes. `has_event_time`: that of the table's results."""
+
+    on: Sequence[Expr]
+    keeps_unmatched: bool
+    has_event_time: bool
+    history_ms: int
+    history_rows: int
+    combine: Callable[[Any, Any], Any]
+
+    @property
+    def shape(self) -> str:
+        return "the versions of a table's rows"
+
+    def awaits_table(self, input: int) -> bool:
+        return input == 1
+
+    def __str__(self) -> str:
+        kind = "left join" if self.keeps_unmatched else "join"
+        return f"{kind} {self.name}: on {', '.join(map(repr, self.on)) or 'key'}, as of the record's time"
+
+
+def table_source(
+    topic: str,
+    value: ValueType,
+    form: str,
+    timestamp: TimestampSource | None,
+    history: timedelta,
+    history_rows: int,
+    *,
+    partitioned_by_key: bool = False,
+    is_global: bool = False,
+) -> TableSource:
+    if timestamp is not None:
+        check_timestamp(timestamp, value)
+        if partitioned_by_key and form in REGISTRY_FORMATS:
+            raise ValueError(f"a table in {form} with timestamp= must be copied: remove partitioned_by_key")
+    return TableSource(
+        checked_name(topic, "a topic"),
+        value,
+        partitioned_by_key,
+        checked_format(form),
+        timestamp,
+        *_history_limits(history, history_rows),
+        is_global=is_global,
+    )
+
+
+def reject_history(history: timedelta | None, rows: int | None) -> None:
+    if history is not None or rows is not None:
+        raise ValueError("in join, history is for a stream and a computed table; set a topic's in app.table(...)")
+
+
+def _history_limits(history: timedelta | None, rows: int | None) -> tuple[int, int]:
+    if rows is not None and (not isinstance(rows, int) or rows < 0):
+        raise ValueError(f"history_rows must be a number of versions, not {rows!r}")
+    return milliseconds(HISTORY if history is None else history, "history"), HISTORY_ROWS if rows is None else rows
+
+
+def join_table(
+    stream: Step, table: TableSource, on: JoinKey, how: str, prefix: str, name: str, register: Callable[[str], None]
+) -> Step:
+    by, (value, combine) = _checked(stream, table.value, on, how, prefix, ())
+    found = registered_name(name, checked_name(f"{table.topic}-join", "a join"), register)
+    step = stream.then(JoinNode(found, table, by, how == "left", combine, is_named=bool(name)), value)
+    step.is_keyed = stream.is_keyed or not table.is_global
+    return step
+
+
+def join_computed_table(
+    stream: Step,
+    table: Step,
+    on: JoinKey,
+    how: str,
+    prefix: str,
+    name: str,
+    register: Callable[[str], None],
+    history: HistoryLimits,
+) -> Step:
+    limits = _history_limits(*history)
+    kinds = list(table.what.group.kinds.values()) if isinstance(table.what, AggregationNode) else []
+    by, (value, combine) = _checked(stream, table.value, on, how, prefix, kinds)
+    if kinds and by and len(by) != len(kinds):
+        raise ValueError(f"the key of {table.label} has {len(kinds)} fields, but on= has {len(by)}")
+    name = registered_name(name, f"{stream.label}-{table.label}-join"[-140:], register)
+    node = TableLookupNode(name, by, how == "left", table.has_event_time and not table.is_table, *limits, combine)
+    inputs = [
+        OperatorInput(stream, by, keeps_null_keys=how == "left", is_timed=False),
+        OperatorInput(table, is_timed=False),
+    ]
+    step = add_operator(node, value, inputs, is_updating=stream.is_updating)
+    step.has_event_time, step.becomes_final = stream.has_event_time, stream.becomes_final
+    return step
+
+
+def _checked(
+    stream: Step, table: ValueType, on: JoinKey, how: str, prefix: str, kinds: Sequence[Any]
+) -> tuple[list[Expr], CombinedType]:
+    if how not in ("inner", "left"):
+        raise ValueError(f"how must be 'inner' or 'left' in a join with a table, not {how!r}")
+    if stream.is_updating and not stream.has_event_time:
+        raise ValueError(
+            "the updates of a table without windows cannot be joined as of a time, because they have no event time: "
+            "join the table itself with an app.table(...), or write its results into a topic first"
+        )
+    by, _ = join_key(on, stream.value, kinds)
+    return by, combined_type(stream.value, table, prefix, right_optional=how == "left")

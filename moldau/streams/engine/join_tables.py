@@ -1,0 +1,312 @@
+"""The table side of stream-table joins: the rows that a process has loaded, and the copies that it writes."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterable, Mapping, Sequence
+
+import msgspec
+
+from moldau.client.pipeline.model import RecordPosition
+from moldau.streams.columnar.keys import partitions_of
+from moldau.streams.columnar.records import RecordColumns
+from moldau.streams.columnar.serde import Broken, schema_id
+from moldau.streams.columnar.value_decoders import schema_ids
+from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan
+from moldau.streams.dsl.timestamps import event_times
+from moldau.streams.dsl.topology import REGISTRY_FORMATS, TableSource
+from moldau.streams.engine.error_handling import NULL_KEY, RecordWriter
+from moldau.streams.engine.stream_time import UNKNOWN
+from moldau.streams.engine.topic_formats import TopicFormats
+from moldau.streams.errors import TaskFailed, Unwritable
+from moldau.streams.state import table_copy_format as copy_format
+from moldau.streams.state.changelog import Changelog, Pair
+from moldau.streams.state.keyed_store import KeyedStore
+from moldau.streams.state.memory_budget import MemoryBudget
+from moldau.streams.state.row_history import RowHistory
+from moldau.streams.state.snapshot_file import PendingSnapshot
+from moldau.worker.failures import caused_by
+
+logger = logging.getLogger("moldau.streams")
+
+LOOKUP_SHAPE = "versions by key"
+_PRUNED_AT_ONCE = 20_000  # besides as many as were added
+_LAST_MS = 1 << 61
+
+Partition = tuple[str, int]
+Dropped = Callable[[str, tuple[str, int, int]], None]
+
+
+class RowTimes:
+    """The time of a table's records. One whose `timestamp` cannot be read has its record timestamp, like a deletion."""
+
+    def __init__(self, table: TableSource, formats: TopicFormats) -> None:
+        self._decode = formats.decoder(table.format, table.value).decode
+        self._read = None if table.timestamp is None else event_times(table.timestamp, table.value)
+
+    def of(self, values: Sequence[bytes | None], timestamps: Sequence[int]) -> Sequence[int]:
+        return timestamps if self._read is None else list(map(self._time, values, timestamps))
+
+    def _time(self, value: bytes | None, timestamp: int) -> int:
+        assert self._read is not None
+        try:
+            (time,) = (None,) if value is None else self._read(self._decode([value]))
+        except (Broken, ValueError):
+            return timestamp
+        return time if type(time) is int and 0 <= time <= _LAST_MS else timestamp
+
+
+class JoinTable:
+    """One partition of a table, or all of a global one, and the task that reads it. `joins` are those that use it."""
+
+    def __init__(
+        self,
+        joins: Sequence[JoinPlan],
+        partition: int,
+        formats: TopicFormats,
+        memory: MemoryBudget,
+        write: RecordWriter,
+    ) -> None:
+        tables = [join.what.table for join in joins]
+        self.offset = 0  # the next one of the topic that it is read from
+        self.source_offsets: dict[int, int] = {}  # it has the source topic's records before these
+        self.schema_ids: set[int] = set()  # of the values, which are decoded only when they are looked up
+        self._place = (joins[0].table, partition)
+        self._is_copy = joins[0].copied
+        self._has_schemas = any(table.format in REGISTRY_FORMATS for table in tables)
+        self._history_ms = max(table.history_ms for table in tables)
+        self._history_rows = max(table.history_rows for table in tables)
+        self._times = RowTimes(tables[0], formats)
+        self._memory = memory
+        self._write = write
+        self._store = KeyedStore(memory, logged=False)
+        self.rows = RowHistory(self._store)
+        self._added = 0  # since the last commit
+        self._watermark: int | None = None  # the lowest that a join has reported since the last commit
+        self._has_warned = False
+        self.shape = table_shape(joins[0])
+
+    def restore(self, log: Changelog) -> None:
+        if log.saved is not None:
+            self._store.load_snapshot(log.saved)
+            self.rows = RowHistory(self._store)
+            self.source_offsets, self.schema_ids = msgspec.msgpack.decode(
+                log.saved.times, type=tuple[dict[int, int], set[int]]
+            )
+        for pairs, timestamps in log.timed_batches():
+            self.put(pairs, timestamps)
+            if not self._is_copy:  # a copy has the tombstones of what was pruned
+                self._prune()
+            self._store.committed()
+            self._memory.enforce()
+        self.rows.prune(UNKNOWN, self.rows.prunable, 0)
+        self._store.committed()
+        self.reached(self._place[1], log.end)
+
+    def snapshot(self) -> PendingSnapshot:
+        return self._store.snapshot(
+            self.offset, self.shape, msgspec.msgpack.encode((self.source_offsets, self.schema_ids))
+        )
+
+    def put(self, pairs: Sequence[Pair], timestamps: Sequence[int]) -> None:
+        """Add records of the topic that it is read from."""
+        self._added += len(pairs)
+        if not self._is_copy:
+            for (key, value), time in zip(pairs, self._times.of([each[1] for each in pairs], timestamps), strict=True):
+                if key is not None:
+                    self._put(key, time, value)
+            return
+        for key, value in pairs:
+            if key is None:
+                continue
+            version = copy_format.parse_version(key, value)
+            if version is None:
+                self.source_offsets |= copy_format.parse_offset_marker(key, value)
+            elif value is None:
+                self.rows.forget(*version[:2])
+            else:
+                self._put(*version)
+
+    def reached(self, partition: int, offset: int) -> None:
+        """Every record before `offset` was fed."""
+        self.offset = offset
+        if not self._is_copy:
+            self.source_offsets[partition] = offset
+
+    def passed(self, watermark: int) -> None:
+        """At each commit, each join reports the watermark of its stream."""
+        self._watermark = watermark if self._watermark is None else min(watermark, self._watermark)
+
+    def feed(self, records: RecordColumns) -> None:
+        self.put(list(zip(records.keys.to_list(), records.values, strict=True)), records.timestamps.tolist())
+
+    def wait(self, now_ms: int | None) -> None: ...
+
+    def commit(self, now_ms: int) -> None:
+        """`JoinTables.commit` prunes it, once all its joins have reported."""
+
+    def times(self) -> str:
+        return ""
+
+    def close(self) -> None:
+        self._store.close()
+
+    def prune(self) -> None:
+        watermark, self._watermark = self._watermark, None
+        for key, time, _ in self._prune(UNKNOWN if watermark is None else watermark):
+            if self._is_copy:
+                self._write(self._place[0], copy_format.version_key(key, time), None, None, self._place[1])
+
+    def _prune(self, watermark: int = UNKNOWN) -> list[tuple[bytes, int, int]]:
+        most, self._added = self._added + _PRUNED_AT_ONCE, 0
+        pruned = self.rows.prune(watermark - self._history_ms, self._history_rows, most)
+        if pruned and pruned[-1][2] > watermark and self._history_rows and not self._has_warned:
+            self._has_warned = True
+            logger.warning(
+                "%s has more than history_rows=%d earlier versions: old records may be joined with later rows",
+                self._place[0],
+                self._history_rows,
+            )
+        return pruned
+
+    def _put(self, key: bytes, time: int, value: bytes | None) -> None:
+        self.rows.put(key, time, value)
+        if self._has_schemas and value is not None and (found := schema_id(value)) is not None:
+            self.schema_ids.add(found)
+
+
+def table_shape(join: JoinPlan) -> str:
+    """What a snapshot of a join's table depends on."""
+    timestamp = None if join.copied else join.what.table.timestamp
+    return LOOKUP_SHAPE if timestamp is None else f"{LOOKUP_SHAPE} at {getattr(timestamp, '__name__', timestamp)}"
+
+
+class TableCopier:
+    """Copies a partition of a table's source topic to the join's co-partitioned topic."""
+
+    def __init__(
+        self, plan: JoinPlan, partition: int, targets: int, formats: TopicFormats, write: RecordWriter, dropped: Dropped
+    ) -> None:
+        self._source = (plan.what.table.topic, partition)
+        self._topic = plan.table
+        self._targets = targets
+        self._times = RowTimes(plan.what.table, formats)
+        self._write = write
+        self._dropped = dropped
+        self._marked = 0
+
+    def feed(self, records: RecordColumns) -> None:
+        rows = zip(
+            records.keys.to_list(),
+            records.values,
+            self._times.of(records.values, records.timestamps.tolist()),
+            partitions_of(records.keys.fill_null(b""), self._targets).tolist(),
+            records.offsets.tolist(),
+            strict=True,
+        )
+        for key, value, time, target, offset in rows:
+            if key is None:
+                self._dropped(NULL_KEY, (*self._source, offset))
+                continue
+            try:  # the time is in the key, because the copy's topic might reject it as a timestamp
+                self._write(
+                    self._topic, copy_format.version_key(key, time), copy_format.version_value(value), None, target
+                )
+            except Unwritable as error:
+                record = RecordPosition(*self._source, offset)
+                failed = TaskFailed(f"{record.topic}-{record.partition}, offset {offset}: {error}")
+                raise caused_by(failed, record) from error
+
+    def reached(self, offset: int) -> None:
+        """Tell every target partition how far the copy is, so that the records that wait for it may be joined."""
+        if offset > self._marked:
+            self._marked = offset
+            for target in range(self._targets):
+                self._write(self._topic, *copy_format.offset_marker(self._source[1], offset), None, target)
+
+
+class JoinTables:
+    """All tables that the joins of one process use. `partitions`: the partition count of each topic."""
+
+    def __init__(
+        self,
+        plan: ExecutionPlan,
+        partitions: Mapping[str, int],
+        formats: TopicFormats,
+        memory: MemoryBudget,
+        write: RecordWriter,
+    ) -> None:
+        self._partitions = partitions
+        self._options = (formats, memory, write)
+        self._memory = memory
+        self.joins: dict[str, list[JoinPlan]] = {}  # by the topic that their table is read from, unless it is global
+        self._waiting: dict[str, list[JoinPlan]] = {}  # by the topic of their stream
+        by_table: dict[TableSource, list[JoinPlan]] = {}
+        for join in plan.joins.values():
+            self._waiting.setdefault(join.waiting, []).append(join)
+            if join.what.table.is_global:
+                by_table.setdefault(join.what.table, []).append(join)
+            else:
+                self.joins.setdefault(join.table, []).append(join)
+        self.opened: dict[Partition, JoinTable] = {}
+        self._globals = {table: JoinTable(joins, 0, *self._options) for table, joins in by_table.items()}
+        tables = [join.what.table for join in plan.joins.values()]
+        self._decoded = {each.topic for each in tables if each.timestamp and each.format in REGISTRY_FORMATS}
+
+    def open(self, topic: str, partition: int, log: Changelog) -> JoinTable:
+        table = self.opened[topic, partition] = JoinTable(self.joins[topic], partition, *self._options)
+        table.restore(log)
+        return table
+
+    def close(self, topic: str, partition: int) -> None:
+        if table := self.opened.pop((topic, partition), None):
+            table.close()
+
+    def of(self, join: JoinPlan, partition: int) -> JoinTable | None:
+        return self._globals.get(join.what.table) or self.opened.get((join.table, partition))
+
+    def awaited(self, topic: str, partition: int) -> list[Partition]:
+        """The partitions of the tables' source topics whose rows a stream's partition must not overtake."""
+        return [place for join in self._waiting.get(topic, ()) for place in self._sources(join, partition)]
+
+    def have_rows(self, topic: str, partition: int, ends: Mapping[Partition, int]) -> bool:
+        """Whether the joins of a stream's partition have the rows before `ends`, which are those of `awaited`."""
+        return all(
+            (table := self.of(join, partition)) is not None
+            and all(
+                table.source_offsets.get(place[1], 0) >= ends.get(place, 0) for place in self._sources(join, partition)
+            )
+            for join in self._waiting.get(topic, ())
+        )
+
+    def schema_ids(self, topic: str, partition: int, records: RecordColumns) -> set[int]:
+        """The schemas that are needed to join the records of a stream, or to read the times of a table's records."""
+        found = self.row_schema_ids(topic, records)
+        for join in self._waiting.get(topic, ()):
+            if table := self.of(join, partition):
+                found |= table.schema_ids
+        return found
+
+    def row_schema_ids(self, topic: str, records: RecordColumns) -> set[int]:
+        return schema_ids(records) if topic in self._decoded else set()
+
+    def feed_global(self, topic: str, records: RecordColumns) -> None:
+        for table in self._global_tables(topic):
+            table.feed(records)
+
+    def reached_global(self, positions: Mapping[Partition, int]) -> None:
+        for (topic, partition), offset in positions.items():
+            for table in self._global_tables(topic):
+                table.reached(partition, offset)
+
+    def commit(self) -> None:
+        for table in (*self.opened.values(), *self._globals.values()):
+            table.prune()
+
+    def _global_tables(self, topic: str) -> Iterable[JoinTable]:
+        return (table for source, table in self._globals.items() if source.topic == topic)
+
+    def _sources(self, join: JoinPlan, partition: int) -> list[Partition]:
+        table = join.what.table
+        is_whole = join.copied or table.is_global
+        return [(table.topic, at) for at in (range(self._partitions[table.topic]) if is_whole else [partition])]

@@ -1,0 +1,170 @@
+"""Keeps joined tables ahead of their streams: reads global tables, and holds back records that might overtake a row."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections import deque
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from moldau.client.config import Connection
+from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition, OffsetOutOfRange
+from moldau.client.errors import Unreachable
+from moldau.client.model import EARLIEST, LATEST
+from moldau.core.base.errors import KafkaError
+from moldau.streams.columnar.records import columns
+from moldau.streams.engine.engine import Partition, StreamEngine
+from moldau.streams.runtime.registry_gate import RegistryGate
+from moldau.streams.runtime.state_restorer import pieces
+from moldau.worker.shutdown import ShutdownFlag
+
+logger = logging.getLogger("moldau.streams")
+
+_HELD_BYTES = 4 << 20  # of one partition; then it is no longer fetched
+_PIECE_RECORDS = 1 << 15
+_LOAD_READ_S = 0.1
+_RETRY_S = 0.2
+_PARTITIONS_S = 30.0  # how often global tables are checked for added partitions
+
+
+@dataclass(slots=True)
+class TableEnds:
+    """`offsets`: the ends of the tables, looked up after the stream's records before `stream_end` were written."""
+
+    stream_end: int
+    offsets: dict[Partition, int] | None = None
+
+
+class TableBarrier:
+    """A record passes once its joins have every row that was in their tables' topics when it was fetched.
+
+    `reader` fetches the records. A stream that lags needs one lookup of the tables' ends for all that it has to read.
+    """
+
+    def __init__(self, connection: Connection, engine: StreamEngine, reader: BulkReader) -> None:
+        self._tables = engine.join_tables
+        self._reader = reader
+        self._offsets = BulkReader(connection)  # the other one always has a fetch in flight
+        self._ends: dict[Partition, TableEnds] = {}
+        self._held: dict[Partition, deque[tuple[FetchedPartition, TableEnds]]] = {}
+        self._retry_s = 0.0
+
+    @property
+    def positions(self) -> dict[Partition, int]:
+        """The first offset of the records that are held back."""
+        return {place: held[0][0].position for place, held in self._held.items()}
+
+    def passed(self, fetched: Iterable[FetchedPartition]) -> list[FetchedPartition]:
+        """The parts that may be fed now, including those that were held back."""
+        passed = []
+        for part in fetched:
+            place = part[:2]
+            if not self._tables.awaited(*place):
+                passed.append(part)
+                continue
+            if place not in self._ends or self._ends[place].stream_end < part.next_position:
+                self._ends[place] = TableEnds(max(part.end, part.next_position))
+            self._held.setdefault(place, deque()).append((part, self._ends[place]))
+        if self._held:
+            self._look_up_ends()
+            for place in list(self._held):
+                passed += self._released(place)
+        return passed
+
+    def forget(self, places: Iterable[Partition]) -> None:
+        for place in places:
+            self._held.pop(place, None)
+            self._ends.pop(place, None)
+
+    def close(self) -> None:
+        self._offsets.close()
+
+    def _look_up_ends(self) -> None:
+        unknown = [(place, ends) for place, held in self._held.items() for _, ends in held if ends.offsets is None]
+        if not unknown or time.monotonic() < self._retry_s:
+            return
+        wanted = {table for place, _ in unknown for table in self._tables.awaited(*place)}
+        try:
+            offsets = self._offsets.offsets(wanted, LATEST, refresh=self._retry_s != 0)
+        except (KafkaError, Unreachable) as error:  # the table's own reader reports what a retry cannot fix
+            logger.debug("the end offsets of joined tables are unknown: %s", error)
+            self._retry_s = time.monotonic() + _RETRY_S
+            return
+        self._retry_s = 0.0
+        for _, ends in unknown:
+            ends.offsets = offsets
+
+    def _released(self, place: Partition) -> list[FetchedPartition]:
+        held, released = self._held[place], []
+        while held and (ends := held[0][1].offsets) is not None and self._tables.have_rows(*place, ends):
+            released.append(held.popleft()[0])
+        if not held:
+            del self._held[place]
+            if place not in self._reader.positions:
+                self._reader.seek({place: released[-1].next_position})
+        elif sum(len(batch.data()) for part, _ in held for batch in part.batches) > _HELD_BYTES:
+            self._reader.forget([place])
+        return released
+
+
+class GlobalTableReader:
+    """Feeds all partitions of the global tables' topics to the engine, outside the consumer group."""
+
+    def __init__(self, connection: Connection, engine: StreamEngine, registry: RegistryGate) -> None:
+        self._engine = engine
+        self._registry = registry
+        self._topics = engine.plan.global_topics
+        self._reader = BulkReader(connection)
+        self._parts: deque[FetchedPartition] = deque()
+        self._check_s = 0.0
+
+    def load(self, stopping: ShutdownFlag) -> None:
+        """Read the topics up to their present ends, unless a stop is requested."""
+        if not self._topics:
+            return
+        self._add_partitions()
+        ends = self._reader.offsets(self._reader.positions, LATEST)
+        while not stopping.is_requested:
+            if not self._parts and all(self._reader.positions[place] >= end for place, end in ends.items()):
+                logger.info("loaded the global tables %s", ", ".join(self._topics))
+                return
+            self.read(_LOAD_READ_S)
+            self._engine.join_tables.commit()
+            self._engine.memory.committed()
+            self._engine.memory.enforce()
+
+    def read(self, timeout_s: float = 0.0) -> None:
+        """Feed a piece of what has arrived."""
+        if not self._topics:
+            return
+        if not self._parts:
+            self._fetch(timeout_s)
+        if self._parts:
+            place, records = self._parts[0][:2], columns(self._parts[0])
+            if not self._registry.admits(self._engine.join_tables.row_schema_ids(place[0], records)):
+                return
+            self._engine.join_tables.feed_global(place[0], records)
+            self._parts.popleft()
+        unread = {part[:2]: part.position for part in reversed(self._parts)}
+        self._engine.join_tables.reached_global({**self._reader.positions, **unread})
+
+    def close(self) -> None:
+        self._reader.close()
+
+    def _fetch(self, timeout_s: float) -> None:
+        if time.monotonic() >= self._check_s:
+            try:
+                self._add_partitions()
+            except (KafkaError, Unreachable) as error:
+                logger.debug("the partitions of global tables are unknown: %s", error)
+        try:
+            self._parts.extend(each for part in self._reader.read(timeout_s) for each in pieces(part, _PIECE_RECORDS))
+        except OffsetOutOfRange as gone:
+            self._reader.seek(self._reader.offsets([gone.key], EARLIEST))
+
+    def _add_partitions(self) -> None:
+        self._check_s = time.monotonic() + _PARTITIONS_S
+        places = [(topic, at) for topic in self._topics for at in range(self._reader.partitions(topic))]
+        if new := [place for place in places if place not in self._reader.positions]:
+            self._reader.seek(self._reader.offsets(new, EARLIEST))
