@@ -194,6 +194,11 @@ def join_streams(
         raise ValueError(f"revise_bytes must be a number of bytes, not {revise_bytes!r}")
     revise_ms = milliseconds(revise_for, "revise_for")
     left, right = steps
+    if not is_eager and not (left.has_event_time and right.has_event_time):
+        raise ValueError(
+            "the results of a table without windows have no event time, so within= and window= cannot pair them: "
+            "aggregate them in a window, or join with ttl=None"
+        )
     left_by, left_kinds = join_key(keys[0], left.value, join_key(keys[1], right.value)[1])
     right_by, right_kinds = join_key(keys[1], right.value, left_kinds)
     _check_comparable((left_kinds, right_kinds), (left.value, right.value))
@@ -212,6 +217,7 @@ def join_streams(
         for index, (step, side) in enumerate(zip(steps, sides, strict=True))
     ]
     node.output.append(add_operator(node, value, inputs, is_updating=node.is_updating))
+    node.output[0].becomes_final = not is_eager and all(each.becomes_final or not each.is_updating for each in steps)
     return node.output[0]
 
 

@@ -1,0 +1,66 @@
+"""On a broker, with two processes: no record overtakes a row that was in its table's topic before it."""
+
+import json
+
+import msgspec
+from confluent_kafka import Producer
+
+from moldau.client.config import Connection
+from moldau.client.consumer.bulk_reader import BulkReader
+from moldau.client.model import LATEST
+from moldau.streams import App
+from tests.streams.runtime.test_worker import User, View, working
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.wire.topic_admin import make_topic
+
+
+def program():
+    app = App("ordered")
+    views = app.stream("views", value=View, partitioned_by_key=True)
+    joined = views.join(app.table("users", value=User))  # the views stay, and the users take a transaction longer
+    joined.join(app.global_table("everyone", value=User), on="user", prefix="global_").to("joined")
+    return app
+
+
+def test_each_record_gets_the_row_that_was_written_just_before_it(tmp_path):
+    with InProcessBroker(tmp_path) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        connection = Connection.build(address, "")
+        for topic, count in (("users", 3), ("everyone", 3), ("views", 2), ("joined", 1)):
+            make_topic(address, topic, count)
+        settings = {"bootstrap.servers": address, "partitioner": "murmur2_random"}
+        producer, rows = Producer(settings), Producer({**settings, "transactional.id": "rows"})
+        rows.init_transactions(30)
+
+        def produce(version):
+            rows.begin_transaction()  # its marker is the last offset of a table's partition
+            for number in range(6):
+                for topic in ("users", "everyone"):
+                    rows.produce(topic, msgspec.json.encode(User(str(version))), f"u{number}", timestamp=version)
+            rows.commit_transaction(30)
+            while reader.offsets(tables, LATEST) != reader.offsets(tables, LATEST, with_open=True):
+                reader.read(0.01)
+            for number in range(6):
+                producer.produce("views", msgspec.json.encode(View(f"u{number}")), f"u{number}", timestamp=version)
+            assert producer.flush(30) == 0
+
+        def joined(count):
+            found = []
+            for _ in range(600):
+                found += [
+                    (each.timestamp, json.loads(each.value)) for part in output.read(0.1) for each in part.records()
+                ]
+                if len(found) >= count:
+                    break
+            return sorted((time, int(row["country"]), int(row["global_country"])) for time, row in found)
+
+        tables = [(topic, partition) for topic in ("users", "everyone") for partition in range(3)]
+        with BulkReader(connection) as reader, BulkReader(connection) as output:
+            output.seek({("joined", 0): 0})
+            produce(1)
+            produce(2)
+            with working(connection, program), working(connection, program):
+                assert joined(12) == [(1, 1, 1)] * 6 + [(2, 2, 2)] * 6
+                for version in (3, 4, 5):
+                    produce(version)
+                    assert joined(6) == [(version,) * 3] * 6
