@@ -211,7 +211,7 @@ def encode_time(partition: int, partitions: int, progress: TimeProgress) -> byte
 
 
 def encode_join_record(record: JoinRecord) -> bytes:
-    return _encode(record if record.headers else msgspec.structs.astuple(record)[:-1])
+    return _encode(record if record.headers or record.change != 1 else msgspec.structs.astuple(record)[:-2])
 
 
 def decode_join_record(value: bytes) -> JoinRecord:
