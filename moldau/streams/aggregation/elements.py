@@ -100,7 +100,9 @@ class Arguments:
     def selected(self, rows: GroupedRows) -> pl.DataFrame:
         frame = rows.frame if self._where is None else rows.frame.filter(self._where)
         if self._field is not None:
-            return frame.filter(pl.Series([each is not None for each in self.values(frame, rows.batch)], dtype=bool))
+            return frame.filter(
+                pl.Series([each is not None for each in self.values(frame, rows.batch)], dtype=pl.Boolean)
+            )
         if self._of is None:
             return frame
         frame = frame.with_columns(self._of.alias(_ARGUMENT))

@@ -80,6 +80,7 @@ def test_many_broken_values_are_read_once_or_twice() -> None:
         assert len(driver.read("results")) == count - count // 4
         return calls
 
+    worked(800)  # loads the kernels
     assert worked(1600) < 3 * worked(800)
 
 
