@@ -26,7 +26,6 @@ from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import ValueSerde, to_json
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.expressions import FieldExpr
-from moldau.streams.dsl.field_annotations import is_plain
 from moldau.streams.dsl.field_types import field_type
 from moldau.streams.dsl.schema import ValueType
 from moldau.streams.state.keyed_store import key_prefix
@@ -123,19 +122,19 @@ class Arguments:
         if self._of is not None:
             return self._kind.from_cells(selected[_ARGUMENT].to_list())
         if self._from_columns:
-            if is_plain(self._value.type):
-                return self._value.from_columns(selected)
-            return [self._value.type(**row) for row in selected.select(list(self._value.schema)).iter_rows(named=True)]
+            return self._value.from_columns(selected)
         records = batch.having(selected.select(ROW)).selected()
         if self._field is None:
             return records
         return list(self._value.field_values(self._field, records))
 
-    def codec(self) -> tuple[Callable[[Any], bytes], Callable[[bytes], Any]]:
+    def codec(self) -> tuple[Callable[[Any], bytes], Callable[[list[bytes]], list[Any]]]:
+        """Functions that encode one value, and that decode several."""
         if self._is_whole:
             serde = ValueSerde(self._value)
-            return serde.encode, lambda data: serde.decode([data])[0]
-        return partial(to_json, hook=write_internal), json_decoder(self.annotation)
+            return serde.encode, serde.decode
+        decode = json_decoder(self.annotation)
+        return partial(to_json, hook=write_internal), lambda payloads: list(map(decode, payloads))
 
 
 def json_decoder(annotation: Any) -> Callable[[bytes], Any]:
@@ -206,11 +205,12 @@ class Elements:
 
     def result(self, best: Counts) -> Any:
         start, once = 8 * len(self._tiebreak), self._aggregate.distinct
-        values = [
-            self._decode(element[int.from_bytes(element[-4:]) + start : -4])
+        payloads = [
+            element[int.from_bytes(element[-4:]) + start : -4]
             for element, count in best.items()
             for _ in range(1 if once else count)
         ]
+        values = self._decode(payloads)
         if self._aggregate.n is None and self._size is not None:
             return values[0] if values else None
         return values

@@ -1,6 +1,6 @@
 """The groups of a stored aggregation in one partition, and how batches change them.
 
-    "g" + group                                     msgpack [the group's values, its row count, each tally's state...]
+    "g" + group                                     msgpack [its values, its row count, when all are final, the states]
     "m" + group + tally + element                   the element's count, in decimal digits
     "f" + time + size + group + tally + element     the part of that count that is final once the watermark passes time
 
@@ -16,25 +16,27 @@ from typing import Any, NamedTuple
 import msgspec
 
 from moldau.streams.aggregation.elements import GroupedRows
-from moldau.streams.aggregation.tallies import NEVER, ElementTally, Multiset, create_tally
+from moldau.streams.aggregation.tallies import NEVER, Multiset, RankingTally, create_tally
 from moldau.streams.columnar.serde import stored_row
 from moldau.streams.dsl.regrouping import StoredAggregationNode
+from moldau.streams.engine.stream_time import UNKNOWN
 from moldau.streams.state.keyed_store import KeyedStore, key_prefix, key_time, prefix_end, time_key
 
 _GROUP, _MEMBER, _FINAL = b"g", b"m", b"f"
-_STATES = 2  # the place of the first state in a group's row
+_STATES = 3  # the place of the first state in a group's row
 
 _encode = msgspec.msgpack.encode
 _decode = msgspec.msgpack.decode
 
 
 class GroupChange(NamedTuple):
-    """`number`: its GROUP in the batch. `cells`: its values. `rows`: the sum of its signs."""
+    """`number`: its GROUP in the batch. `cells`: its values. `rows`: the sum of its signs. `final_at`: the highest."""
 
     group: bytes
     number: int
     cells: Sequence[Any]
     rows: int
+    final_at: int
 
 
 class PreparedBatch(NamedTuple):
@@ -70,7 +72,9 @@ class StoredGroups:
         old = [None if each is None else _decode(each) for each in stored]
         empty = [None] * len(self._tallies)
         new = [
-            [_encode(each.cells), each.rows, *empty] if row is None else [row[0], row[1] + each.rows, *row[_STATES:]]
+            [_encode(each.cells), each.rows, each.final_at, *empty]
+            if row is None
+            else [row[0], row[1] + each.rows, max(row[2], each.final_at), *row[_STATES:]]
             for each, row in zip(groups, old, strict=True)
         ]
         unused = Multiset(self._store, b"")
@@ -90,7 +94,7 @@ class StoredGroups:
                         row[place] = tally.updated(
                             row[place], change, Multiset(self._store, _MEMBER + each.group + number)
                         )
-                        if isinstance(tally, ElementTally):
+                        if isinstance(tally, RankingTally):
                             self._schedule(each.group, number, change)
         for each, old, row in zip(batch.groups, batch.old, batch.new, strict=True):
             if row[1] <= 0:
@@ -115,7 +119,7 @@ class StoredGroups:
         for (group, number), counts in due.items():
             if (stored := self._store.get(_GROUP + group)) is not None:
                 row, (place, _, tally) = _decode(stored), self._numbered[int.from_bytes(number)]
-                assert isinstance(tally, ElementTally)
+                assert isinstance(tally, RankingTally)
                 row[place] = tally.finalized(row[place], counts, Multiset(self._store, _MEMBER + group + number))
                 self._store.put(_GROUP + group, _encode(row), expires_ms)
 
@@ -142,21 +146,23 @@ class StoredGroups:
         for key, stored in self._store.range(_GROUP + time_key(window), _GROUP + time_key(window + 1)):
             yield key[1:], self.result(key[1:], _decode(stored))
 
-    def windows(self) -> Iterator[int]:
-        start = _GROUP
-        while found := next(self._store.range(start, prefix_end(_GROUP)), None):
-            yield (window := key_time(found[0][1:]))
-            start = _GROUP + time_key(window + 1)
-
     def delete_windows(self, start: int, stop: int) -> None:
         for kind in (_GROUP, _MEMBER):
             self._store.delete_range(kind + time_key(start), kind + time_key(stop))
 
-    def expire(self, now_ms: int) -> list[tuple[bytes, Any]]:
-        """Delete the groups whose time to live has passed, and return their last results."""
-        found = [(key[1:], self.result(key[1:], _decode(stored))) for key, stored in self._store.expire(now_ms)]
-        for group, _ in found:
-            self._delete_entries(group)
+    def expire(self, now_ms: int, watermark: int, renewed_ms: int) -> list[tuple[bytes, Any]]:
+        """Delete the groups whose time to live has passed, and return their last results.
+
+        A group lives on while one of its rows may be retracted.
+        """
+        found = []
+        for key, stored in self._store.expire(now_ms):
+            group, row = key[1:], _decode(stored)
+            if row[2] != UNKNOWN and row[2] >= watermark:
+                self._store.put(key, stored, renewed_ms)
+            else:
+                found.append((group, self.result(group, row)))
+                self._delete_entries(group)
         return found
 
     def _delete_entries(self, group: bytes) -> None:

@@ -6,9 +6,9 @@ needs. A retraction of a value that is not there is ignored.
     count                       the count
     sum, mean                   [count, mantissa, exponent, NaNs, infinities, negative ones]: the exact sum
     count_distinct              the number of entries
-    quantile                    [count, the entry of the result, the count before it]
-    min, max, first, top, ...   [the best of the final elements, the count in the multiset]
-    collect                     as these, with every element in the multiset
+    quantile                    [count, the entry at the quantile, the count before it, the result]
+    min, max, first, top, ...   [the best of the final elements, the best of all]
+    collect                     none: its result is the multiset
     the others                  the state of their `Summary`
 """
 
@@ -124,7 +124,7 @@ def create_tally(aggregate: Aggregate, node: StoredAggregationNode) -> Tally:
     if kind.startswith("approx"):
         return SketchTally(aggregate, value)
     tiebreak = ARRIVAL if not node.takes_retractions else (TIME,) if node.has_event_time else ()
-    return ElementTally(Elements(aggregate, value, tiebreak), keeps_all=kind == "collect")
+    return (CollectTally if kind == "collect" else RankingTally)(Elements(aggregate, value, tiebreak))
 
 
 class CountTally(Tally):
@@ -229,45 +229,54 @@ class QuantileTally(Tally):
         return value_counts(self._arguments, rows, as_floats=True)
 
     def updated(self, state: Any, change: Counts, entries: Multiset) -> Any:
-        total, cursor, before = state or (0, b"", 0)
+        total, cursor, before, _ = state or (0, b"", 0, None)
         for element, old, new in entries.add(change):
             total += new - old
             before += new - old if element < cursor else 0
-        place = math.floor(self._q * (total - 1))
+        place = self._q * (total - 1)
         if total and place < before:
-            for element, count in entries.before(cursor):
+            for cursor, count in entries.before(cursor):  # noqa: B020, B007 - the cursor stays where the loop ends
                 if (before := before - count) <= place:
-                    return [total, element, before]
-        for element, count in entries.since(cursor):
+                    break
+        following = entries.since(cursor)
+        for low, count in following:
             if before + count > place:
-                return [total, element, before]
+                high = low if before + count > math.ceil(place) else next(following)[0]
+                return [total, low, before, interpolated(key_float(low), key_float(high), place % 1)]
             before += count
         return None
 
-    def result(self, state: Any, entries: Multiset) -> float | None:
-        if state is None:
-            return None
-        total, cursor, before = state
-        place, following = self._q * (total - 1), entries.since(cursor)
-        low, count = next(following)
-        high = low if before + count > math.ceil(place) else next(following)[0]
-        return interpolated(key_float(low), key_float(high), place % 1)
+    def result(self, state: Any, _entries: Multiset) -> Any:
+        return None if state is None else state[-1]
 
 
-class ElementTally(Tally):
+class CollectTally(Tally):
+    has_entries = True
+
+    def __init__(self, elements: Elements) -> None:
+        self._elements = elements
+
+    def changes(self, rows: GroupedRows) -> Mapping[int, Counts]:
+        return self._elements.counts(rows, best_only=False)
+
+    def updated(self, _state: None, change: Counts, entries: Multiset) -> None:
+        entries.add(change)
+
+    def result(self, _state: None, entries: Multiset) -> Any:
+        return self._elements.result(dict(entries.since()))
+
+
+class RankingTally(Tally):
     """Only elements that can still be retracted go into the multiset; of the others, the best are enough."""
 
     has_entries = True
 
-    def __init__(self, elements: Elements, *, keeps_all: bool) -> None:
+    def __init__(self, elements: Elements) -> None:
         self._elements = elements
-        self._keeps_all = keeps_all
 
     def changes(self, rows: GroupedRows) -> Mapping[int, dict[int | None, Counts]]:
         """The counts of each group, by FINAL_AT."""
         frame = rows.frame
-        if self._keeps_all:
-            return {group: {NEVER: each} for group, each in self._elements.counts(rows, best_only=False).items()}
         found: dict[int, dict[int | None, Counts]] = defaultdict(dict)
         is_final = frame[FINAL_AT].is_null()
         if is_final.any():
@@ -284,26 +293,28 @@ class ElementTally(Tally):
         return found
 
     def updated(self, state: Any, change: Mapping[int | None, Counts], entries: Multiset) -> Any:
-        best, size = state or ({}, 0)
+        final, best = state or ({}, {})
+        gained, has_lost = [best], False
         for time, counts in change.items():
             if time is None:
-                best = self._elements.best(added([best, counts]))
-            else:
-                size += sum(new - old for _, old, new in entries.add(counts))
-        return [best, size]
+                final = self._elements.best(added([final, counts]))
+                gained.append(counts)
+                continue
+            changed = entries.add(counts)
+            has_lost = has_lost or any(new < old and element in best for element, old, new in changed)
+            gained.append({element: new - old for element, old, new in changed})
+        if has_lost:
+            return [final, self._elements.best(_combined(merge(final.items(), entries.since())))]
+        return [final, self._elements.best(each for each in added(gained) if each[1] > 0)]
 
     def finalized(self, state: Any, taken: Counts, entries: Multiset) -> Any:
         """Move elements from the multiset to the final ones. `taken` has negative counts."""
-        best, size = state or ({}, 0)
+        final, best = state or ({}, {})
         moved = {element: old - new for element, old, new in entries.add(taken)}
-        return [self._elements.best(added([best, moved])), size - sum(moved.values())]
+        return [self._elements.best(added([final, moved])), best]
 
-    def result(self, state: Any, entries: Multiset) -> Any:
-        best, size = state or ({}, 0)
-        if size:
-            ordered = entries.since()
-            best = self._elements.best(_combined(merge(best.items(), ordered)) if best else ordered)
-        return self._elements.result(best)
+    def result(self, state: Any, _entries: Multiset) -> Any:
+        return self._elements.result({} if state is None else state[1])
 
 
 def _combined(ordered: Iterator[tuple[bytes, int]]) -> Iterator[tuple[bytes, int]]:

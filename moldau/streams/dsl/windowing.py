@@ -98,7 +98,7 @@ def with_ttl(source: Step, group: Grouping, ttl: timedelta | None) -> Grouping:
         return group
     if group.window is not None:
         raise ValueError("ttl is for tables without windows; window(keep=) says how long a window is kept")
-    if source.is_updating:
+    if source.is_updating and not source.becomes_final:
         raise ValueError("an aggregation of updated results cannot have a ttl: set it on the table that they come from")
     return replace(group, ttl_ms=milliseconds(ttl, "ttl", least=1))
 

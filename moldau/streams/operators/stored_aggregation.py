@@ -2,6 +2,7 @@
 
 Besides the keys of `StoredGroups`, its store has:
 
+    "w" + window    empty: the window has groups
     "o" + window    empty: the window has no result yet
     "c" + window    msgpack [when idleness closed it, its revision]: it has a result that may be corrected
     "d" + group     empty: the group has changed since the last early results
@@ -11,7 +12,7 @@ Besides the keys of `StoredGroups`, its store has:
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 import numpy as np
@@ -22,7 +23,6 @@ from moldau.streams.aggregation.stored_groups import GroupChange, StoredGroups, 
 from moldau.streams.aggregation.tallies import FINAL_AT, NEVER
 from moldau.streams.columnar.batch import CHANGE, ROW, STREAM_TIME, TIME, ColumnBatch, concat_rows, row_numbers
 from moldau.streams.columnar.polars_expressions import to_polars
-from moldau.streams.columnar.serde import key_of
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.windows import Hopping
 from moldau.streams.engine.error_handling import EXPIRED, LATE
@@ -31,10 +31,11 @@ from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.engine.window_assignment import assign_panes, pane_bounds
 from moldau.streams.operators.changes import RowChanges
 from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
-from moldau.streams.state.keyed_store import key_time, prefix_end, time_key
+from moldau.streams.operators.table_queries import CommittedStore
+from moldau.streams.state.keyed_store import KeyedStore, key_time, prefix_end, time_key
 
 _WINDOW = "\0window"
-_OPEN, _CLOSED, _CHANGED, _TIMES = b"o", b"c", b"d", b"t"
+_KNOWN, _OPEN, _CLOSED, _CHANGED, _TIMES = b"w", b"o", b"c", b"d", b"t"
 
 _encode = msgspec.msgpack.encode
 _decode = msgspec.msgpack.decode
@@ -48,6 +49,8 @@ class StoredAggregation:
         self._context = context
         self._store = context.store
         self._groups = StoredGroups(node, context.store)
+        self._committed = CommittedStore(context.store.view)
+        self._queried = StoredGroups(node, cast(KeyedStore, self._committed))  # results only read
         self._results = RowChanges(context)
         self._by = {f"\0by{at}": to_polars(expr, what.of.schema) for at, expr in enumerate(what.group.by.values())}
         self._by = self._by or {"\0by": pl.col(GROUP_KEY).cast(pl.String)}
@@ -55,7 +58,10 @@ class StoredAggregation:
         self._changed: dict[bytes, tuple[Any, Any]] = {}  # in this commit: the first old and the last new result
         self._final_before, self._evicted_before = _decode(self._store.get(_TIMES) or _encode((UNKNOWN, UNKNOWN)))
         self._early_due_ms = UNKNOWN
-        self.closed_before: int = self._final_before
+        self._is_idle = False
+        self._watermark = UNKNOWN  # of the last commit: a retraction may come with the one that passes it
+        closed = next(self._store.range(_CLOSED, prefix_end(_CLOSED), reverse=True), None)
+        self._closed_before: int = self._final_before if closed is None else key_time(closed[0][1:]) + 1
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
         self._new.append((sender, frame))
@@ -65,9 +71,11 @@ class StoredAggregation:
         if window is not None and window.by_clock:
             now = max(now_ms, self._group.fixed_window.previous_end(self._final_before))
             times = TimeProgress(now, now)
-        for group, old in self._groups.expire(now_ms):
-            self._changed[group] = old, None
         expires_ms = None if self._group.ttl_ms is None else now_ms + self._group.ttl_ms
+        if expires_ms is not None:
+            expired = self._groups.expire(now_ms, self._watermark, expires_ms)
+            self._changed.update((group, (old, None)) for group, old in expired)
+        self._watermark = progress.combined.shown
         if self._new:
             self._take(self._with_signs(progress), times, expires_ms)
         if self._node.becomes_final:
@@ -80,14 +88,16 @@ class StoredAggregation:
     # Queries.
 
     def windows(self) -> list[int]:
-        return list(self._groups.windows())
+        return [key_time(key[1:]) for key, _ in self._committed.range(_KNOWN, prefix_end(_KNOWN))]
 
-    def get(self, group: Sequence[Any], window: int = 0) -> Any:
-        """The result of a group, or None."""
-        return self._groups.get(group_id(window, key_of(group)))
+    def closed_before(self) -> int | None:
+        return None if self._is_idle else self._closed_before
 
-    def rows(self, window: int = 0) -> Iterator[Any]:
-        return (result for _, result in self._groups.results(window))
+    def get(self, key: bytes, window: int) -> Any:
+        return self._queried.get(group_id(window, key))
+
+    def rows(self, window: int) -> Iterator[tuple[bytes, Any]]:
+        return ((key_of_group(group), result) for group, result in self._queried.results(window))
 
     # Input.
 
@@ -164,13 +174,12 @@ class StoredAggregation:
             frame = frame.explode(_WINDOW)
         by = [GROUP_KEY] if self._group.window is None else [GROUP_KEY, _WINDOW]
         frame = frame.with_row_index(GROUP).with_columns(pl.first(GROUP).over(by))
-        totals = frame.group_by(GROUP).agg(pl.sum(SIGN)).sort(GROUP)
+        totals = frame.group_by(GROUP).agg(pl.sum(SIGN), pl.max(FINAL_AT).fill_null(UNKNOWN)).sort(GROUP)
         firsts = frame[totals[GROUP]]
         ids = map(group_id, firsts[_WINDOW].to_list(), firsts[GROUP_KEY].to_list())
         cells = firsts.select(**self._by).iter_rows()
-        return list(map(GroupChange, ids, totals[GROUP].to_list(), cells, totals[SIGN].to_list())), GroupedRows(
-            frame, batch
-        )
+        numbers, signs, times = (column.to_list() for column in totals)
+        return list(map(GroupChange, ids, numbers, cells, signs, times)), GroupedRows(frame, batch)
 
     # Output.
 
@@ -183,6 +192,7 @@ class StoredAggregation:
                 found.add(window)
             if not is_closed and self._store.get(_OPEN + window) is None:
                 self._store.put(_OPEN + window, b"")
+                self._store.put(_KNOWN + window, b"")
         return found
 
     def _emit_changed(self, now_ms: int) -> None:
@@ -208,7 +218,8 @@ class StoredAggregation:
         store, known = self._store, (self._final_before, self._evicted_before)
         final = max(self._final_before, self._before(times.shown))
         before = max(final, self._before(times.closing))
-        self.closed_before = max(self.closed_before, before)
+        self._closed_before = max(self._closed_before, before)
+        self._is_idle = times.idle and times.closing == UNKNOWN
         for key, _ in store.range(_OPEN, _OPEN + time_key(before)):
             self._close(key_time(key[1:]))
             if key_time(key[1:]) >= final:
@@ -216,7 +227,7 @@ class StoredAggregation:
         if final > self._final_before:
             self._final_before = final
             store.delete_range(_CLOSED, _CLOSED + time_key(final))
-            self._groups.delete_windows(UNKNOWN, final - self._group.keep_ms)
+            self._delete_windows(UNKNOWN, final - self._group.keep_ms)
         self._evict(now_ms)
         if known != (self._final_before, self._evicted_before):
             store.put(_TIMES, _encode((self._final_before, self._evicted_before)))
@@ -244,8 +255,12 @@ class StoredAggregation:
             if _decode(closed)[0] + self._group.revise_ms > now_ms:
                 return
             self._store.delete(key)
-            self._groups.delete_windows(window, window + 1)
+            self._delete_windows(window, window + 1)
             self._evicted_before = self._group.fixed_window.next_start(window)
+
+    def _delete_windows(self, start: int, stop: int) -> None:
+        self._groups.delete_windows(start, stop)
+        self._store.delete_range(_KNOWN + time_key(start), _KNOWN + time_key(stop))
 
     def _before(self, time: int) -> int:
         return UNKNOWN if time == UNKNOWN else self._group.closed_before(time)

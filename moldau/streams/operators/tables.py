@@ -24,7 +24,7 @@ import polars as pl
 from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, ROW, TIME, ColumnBatch, row_numbers
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.polars_expressions import to_polars
-from moldau.streams.columnar.serde import Broken, ValueSerde, key_of
+from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.expressions import fields_of
 from moldau.streams.dsl.schema import ValueType
 from moldau.streams.dsl.tables import ForeignKeyJoinNode, LatestRowsNode, Match, MatchNode, TableJoinNode
@@ -32,6 +32,7 @@ from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.errors import StateMismatch
 from moldau.streams.operators.changes import RowChanges
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.operators.table_queries import CommittedStore
 from moldau.streams.state.keyed_store import key_prefix, prefix_end
 
 _RIGHT, _REFERRER = b"r", b"l"
@@ -88,12 +89,19 @@ class _KeyedTable(ABC):
     def _row(self, stored: bytes) -> Any:
         """None if the key has no row."""
 
-    def get(self, group: Sequence[Any], _window: int = 0) -> Any:
-        stored = self._store.get(key_of(group))
+    def windows(self) -> list[int]:
+        return []
+
+    def closed_before(self) -> int | None:
+        return None
+
+    def get(self, key: bytes, _window: int) -> Any:
+        stored = self._store.view.get(key)
         return None if stored is None else self._row(stored)
 
-    def items(self) -> Iterator[tuple[bytes, Any]]:
-        return ((key, row) for key, stored in self._store.range(b"") if (row := self._row(stored)) is not None)
+    def rows(self, _window: int) -> Iterator[tuple[bytes, Any]]:
+        entries = CommittedStore(self._store.view).range(b"")
+        return ((key, row) for key, stored in entries if (row := self._row(stored)) is not None)
 
     def _put(self, key: bytes, stored: bytes | None) -> None:
         if stored is None:

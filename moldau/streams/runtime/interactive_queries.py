@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import date, datetime
 from decimal import Decimal
+from itertools import islice
 from typing import Annotated, Any
 
 import msgspec
@@ -16,11 +17,13 @@ import msgspec
 from moldau.core.base.prometheus import Gauges, Sample
 from moldau.core.protocol.partitioner import partition_of
 from moldau.security.acl import AclOperation
+from moldau.streams.columnar.model_hooks import write_external
 from moldau.streams.columnar.serde import key_of, named_floats, stored_row
 from moldau.streams.dsl.schema import FieldType
 from moldau.streams.dsl.topology import REDUCED
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.engine.table_partition import TablePartition
+from moldau.streams.runtime.operator_tables import OperatorTable, operator_tables, queried_tables
 from moldau.streams.runtime.peers import QueryPeers, QueryResponse, local_query_path
 from moldau.worker.access import any_user, anyone, metrics_route, require_group, require_topics
 from moldau.worker.rest import RestError, RestRequest, RestRoute, route
@@ -41,7 +44,9 @@ class TableView:
 
     def windows(self) -> list[int]:
         """The start times of the queryable windows, in ms."""
-        return sorted({window for table in self._tables() for window in table.queried.starts()})
+        starts = [table.queried.starts() for table in self._tables()]
+        starts += [table.operator.windows() for table in self._operators()]
+        return sorted({window for each in starts for window in each})
 
     def closed(self) -> int | None:
         """The start of the last closed window, or None."""
@@ -50,11 +55,13 @@ class TableView:
 
     def closed_before(self) -> int:
         """The results of windows that begin earlier are final."""
-        return min((table.queried_before for table in self._tables() if not table.is_idle), default=_NEVER)
+        times = [table.queried_before for table in self._tables() if not table.is_idle]
+        times += [time for table in self._operators() if (time := table.operator.closed_before()) is not None]
+        return min(times, default=_NEVER)
 
     def partitions(self) -> list[int]:
         """The partitions assigned to this process."""
-        return sorted(table.partition for table in self._tables())
+        return sorted([*(table.partition for table in self._tables()), *(each.partition for each in self._operators())])
 
     def get(self, *group: Any, window: int | None = None) -> Row | None:
         """The row of a group, or None. `window` is a window's start; by default the latest window."""
@@ -62,7 +69,7 @@ class TableView:
         for table in self._tables():
             if (found := table.queried.find(start, group)).height:
                 return _readable(table.aggregator.finish(found).row(0, named=True), table)
-        return None
+        return next((row for each in self._operators() if (row := each.get(group, start)) is not None), None)
 
     def rows(self, window: int | None = None, *, by: str = "", first: int = 100, ascending: bool = False) -> list[Row]:
         """The `first` rows of a window, or of a table without windows, in descending order of column `by`.
@@ -71,18 +78,30 @@ class TableView:
         """
         start = self._latest() if window is None else window
         found: list[Row] = []
+        for rows in self._candidates(start, by, first, ascending):
+            found += rows
+            if by and found:
+                if by not in found[0]:
+                    raise ValueError(f"{self._name} has no column {by!r}; it has {', '.join(found[0])}")
+                _sort(found, by, ascending)
+            del found[first:]
+        return found
+
+    def _candidates(self, start: int, by: str, first: int, ascending: bool) -> Iterator[list[Row]]:
+        for each in self._operators():
+            rows = each.rows(start) if by else islice(each.rows(start), first)
+            while page := list(islice(rows, MAX_ROWS)):
+                yield page
         for table in self._tables():
             for parts in table.queried.slices(start) if by else [table.queried.between(start, (), (), first)]:
                 frame = table.aggregator.finish(parts)
-                if by in frame.columns:  # a table may have millions of rows: convert only the first
+                # A table may have millions of rows: convert only the first.
+                if by in frame.columns and not frame[by].dtype.is_object():
                     frame = frame.sort(by, descending=not ascending, nulls_last=True, maintain_order=True).head(first)
-                found += [_readable(row, table) for row in frame.to_dicts()]
-                if by and found:
-                    if by not in found[0]:
-                        raise ValueError(f"{self._name} has no column {by!r}; it has {', '.join(found[0])}")
-                    _sort(found, by, ascending)
-                del found[first:]
-        return found
+                yield [_readable(row, table) for row in frame.to_dicts()]
+
+    def _operators(self) -> list[OperatorTable]:
+        return operator_tables(self._engine(), self._name)
 
     def _latest(self) -> int:
         return max(self.windows(), default=0)
@@ -116,14 +135,14 @@ def http_routes(
     def status(request: RestRequest) -> Any:
         plan = running().plan
         require_group(request, plan.app)
-        return {"app": plan.app, "tables": list(plan.tables), "dropped": dict(running().dropped)}
+        return {"app": plan.app, "tables": list(queried_tables(plan)), "dropped": dict(running().dropped)}
 
     def health(_request: RestRequest) -> Any:
         running()
         return {"status": "healthy"}
 
     def query(request: RestRequest) -> TableQuery:
-        name, tables = request.path["name"], running().plan.tables
+        name, tables = request.path["name"], queried_tables(running().plan)
         if name not in tables:
             changelogs = request.caller.allowed_topics(AclOperation.READ, [each.changelog for each in tables.values()])
             readable = [each for each in tables if tables[each].changelog in changelogs]
@@ -166,9 +185,9 @@ class TableQuery:
 
     def __init__(self, engine: StreamEngine, name: str, peers: QueryPeers | None) -> None:
         self._view = TableView(lambda: engine, name)
-        self._plan = engine.plan.tables[name]
+        self._plan = queried_tables(engine.plan)[name]
         self.changelog = self._plan.changelog
-        self._topic = self._plan.repartition or self._plan.source
+        self._topic = self._plan.topic
         self._partitions = engine.partitions[self._topic]
         self._peers = peers
 
@@ -185,18 +204,18 @@ class TableQuery:
         return {"window_start": start if windows else None, "windows": windows, "rows": named_floats(found[:first])}
 
     def row(self, window: str, key: str) -> Row:
-        group = _key(key, list(self._plan.what.group.kinds.values()))
+        group = _key(key, self._plan.keys)
         start = self._window(window)
         for share in self._shares({"window": str(start), "key": key}, self._partition(group)):
             if share.rows:
                 return dict(named_floats(share.rows[0]))
-        raise RestError(404, f"{self._plan.what.name} has no row {key}{f' in window {start}' if start else ''}")
+        raise RestError(404, f"{self._plan.name} has no row {key}{f' in window {start}' if start else ''}")
 
     def share(self, query: Mapping[str, str]) -> QueryResponse:
         """This process's part of the response to a query from `rows` or `row`."""
         view, window, first = self._view, _start(query.get("window", "0")), _first(query.get("first", "0"))
         if "key" in query:
-            row = view.get(*_key(query["key"], list(self._plan.what.group.kinds.values())), window=window)
+            row = view.get(*_key(query["key"], self._plan.keys), window=window)
             found = [] if row is None else [row]
         else:
             try:
@@ -204,13 +223,13 @@ class TableQuery:
             except ValueError as error:
                 raise RestError(400, str(error)) from None
         own = self._peers.own() if self._peers is not None else ""
-        return QueryResponse(own, view.partitions(), view.windows(), view.closed_before(), found)
+        return QueryResponse(own, view.partitions(), view.windows(), view.closed_before(), list(map(_plain, found)))
 
     def _window(self, text: str) -> int:
         """Resolve `latest` (the default), `closed` or a time in ms to a window's start."""
         if text not in ("", "latest", "closed"):
             return _start(text)
-        if self._plan.what.group.window is None and text != "closed":
+        if not self._plan.has_windows and text != "closed":
             return 0
         shares = self._shares({})
         windows = {window for share in shares for window in share.windows}
@@ -225,7 +244,7 @@ class TableQuery:
     def _partition(self, group: Sequence[Any]) -> int | None:
         """The partition of a group, or None if it cannot be computed from the key."""
         is_exact = all(isinstance(each, str | int) for each in group)  # other values may be written in several ways
-        key = key_of(group) if self._plan.repartition and is_exact else b""
+        key = key_of(group) if self._plan.is_by_key and is_exact else b""
         return partition_of(key, self._partitions) if key else None
 
     def _shares(self, asked: Mapping[str, str], partition: int | None = None) -> list[QueryResponse]:
@@ -234,11 +253,11 @@ class TableQuery:
         shares = [self.share(asked)]
         missing = wanted.difference(shares[0].partitions)
         if missing and self._peers is not None:
-            shares += self._peers.shares(self._topic, missing, local_query_path(self._plan.what.name, asked))
+            shares += self._peers.shares(self._topic, missing, local_query_path(self._plan.name, asked))
         found = sorted(each for share in shares for each in share.partitions if each in wanted)
         if found != sorted(wanted):
             moving = sorted(each for each in wanted if found.count(each) != 1)
-            name = self._plan.what.name
+            name = self._plan.name
             raise RestError(503, f"partitions {moving} of {name} are being rebalanced; retry in a moment")
         return sorted(shares, key=lambda share: share.partitions)
 
@@ -261,8 +280,16 @@ def stream_metrics(engine: Callable[[], StreamEngine | None], program: str) -> G
     return metrics
 
 
+def _plain(row: Row) -> Row:
+    """With the records in it, such as those of `top`, as dicts."""
+    return msgspec.to_builtins(row, builtin_types=(bytes, datetime, date, Decimal), enc_hook=write_external)  # type: ignore[no-any-return]
+
+
 def _sort(rows: list[Row], by: str, ascending: bool) -> None:
-    rows.sort(key=lambda row: ((row[by] is None) == ascending, row[by]), reverse=not ascending)
+    try:
+        rows.sort(key=lambda row: ((row.get(by) is None) == ascending, row.get(by)), reverse=not ascending)
+    except TypeError:
+        raise ValueError(f"the values of column {by!r} have no order") from None
 
 
 def _start(text: str) -> int:

@@ -123,6 +123,7 @@ def plain(value):
 
 
 @pytest.mark.parametrize("seed", range(amount("aggregate_seeds", test=1, prove=30)))
+@pytest.mark.slow
 @pytest.mark.parametrize("functions", [BOUNDED, BOUNDED | GROWING], ids=["partial", "stored"])
 @pytest.mark.parametrize("is_windowed", [False, True])
 def test_aggregates_of_a_stream(functions, is_windowed, seed):
@@ -192,6 +193,7 @@ def test_a_chain_of_three_tables(seed):
 
 
 @pytest.mark.parametrize("seed", range(amount("aggregate_seeds", test=2, prove=40)))
+@pytest.mark.slow
 def test_window_results_are_grouped_again_while_they_are_corrected(seed):
     random_, app = random.Random(seed), App("app")
     bids = app.stream("bids", value=Bid, timestamp="at").filter(col("item") >= 0)
