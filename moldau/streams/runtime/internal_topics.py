@@ -123,5 +123,7 @@ def ensure_topic(cluster: Admin, topic: str, partitions: int, configs: dict[str,
     except KafkaException as error:
         if error.args[0].code() != ErrorCode.TOPIC_ALREADY_EXISTS:
             raise
-        return _partitions(cluster, topic)
+        # Another process has just created it, and the brokers may not know it yet.
+        (found,) = cluster.new_topics([topic])
+        return len(found.partitions)
     return partitions

@@ -12,7 +12,7 @@ from moldau.client.config import Connection
 from moldau.streams import App, StateMismatch, count
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.errors import MissingSourceTopic, NotCopartitioned
-from moldau.streams.runtime.internal_topics import prepare_topics, reset
+from moldau.streams.runtime.internal_topics import ensure_topic, prepare_topics, reset
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.wire.topic_admin import make_topic
 
@@ -66,3 +66,14 @@ def test_who_moves_in_a_join_goes_to_as_many_partitions_as_the_other_side_has(tm
             assert prepare_topics(cluster, plan) == expected
             assert reset(cluster, plan) == [topic for topic in (moved, copied) if topic in expected]
         assert cluster.topics(["users", "views"])  # a reset leaves what is the user's
+
+
+def test_a_topic_that_another_process_has_just_created_is_awaited(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with InProcessBroker(tmp_path) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        make_topic(address, "new", 3)
+        cluster = Admin(Connection.build(address, ""))
+        monkeypatch.setattr(cluster, "has_topic", lambda _: False)  # as a broker whose metadata lags
+        assert ensure_topic(cluster, "new", 1, {}) == 3
