@@ -20,7 +20,7 @@ from moldau.streams.engine.row_expiry import RowExpiry
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.engine.window_assignment import assign_panes, first_pane, pane_start
 from moldau.streams.engine.window_view import window_view
-from moldau.streams.errors import StateMismatch
+from moldau.streams.errors import SpillCorrupt, SpillFailed, StateMismatch
 from moldau.streams.state.aggregate_store import AggregateStore
 from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.closed_windows import ClosedWindow, ClosedWindows
@@ -322,6 +322,8 @@ class TablePartition:
         """A reduce may raise and a sum may overflow: bisect to find the failing part."""
         try:
             changed = self.state.merge(parts.select(self.aggregator.columns))
+        except (SpillCorrupt, SpillFailed):
+            raise
         except Exception as error:  # noqa: BLE001 - a user's function may raise anything
             if parts.height == 1:
                 self._reject(parts.row(0, named=True), error)

@@ -13,6 +13,7 @@ from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition
 from moldau.client.model import EARLIEST, LATEST
 from moldau.client.pipeline.reports import RestoreProgress
 from moldau.core.protocol.batch import RecordBatch
+from moldau.streams.columnar.records import columns
 from moldau.streams.state.changelog import Changelog, Pair, TimedPairs
 from moldau.streams.state.snapshot_manager import ChangelogExtent, Partition, StateSnapshotManager
 
@@ -20,6 +21,7 @@ logger = logging.getLogger("moldau.streams")
 
 _READ_S = 0.02
 _BATCH_RECORDS = 1 << 15
+_BULK_RECORDS = 2048  # fewer are not worth loading the kernels
 _BATCH_BYTES = 8 << 20
 _BAR_INTERVAL_S, _LOG_INTERVAL_S = 0.2, 5.0
 _BAR_WIDTH = 30
@@ -103,9 +105,8 @@ class StateRestorer:
         while self._reader.forget_finished({log: end}):
             self._poll()
             for piece in (piece for part in self._reader.read(_READ_S) for piece in pieces(part, _BATCH_RECORDS // 8)):
-                records = list(piece.records())
-                pairs = [(record.key, record.value) for record in records]
-                times += [record.timestamp for record in records]
+                pairs, timestamps = _decoded(piece)
+                times += timestamps
                 batch += pairs
                 size += sum(len(value) for _, value in pairs if value)
                 if len(batch) >= _BATCH_RECORDS or size >= _BATCH_BYTES:
@@ -136,6 +137,14 @@ class StateRestorer:
 
 def _without_times(batches: Callable[[], Iterator[TimedPairs]]) -> Iterator[Sequence[Pair]]:
     return (pairs for pairs, _ in batches())
+
+
+def _decoded(part: FetchedPartition) -> TimedPairs:
+    if sum(batch.count for batch in part.batches) < _BULK_RECORDS:
+        records = list(part.records())
+        return [(record.key, record.value) for record in records], [record.timestamp for record in records]
+    bulk = columns(part)
+    return list(zip(bulk.keys.to_list(), bulk.values, strict=True)), bulk.timestamps.tolist()
 
 
 def pieces(part: FetchedPartition, most: int) -> Iterator[FetchedPartition]:

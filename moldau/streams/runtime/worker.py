@@ -79,6 +79,7 @@ _GRACE_S = 1.0  # lets the client's own, more informative timeout fire first
 _READ_S = 0.02
 _ONCE_IDLE_S = 1.0  # records in internal topics arrive within this time
 _PIECE_RECORDS = 1 << 16  # fed at once; between pieces a commit may be due
+_TIGHT_RECORDS = 1 << 14  # per piece and per transaction while memory is tight
 _PIECE_S = 0.3  # target time per piece if user functions run: several times a commit's duration
 _FIRST_PIECE, _LARGEST_PIECE = 1, 4096  # records; a function may become slow at any time
 _SLOW_PIECE_S = 1.0  # a piece that took longer may have made its transaction time out
@@ -409,7 +410,7 @@ class WorkerSession:
                     self._begin()
                 self._global_tables.read()
                 self._read()
-                if self._owns_partitions and time.monotonic() >= due:
+                if self._owns_partitions and (time.monotonic() >= due or self._is_full()):
                     is_busy = self._commit() or self._waiting or self._parts or self._reader.drained() < self._open
                     is_busy = is_busy or engine.has_more_work or self._barrier.positions
                     self._pause(engine.backlogged())
@@ -426,6 +427,10 @@ class WorkerSession:
             clean = True
         finally:
             self._end(clean=clean)
+
+    def _is_full(self) -> bool:
+        """Whether to commit early, because the changes of a transaction cannot spill."""
+        return self._engine.memory.is_tight and 2 * (self._engine.fed.total() - self.fed.total()) >= _TIGHT_RECORDS
 
     def _poll_group(self) -> None:
         """Poll the consumer, which runs rebalances. Errors other than a denial pass, or fail a later request."""
@@ -447,8 +452,9 @@ class WorkerSession:
             self._waiting = {place: at for place, at in self._waiting.items() if place not in ready}
         if not self._parts:
             try:
+                most = _TIGHT_RECORDS if self._engine.memory.is_tight else _PIECE_RECORDS
                 parts = self._barrier.passed(self._reader.read(_READ_S))
-                self._parts.extend(piece for part in parts for piece in pieces(part, _PIECE_RECORDS))
+                self._parts.extend(piece for part in parts for piece in pieces(part, most))
             except OffsetOutOfRange as gone:
                 ((key, first),) = self._reader.offsets([gone.key], EARLIEST).items()
                 logger.warning(

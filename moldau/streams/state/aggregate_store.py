@@ -76,7 +76,7 @@ class AggregateView:
         low, high = self._key(start), self._key(stop)
         if low is None or high is None or max(len(start), len(stop)) > len(names):
             raise ValueError(f"the bounds of a range must be values of {', '.join(names)}")
-        if (layers := self._windows.get(window)) is None:
+        if (layers := self._windows.get(window)) is None or not most:
             return self._empty
         below = _less(high) if stop else pl.lit(True)
         wanted = below & ~_less(low)

@@ -1,7 +1,7 @@
 """The memory budget that all stores of a process share, and the directory into which they spill.
 
-Stores spill only between transactions and while they are restored. So the disk never holds uncommitted state, and the
-changes of one transaction come on top of the budget.
+Stores spill only between transactions and while they are restored. So the disk never holds uncommitted state. A
+part of the budget is reserved for the changes of one transaction and for RocksDB's cache.
 """
 
 from __future__ import annotations
@@ -23,6 +23,8 @@ from moldau.streams.state.disk_store import DiskStore
 logger = logging.getLogger("moldau.streams")
 
 MEMORY_BYTES = 1 << 30
+_RESERVED_BYTES = 64 << 20
+_TRANSACTION_BYTES = 128 << 20  # what the changes of a whole commit interval may need
 
 
 class Spillable(Protocol):
@@ -42,17 +44,24 @@ class MemoryBudget:
 
     def __init__(self, limit_bytes: int = MEMORY_BYTES, directory: str = "") -> None:
         self.limit_bytes = limit_bytes
+        self._room = limit_bytes - min(_RESERVED_BYTES, limit_bytes // 2)
         self._directory = directory
         self._own = ""  # this budget's directory in it
         self._numbers = count()
         self._stores: dict[Spillable, None] = {}
         self._disks: dict[Spillable, DiskStore] = {}
+        self._is_tight = limit_bytes < _TRANSACTION_BYTES
         self._failure: Exception | None = None
         self._remove: weakref.finalize | None = None  # type: ignore[type-arg]
 
     @property
     def used_bytes(self) -> int:
         return sum(store.memory_bytes for store in list(self._stores))
+
+    @property
+    def is_tight(self) -> bool:
+        """Whether a large transaction could exceed the budget."""
+        return self._is_tight
 
     def add(self, store: Spillable) -> None:
         self._stores[store] = None
@@ -85,10 +94,12 @@ class MemoryBudget:
         """Spill the largest stores until the others fit. Raises SpillFailed, SpillCorrupt and MissingExtra."""
         for gone in self._disks.keys() - self._stores.keys():
             self._disks.pop(gone).close()
-        if self.used_bytes > self.limit_bytes:
+        used = self.used_bytes
+        self._is_tight = bool(self._disks) or used + _TRANSACTION_BYTES > self.limit_bytes
+        if used > self._room:
             for store in sorted(self._stores, key=lambda each: each.memory_bytes, reverse=True):
                 store.spill()
-                if self.used_bytes <= self.limit_bytes:
+                if self.used_bytes <= self._room:
                     return
 
     def open_disk(self, store: Spillable, copied: str = "") -> DiskStore:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import os
+import shutil
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
@@ -151,14 +152,18 @@ class StateSnapshotManager:
         try:
             self._make_directory(self._directory)
             while wanted:
-                header, snapshot = wanted.pop(0)  # a store may have spilled these rows meanwhile: free them soon
+                header, snapshot = wanted[-1]
                 path = path_of(self._directory, header.topic, header.partition)
                 save(self._files, path, header, snapshot.frames())
                 self._saved[header.topic, header.partition] = snapshot.offset, now_ms
                 remove_snapshot_directories(self._directory, of=path, keep=header.spilled)
+                wanted.pop()  # the store may have spilled these rows meanwhile: free them now
             clean(self._directory, self._files, now_ms)
         except OSError as error:
             logger.warning("cannot write snapshots to %s: %s", self._directory, error)
+            for header, _ in wanted:
+                if header.spilled:  # its links would keep a full disk full
+                    shutil.rmtree(os.path.join(self._directory, header.spilled), ignore_errors=True)
         self._due_ms = max(self._due_ms, now_ms + _MIN_PAUSE_FACTOR * (self._now_ms() - now_ms))
 
     def _too_old(self, header: SnapshotFileHeader) -> str:

@@ -83,10 +83,10 @@ def clean(directory: str, files: Files, now_ms: int) -> None:
         path = os.path.join(directory, name)
         kept_ms = _TEMPORARY_MS if name.endswith(TEMPORARY) else MAX_SNAPSHOT_AGE_MS
         with suppress(FileNotFoundError):  # other processes of the program clean too
-            if _is_ours(name) and now_ms - files.modified_ms(path) > kept_ms:
+            if _is_spilled(name) and now_ms - files.modified_ms(path) > MAX_SNAPSHOT_AGE_MS:
+                shutil.rmtree(path, ignore_errors=True)
+            elif _is_ours(name) and now_ms - files.modified_ms(path) > kept_ms:
                 files.unlink(path)
-                if name.endswith(_SUFFIX):
-                    remove_snapshot_directories(directory, of=path)
     remove_abandoned_spills(directory)
 
 

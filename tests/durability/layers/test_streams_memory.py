@@ -18,6 +18,9 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Producer
 
+from moldau.client.consumer.bulk_reader import FetchedPartition
+from moldau.core.protocol.batch import Record, RecordBatch, build_batch
+from moldau.streams.columnar.records import columns
 from tests.conftest import Result
 from tests.support.brokers.broker_under_test import chosen
 from tests.support.scale import amount
@@ -27,7 +30,8 @@ pytestmark = [pytest.mark.prove, pytest.mark.timeout(3600)]
 
 PARTITIONS = 2
 OVERHEAD_MB = 300
-KEY_BYTES = 50  # of one key's state in memory, at least
+SMALLEST_BUDGET_MB = 64  # for which the overhead is promised
+KEY_BYTES = 64  # of a key in memory: its text 15, a pointer to that 16, three numbers 24, and the index
 
 # For each number on its input, it prints that key's total, or null, and the lookup's duration and CPU time.
 PROGRAM = """
@@ -105,7 +109,7 @@ def run(arguments: list[str], log: Path, keys: int, last: list[int]) -> dict[str
         try:
             while "assigned" not in log.read_text() or any(lookup(number)[0] is None for number in last):
                 assert process.poll() is None, log.read_text()
-                time.sleep(0.5)
+                time.sleep(1)
             ticks = Path(f"/proc/{process.pid}/stat").read_text().split()[13:15]
             wanted = random.Random(0).sample(range(keys), 500)
             totals, seconds, cpu_seconds = zip(*map(lookup, wanted), strict=True)
@@ -124,12 +128,16 @@ def run(arguments: list[str], log: Path, keys: int, last: list[int]) -> dict[str
 
 
 @pytest.mark.parametrize(
-    ("kind", "share"), [("aggregate", 0.1), ("aggregate", 2), ("processor", 0.1)], ids=["spilled", "large", "processor"]
+    ("kind", "share"),
+    [("aggregate", 0.1), ("aggregate", 1.6), ("processor", 0.1)],
+    ids=["spilled", "large", "processor"],
 )
 def test_memory_stays_within_the_budget(kind: str, share: float, tmp_path: Path, result: Result) -> None:
     keys = amount("state_keys", test=1_000_000, prove=10_000_000)
     budget, state, log = int(keys * KEY_BYTES * share), tmp_path / "state", tmp_path / "program.log"
     figures = {}
+    # Compile the kernels into their cache: the first run after an installation needs more memory.
+    columns(FetchedPartition("amounts", 0, 0, 1, [RecordBatch(build_batch([Record(0, 0, b"", b"")]))], 1))
     with chosen(tmp_path / "broker", {}) as broker:
         make_topic(broker.bootstrap, "amounts", PARTITIONS)
         last = produce(broker.bootstrap, keys)
@@ -142,5 +150,5 @@ def test_memory_stays_within_the_budget(kind: str, share: float, tmp_path: Path,
                 assert f"from {PARTITIONS} snapshots" in log.read_text()
     result(keys=keys, budget=budget, **figures)
     for each in figures.values():
-        assert each["peak_mb"] <= budget / 1e6 + OVERHEAD_MB
+        assert each["peak_mb"] <= max(budget / 1e6, SMALLEST_BUDGET_MB) + OVERHEAD_MB
         assert each["lookup_p99_cpu_ms"] < 5

@@ -35,6 +35,7 @@ from moldau.streams import App, sum
 
 logging.basicConfig(level=logging.INFO)
 settings = {"state.dir": sys.argv[2], "moldau.snapshot.interval.ms": "50", "session.timeout.ms": "6000"}
+settings["moldau.state.memory.bytes"] = sys.argv[3]
 app = App("large", bootstrap_servers=sys.argv[1], settings=settings)
 app.stream("amounts", value=int).group_by_key().aggregate("sums", total=sum("value")).to("sums")
 app.run(http="")
@@ -61,7 +62,8 @@ class Sums:
         self._reader.close()
 
 
-def test_large_state_survives_kill_9_and_comes_back_from_snapshots(tmp_path: Path, result: Result) -> None:
+@pytest.mark.parametrize("budget", [1 << 30, pytest.param(1 << 20, marks=pytest.mark.prove)], ids=["memory", "spilled"])
+def test_large_state_survives_kill_9_and_comes_back_from_snapshots(budget: int, tmp_path: Path, result: Result) -> None:
     groups = amount("stream_groups", test=60_000, prove=1_000_000)
     kills = amount("streams_state_kills", test=2, prove=50)
     seed = random.randrange(1 << 32)
@@ -86,7 +88,7 @@ def test_large_state_survives_kill_9_and_comes_back_from_snapshots(tmp_path: Pat
         add(list(expected))
         for kill in range(kills + 1):
             with log.open("ab") as output:
-                command = [sys.executable, "-c", PROGRAM, broker.bootstrap, str(state)]
+                command = [sys.executable, "-c", PROGRAM, broker.bootstrap, str(state), str(budget)]
                 process = subprocess.Popen(command, stderr=output)
             try:
                 sums.until(
@@ -103,6 +105,7 @@ def test_large_state_survives_kill_9_and_comes_back_from_snapshots(tmp_path: Pat
                 process.kill()
                 process.wait()
         sums.close()
+    assert len(list(state.rglob("*.spill"))) == (budget < 1 << 30)  # only the last process's is left
     starts = begun(log)
     result(groups=groups, kills=kills, read=max(read for _, read in starts))
     assert len(starts) == kills + 1, log.read_text()

@@ -19,9 +19,11 @@ from moldau.core.base.files import OsFiles
 from moldau.streams import App, Context, TestDriver, count, hopping, sum
 from moldau.streams.engine import window_view
 from moldau.streams.engine.engine import StreamEngine
+from moldau.streams.engine.partial_aggregates import Aggregator
 from moldau.streams.errors import SpillCorrupt, SpillFailed, StoreClosed
 from moldau.streams.runtime.state_restorer import RestoreDisplay, RestoreInterrupted
 from moldau.streams.state import state_dir
+from moldau.streams.state.aggregate_store import AggregateStore
 from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.disk_store import DiskStore
 from moldau.streams.state.keyed_store import KeyedStore
@@ -177,6 +179,37 @@ def test_a_full_disk_is_a_clear_error(tmp_path: Path) -> None:
     with pytest.raises(SpillFailed, match=f"{tmp_path}.*No space left.*state.dir"):
         spilled.save(b"b")
     spilled.budget.close()
+
+
+def test_a_snapshot_that_cannot_be_written_leaves_no_links(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*_: object) -> None:
+        raise OSError("No space left on device")
+
+    monkeypatch.setattr(OsFiles, "pwrite", fail)
+    spilled = Spilled(tmp_path)
+    spilled.save(b"a")
+    spilled.budget.close()
+    assert not list(tmp_path.iterdir())
+
+
+def test_the_stored_keys_and_values_stay_readable(tmp_path: Path) -> None:
+    at_5, window = bytes.fromhex("8000000000000005"), bytes.fromhex("8000000000000000")
+    store = KeyedStore()
+    store.restore(
+        [(b"m", b""), (b"ka", b"x" * (1 << 19)), (b"p\0\0\0\1a", b"y"), (b"ea", at_5 * 2), (b"x" + at_5 + b"a", b"")]
+    )
+    assert store.expire(4) == []
+    assert store.expire(5) == [(b"a", b"x" * (1 << 19) + b"y")]
+    app, budget = App("test"), MemoryBudget(0, str(tmp_path))
+    app.stream("words", value=str).group_by_key().aggregate("counts", n=count())
+    aggregator = Aggregator(app.plan().tables["counts"].what)
+    disk = budget.open_disk(AggregateStore(aggregator))
+    disk.write([(b"r" + window + b"a\0\0", b"\0\0\0\4\x92\0\xa1a\x91\7"), (b"w" + window, b"17")])
+    disk.link(str(tmp_path / "saved"))
+    table = AggregateStore(aggregator, budget)
+    table.restore_spilled(str(tmp_path / "saved"))
+    assert (table.find(0, ["a"]).rows(), table.size(0)) == ([("a", 0, 7)], 17)
+    budget.close()
 
 
 def test_a_disk_error_is_not_skipped_as_a_failed_record(monkeypatch: pytest.MonkeyPatch) -> None:
