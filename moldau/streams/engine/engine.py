@@ -122,12 +122,11 @@ class StreamEngine:
 
         Raises StateMismatch, and what reading `logs` raises; then the task is closed.
         """
-        with self.memory.discarding_on_error():
-            try:
-                self._open(topic, partition, times, logs)
-            except BaseException:
-                self.close(topic, partition)
-                raise
+        try:
+            self._open(topic, partition, times, logs)
+        except BaseException:
+            self.close(topic, partition)
+            raise
 
     def _open(self, topic: str, partition: int, times: str, logs: Logs) -> None:
         if topic in self._merges:

@@ -60,7 +60,11 @@ class OperatorTask:
         self._write = write
         self._serdes = [ValueSerde(plan.inputs[index].step.value) for index in sorted(plan.inputs)]
         self.offset = log.end  # the store includes at least the changelog's records before this offset
-        self._kept = self._restore(log)  # the last checkpoint in the changelog
+        try:
+            self._kept = self._restore(log)  # the last checkpoint in the changelog
+        except BaseException:
+            self.store.close()  # the engine does not have this task yet
+            raise
         stored = shuffle_format.decode_checkpoint(self._kept) if self._kept else OperatorCheckpoint("", UNKNOWN)
         if stored.shape not in ("", plan.what.shape):
             raise StateMismatch(plan.what.name, f"it holds {stored.shape}, and the program {plan.what.shape}")

@@ -11,8 +11,6 @@ import os
 import shutil
 import tempfile
 import weakref
-from collections.abc import Iterator
-from contextlib import contextmanager
 from itertools import count
 from typing import Protocol
 
@@ -69,17 +67,6 @@ class MemoryBudget:
     def remove(self, store: Spillable) -> None:
         """Its files are deleted by the next `enforce`, because this runs in rebalance callbacks."""
         self._stores.pop(store, None)
-
-    @contextmanager
-    def discarding_on_error(self) -> Iterator[None]:
-        """Remove the stores that a block adds if it raises, because they may have no owner yet."""
-        earlier = set(self._stores)
-        try:
-            yield
-        except BaseException:
-            for store in self._stores.keys() - earlier:
-                self.remove(store)
-            raise
 
     def committed(self) -> None:
         for store in self._stores:
