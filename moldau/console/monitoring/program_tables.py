@@ -52,6 +52,7 @@ class TableRows:
     columns: Sequence[TableColumn] = ()
     rows: Sequence[Sequence[TableCell]] = ()
     windows: Sequence[int] = ()
+    window_end: int | None = None
     window: int | None = None
     notice: str = ""
 
@@ -98,6 +99,8 @@ def read_table(context: PageContext, url: str, program: ProgramReport, table: Ta
     except (PartRejected, PartUnreachable) as error:
         is_no_row = isinstance(error, PartRejected) and error.status == 404 and found.key
         return found if is_no_row else replace(found, notice=str(error))
+    end = rows[0].get("window_end") if rows else None  # calendar windows differ in length
+    found = replace(found, window_end=end if isinstance(end, int) else None)
     rows = [_masked(row, table, masks) for row in rows]
     names = [
         name for name in (rows[0] if rows else table.columns) if name not in _WINDOW_COLUMNS or not table.window_ms

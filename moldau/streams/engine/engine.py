@@ -298,6 +298,7 @@ class StreamEngine:
             flow.commit,
             memory=self.memory,
             retracts=retracts,
+            once=self.clock.once,
         )
         self.tables[plan.what.name, partition] = table
         return table

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping
 
 import msgspec
@@ -57,13 +58,15 @@ class TablePartition:
         advanced: Callable[[TimeProgress, int], None] = lambda _progress, _now_ms: None,
         *,
         retracts: bool = False,
+        once: bool = False,
         memory: MemoryBudget | None = None,
     ) -> None:
         """`advanced` gets the progress of the results at the end of each commit, and the time.
 
-        `retracts`: a result that replaces another follows that one's UPDATE_BEFORE.
+        `retracts`: a result that replaces another follows that one's UPDATE_BEFORE. `once`: as of `EngineClock`.
         """
         self._retracts = retracts
+        self._once = once
         self._advanced = advanced
         self.aggregator = aggregator
         self._group = aggregator.what.group
@@ -175,7 +178,7 @@ class TablePartition:
         self.now_ms = now_ms
         parts, self._new = self._new, []
         if self._group.window is not None and self._group.window.by_clock:
-            parts, progress = self._by_clock(parts)
+            parts, progress = self._by_clock(parts, progress)
         self.is_idle = progress.idle and progress.closing == UNKNOWN
         if self._group.window is not None:
             self._commit_windows(parts, progress)
@@ -201,11 +204,13 @@ class TablePartition:
 
     def _delete(self, rows: pl.DataFrame) -> None:
         self.state.delete(rows)
-        self._forget([], rows)
+        self._forget(rows)
         self._results(_marked(self.aggregator.finish(rows), ChangeKind.DELETE), None)
 
-    def _by_clock(self, parts: list[pl.DataFrame]) -> tuple[list[pl.DataFrame], TimeProgress]:
+    def _by_clock(self, parts: list[pl.DataFrame], source: TimeProgress) -> tuple[list[pl.DataFrame], TimeProgress]:
         """Put the parts into the current windows. A clock that was set back, or another host's, reopens none."""
+        if self._once and not parts:
+            return parts, TimeProgress(ended=source.ended)
         window, final = self._group.fixed_window, self._closings.final_before
         now = max(self.now_ms, window.previous_end(final))
         (pane,), _ = assign_panes(window, 0, np.asarray([now]), np.asarray([now]))
@@ -228,15 +233,21 @@ class TablePartition:
         before = max(final, self._before(progress.closing))
         kept = first_pane(self._group.fixed_window, final - self._group.keep_ms)
         logged = self.state.windows() if final > closings.final_before else []
+        since = self._closing_before  # earlier windows have their result, unless they begin only now
         if parts:
-            self._add_to_windows(self._unexpired(pl.concat(parts)), kept)
-        if parts or before != self._closing_before or final > closings.final_before:
-            self._close(before, final)
+            added = self._unexpired(pl.concat(parts))
+            since = min([since, *(pane_start(self._group.fixed_window, pane) for pane in added[WINDOW].unique())])
+            self._add_to_windows(added, kept)
+        self._close(max(since, closings.final_before), before, final)
         if final > closings.final_before:
-            dropped = self.state.drop(kept)
-            self._forget(closings.finalize(final), dropped.filter(pl.col(WINDOW).is_in(logged)))
+            self._forget_closings(closings.finalize(final))
+            for pane in logged[: bisect_left(logged, kept)]:
+                for rows in self.state.slices(pane):
+                    self._forget(rows)
+            self.state.drop(kept)
         for window in closings.expire(self.now_ms):
-            self._forget([window], self.windows.evict(window))
+            self._forget_closings([window])
+            self._forget(self.windows.evict(window))
         if self._schedule is not None and self._schedule.is_due(self.now_ms):
             self._emit_early(self._schedule.take(), before)
 
@@ -376,12 +387,14 @@ class TablePartition:
         window = [] if self._group.window is None else [WINDOW_START]
         return both.sort([*window, *aggregator.group], maintain_order=True)
 
-    def _close(self, before: int, final: int) -> None:
-        """Write the first results of the windows that begin before a time."""
+    def _close(self, since: int, before: int, final: int) -> None:
+        """Write the first results of the windows that begin in a range of time."""
         closings = self._closings
         self._closing_before = before
         self.closed_before = max(self.closed_before, before)
-        closed = [each for each in self.windows.starts(closings.final_before, before) if each not in closings.revisable]
+        if since >= before:
+            return
+        closed = [each for each in self.windows.starts(since, before) if each not in closings.revisable]
         for rows in map(self._combined, self.windows.rows(closed)):
             early = rows if self._retracts and self._group.early_ms == 0 else None
             self._results(self._updates(early, rows), None)
@@ -394,9 +407,11 @@ class TablePartition:
         self._closings.put(window, closing)
         self._write(self.changelog, *closing_record(window, closing), None, self.partition)
 
-    def _forget(self, closings: list[int], rows: pl.DataFrame) -> None:
+    def _forget_closings(self, closings: list[int]) -> None:
         for window in closings:
             self._write(self.changelog, *closing_record(window, None), None, self.partition)
+
+    def _forget(self, rows: pl.DataFrame) -> None:
         for key in self._format.closed(rows):
             self._write(self.changelog, key, None, None, self.partition)
 

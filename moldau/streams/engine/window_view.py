@@ -6,6 +6,7 @@ which `combine` merges. That is a separate step because it may run a user's func
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from typing import Any
 
@@ -14,12 +15,12 @@ import polars as pl
 
 from moldau.streams.dsl.windows import Hopping
 from moldau.streams.engine.partial_aggregates import WINDOW, Aggregator
-from moldau.streams.engine.stream_time import FUTURE, UNKNOWN
+from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, Timestamps
 from moldau.streams.engine.window_assignment import first_pane, pane_bounds, pane_windows
 from moldau.streams.state.aggregate_store import AggregateStore, AggregateView
 from moldau.streams.state.closed_windows import ClosedWindows
 
-_ROWS_AT_ONCE = 1 << 20
+_ROWS_AT_ONCE = 1 << 18
 _RANGE_ROWS = 1 << 15
 
 
@@ -34,7 +35,12 @@ class WindowView:
 
     def starts(self, since: int = UNKNOWN, before: int = FUTURE) -> list[int]:
         """The windows that have records, in order."""
-        return [start for start in self._store.windows() if since <= start < before]
+        return self._stored(since, before)
+
+    def _stored(self, since: int, before: int) -> list[int]:
+        """A range of the panes. Tens of thousands may be kept for corrections."""
+        panes = self._store.windows()
+        return panes[bisect_left(panes, since) : bisect_left(panes, before)]
 
     def window(self, start: int) -> pl.DataFrame:
         """One row per group."""
@@ -65,7 +71,8 @@ class WindowView:
             yield pl.concat(frames)
 
     def _each(self, starts: Sequence[int]) -> Iterator[pl.DataFrame]:
-        return map(self._store.window, starts)
+        for start in starts:
+            yield from self.slices(start) if self._store.is_spilled(start) else [self.window(start)]
 
     def touched(self, keys: pl.DataFrame, starts: Sequence[int]) -> pl.DataFrame:
         """The rows, in the windows `starts`, of the groups and panes in `keys`."""
@@ -104,13 +111,18 @@ class HoppingView(WindowView):
     def starts(self, since: int = UNKNOWN, before: int = FUTURE) -> list[int]:
         every = self._window.every_ms
         following = -(-max(since, self._closings.final_before - self._keep_ms) // every) * every
-        first, last = pane_bounds(self._window, np.asarray(self._store.windows(), np.int64))
-        is_wanted = (first < before) & (last >= following)
+        first, last = pane_bounds(self._window, self._reaching(following, before))
+        is_wanted = first < before
         found: list[int] = []
         for low, high in sorted(zip(first[is_wanted].tolist(), last[is_wanted].tolist(), strict=True)):
             found += range(max(low, following), min(high + 1, before), every)
             following = max(following, high + every)
         return [start for start in found if self._is_whole(start)]
+
+    def _reaching(self, since: int, before: int) -> Timestamps:
+        """The panes that may belong to a window that starts in a range of time."""
+        bounds = (first_pane(self._window, time) for time in (since, before + self._window.size_ms))
+        return np.asarray(self._stored(*bounds), np.int64)
 
     def _is_whole(self, start: int) -> bool:
         """Whether a window still has all its panes. They outlive it if later windows need them."""
@@ -121,7 +133,7 @@ class HoppingView(WindowView):
     def _panes(self, start: int) -> list[int]:
         if start % self._window.every_ms or not self._is_whole(start):
             return []
-        panes = np.asarray(self._store.windows(), np.int64)
+        panes = self._reaching(start, start + 1)
         first, last = pane_bounds(self._window, panes)
         is_wanted = (first <= start) & (start <= last)
         # In the order of time, which a reduce may depend on: of two panes with one last window, the wider is older.
@@ -131,18 +143,26 @@ class HoppingView(WindowView):
         ]
 
     def window(self, start: int) -> pl.DataFrame:
-        return self.combine(next(self._each([start])))
+        return self.combine(self._as(start, [self._store.window(pane) for pane in self._panes(start)]))
 
     def slices(self, start: int) -> Iterator[pl.DataFrame]:
         """In ranges of groups, because a group's panes must be merged."""
         if not any(map(self._store.is_spilled, self._panes(start))):
             yield self.window(start)
             return
+        yield from map(self.combine, self._ranges(start))
+
+    def _ranges(self, start: int) -> Iterator[pl.DataFrame]:
+        group = self._aggregator.group
         low: Sequence[Any] = ()
-        while (rows := self.between(start, low, (), _RANGE_ROWS + 1)).height > _RANGE_ROWS:
-            yield rows[:-1]
-            low = rows.select(self._aggregator.group).row(-1)
-        yield rows
+        while True:
+            rows = self._as(start, [self._store.range(pane, low, (), _RANGE_ROWS + 1) for pane in self._panes(start)])
+            groups = rows.select(group).unique().sort(group)
+            if groups.height <= _RANGE_ROWS:
+                yield rows
+                return
+            yield rows.join(groups.head(_RANGE_ROWS), on=group, how="semi", maintain_order="left")
+            low = groups.row(_RANGE_ROWS)
 
     def find(self, start: int, group: Sequence[Any]) -> pl.DataFrame:
         return self.combine(self._as(start, [self._store.find(pane, group) for pane in self._panes(start)]))
@@ -154,7 +174,11 @@ class HoppingView(WindowView):
     def _each(self, starts: Sequence[int]) -> Iterator[pl.DataFrame]:
         loaded: dict[int, pl.DataFrame] = {}
         for start in starts:
-            loaded = {pane: loaded[pane] if pane in loaded else self._store.window(pane) for pane in self._panes(start)}
+            panes = self._panes(start)
+            if any(map(self._store.is_spilled, panes)):
+                yield from self._ranges(start)
+                continue
+            loaded = {pane: loaded[pane] if pane in loaded else self._store.window(pane) for pane in panes}
             yield self._as(start, list(loaded.values()))
 
     def _as(self, start: int, panes: list[pl.DataFrame]) -> pl.DataFrame:
@@ -182,12 +206,12 @@ class HoppingView(WindowView):
         return self._aggregator.merge([self._empty, rows]) if rows.height else rows
 
     def size(self, start: int) -> int:
-        own = range(first_pane(self._window, start), first_pane(self._window, start + 1))
-        return sum(self._store.size(pane) for pane in self._store.windows() if pane in own)
+        own = self._stored(first_pane(self._window, start), first_pane(self._window, start + 1))
+        return sum(map(self._store.size, own))
 
     def evict(self, start: int) -> pl.DataFrame:
         frames = [self._empty]
-        for pane in self._store.windows():
+        for pane in self._reaching(start, start + 1).tolist():
             windows = pane_windows(self._window, pane)
             if start in windows and not any(map(self._is_whole, reversed(windows))):
                 frames.append(self._remove(pane))

@@ -152,11 +152,10 @@ class AggregateStore(AggregateView):
             if layers.is_empty():
                 self._pop(window)
 
-    def drop(self, before: int) -> pl.DataFrame:
-        """Remove the windows that start before a time, and return their rows."""
-        gone = sorted(window for window in self._windows if window < before)
-        frames = [self._pop(window).all() for window in gone]
-        return pl.concat(frames) if frames else self._empty
+    def drop(self, before: int) -> None:
+        """Remove the windows that start before a time."""
+        for window in [window for window in self._windows if window < before]:
+            self._pop(window)
 
     def remove(self, window: int) -> pl.DataFrame:
         """Remove one window and return its rows."""

@@ -8,6 +8,8 @@ import msgspec
 import pytest
 
 from moldau.streams import App, TaskFailed, TestDriver, calendar, count, hopping, sum, tumbling
+from moldau.streams.engine import window_view
+from moldau.streams.state.aggregate_store import AggregateView
 from tests.support.scale import amount
 
 NOW = 1_700_000_000_000
@@ -142,6 +144,19 @@ def test_many_groups_travel_in_chunks_to_the_partitions_of_their_keys():
         driver.send("bids", Bid(item, 15))
     driver.advance(timedelta(minutes=1))
     assert Counter(results(driver)) == {(0, 2): 9, (10, 2): 9, (0, 1): 293, (10, 1): 293}
+
+
+def test_a_window_that_is_on_disk_closes_in_ranges_of_groups(monkeypatch):
+    monkeypatch.setattr(AggregateView, "is_spilled", lambda *_: True)
+    monkeypatch.setattr(window_view, "_RANGE_ROWS", 2)
+    monkeypatch.setattr(window_view, "_ROWS_AT_ONCE", 2)
+    driver = TestDriver(counting(hopping(ms(20), every=ms(10)))[0])
+    for at, items in ((5, "abcdg"), (15, "bdefg")):
+        for item in items:
+            driver.put("bids", Bid(item, at))
+    driver.send("bids", Bid(None, 20))
+    rows = [each.json() for each in driver.read("out")]
+    assert "".join(row["item"] * row["n"] for row in rows if row["window_start"] == 0) == "abbcddefgg"
 
 
 def utc(text):

@@ -35,7 +35,8 @@ from moldau.streams.dsl.windowing import DynamicWindowNode
 from moldau.streams.dsl.windows import DynamicWindow
 from moldau.streams.engine.error_handling import BROKEN, EXPIRED, LATE
 from moldau.streams.engine.partial_aggregates import RECORDS
-from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress, Timestamps
+from moldau.streams.engine.repartition import IDLE_STEP_MS
+from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, ClockMode, TimeProgress, Timestamps
 from moldau.streams.engine.window_assignment import Mask, late_records
 from moldau.streams.errors import StateMismatch
 from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
@@ -108,6 +109,7 @@ class DynamicWindows(ABC):
         self._new: list[pl.DataFrame] = []
         self._results: list[WindowResult] = []
         self._warned_ms = UNKNOWN
+        self._added_ms = UNKNOWN  # the processing time of the last record
 
     @abstractmethod
     def _is_expired(self, times: Timestamps) -> Mask:
@@ -153,7 +155,8 @@ class DynamicWindows(ABC):
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:  # noqa: ARG002 - there is one input
         if self._window.by_clock:
-            now = pl.lit(self._clock_time(self._context.clock.now_ms), pl.Int64)
+            self._added_ms = self._clock_time(self._context.clock.now_ms)
+            now = pl.lit(self._added_ms, pl.Int64)
             frame = frame.with_columns(now.alias(TIME), now.alias(STREAM_TIME))
         self._new.append(frame)
         # A user's function runs at once, so that the worker sees what it costs.
@@ -164,7 +167,8 @@ class DynamicWindows(ABC):
         self._take_new()
         time, group, retention = progress.combined, self._group, self._retention
         if self._window.by_clock:
-            time = TimeProgress(self._clock_time(now_ms), self._clock_time(now_ms))
+            clock_ms = self._added_ms if self._context.clock.once else self._clock_time(now_ms)
+            time = TimeProgress(clock_ms, clock_ms, ended=time.ended)
         passed, until = (each - group.grace_ms - self._END_OFFSET - 1 for each in time[:2])
         delay_ms = 0 if self._window.by_clock else self._final_delay_ms
         if not self._context.has_idleness:  # every result must be final
@@ -182,6 +186,8 @@ class DynamicWindows(ABC):
         for timers in (self._close_timers, self._delete_timers, self._early_timers):
             timers.flush()
         shown = UNKNOWN if time.shown == UNKNOWN else passed - delay_ms
+        if self._window.by_clock and shown != UNKNOWN and self._context.clock.follows is ClockMode.NONE:
+            shown -= shown % IDLE_STEP_MS  # each step is a transaction
         return time._replace(shown=shown, closing=UNKNOWN if time.closing == UNKNOWN else max(shown, until))
 
     def _clock_time(self, now_ms: int) -> int:
