@@ -137,6 +137,11 @@ class Arguments:
         return partial(to_json, hook=write_internal), lambda payloads: list(map(decode, payloads))
 
 
+def _canonical_json(value: Any) -> bytes:
+    """For a value that only its payload identifies: the order of a set differs between processes."""
+    return to_json(msgspec.to_builtins(value, order="deterministic", enc_hook=write_internal))
+
+
 def json_decoder(annotation: Any) -> Callable[[bytes], Any]:
     """The inverse of `to_json`, which writes NaN and the infinities as strings."""
     return msgspec.json.Decoder(annotation, strict=False, dec_hook=read_internal).decode
@@ -157,6 +162,8 @@ class Elements:
         # If only the value itself ranks it, equal values cannot be told apart, and are merely counted.
         self._is_own_rank = bool(by) and list(map(repr, by)) == [repr(aggregate.of)]
         self._is_own_rank &= not aggregate.needs_rows(value)
+        if aggregate.needs_rows(value) and (aggregate.distinct or tiebreak != ARRIVAL):
+            self._encode = _canonical_json
         self._tiebreak = [] if self._is_own_rank or aggregate.distinct else list(tiebreak)
 
     def counts(self, rows: GroupedRows, *, best_only: bool) -> dict[int, Counts]:

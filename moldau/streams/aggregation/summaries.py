@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from functools import reduce
 from typing import Any, Protocol
 
@@ -30,11 +31,11 @@ from moldau.streams.aggregation.elements import (
 )
 from moldau.streams.aggregation.sketches import DDSketch, HyperLogLog
 from moldau.streams.columnar.polars_expressions import DTYPES
-from moldau.streams.columnar.serde import to_json
+from moldau.streams.columnar.serde import Broken, to_json
 from moldau.streams.dsl.aggregates import Aggregate, return_type
 from moldau.streams.dsl.field_annotations import is_plain, without_none
 from moldau.streams.dsl.schema import ValueType, value_type
-from moldau.streams.errors import TaskFailed
+from moldau.streams.errors import StateMismatch, TaskFailed
 
 STATE_BYTES_MAX = 1 << 19  # a state is part of one changelog record; this is half of Kafka's default limit
 
@@ -49,6 +50,15 @@ class Summary(Protocol):
     def merge(self, states: Sequence[bytes]) -> bytes: ...
 
     def result(self, state: bytes | None) -> Any: ...
+
+
+@contextmanager
+def stored_values(table: str) -> Iterator[None]:
+    """Around reading states: raises StateMismatch for a value that the program's type cannot read."""
+    try:
+        yield
+    except (Broken, msgspec.ValidationError) as error:
+        raise StateMismatch(table, f"a stored value has another type: {error}") from None
 
 
 def create_summary(aggregate: Aggregate, value: ValueType) -> Summary:
@@ -168,8 +178,9 @@ class Accumulation:
         return self._stored(reduce(self._accumulator.merge, map(self._decode, states)))
 
     def result(self, state: bytes | None) -> Any:
+        decoded = self._accumulator.create() if state is None else self._decode(state)
         try:
-            return self._accumulator.result(self._accumulator.create() if state is None else self._decode(state))
+            return self._accumulator.result(decoded)
         except Exception as error:
             raise TaskFailed(f"the result of {self._aggregate!r} failed: {type(error).__name__}: {error}") from error
 

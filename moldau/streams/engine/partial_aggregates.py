@@ -23,7 +23,7 @@ from moldau.streams.aggregation.columns import (
     partial_columns,
 )
 from moldau.streams.aggregation.elements import GROUP, SIGN, GroupedRows
-from moldau.streams.aggregation.summaries import create_summary, result_column
+from moldau.streams.aggregation.summaries import create_summary, result_column, stored_values
 from moldau.streams.columnar.batch import KEY, ORIGIN, ROW, STREAM_TIME, TIME, ColumnBatch
 from moldau.streams.columnar.polars_expressions import DTYPES, to_polars
 from moldau.streams.columnar.serde import ValueSerde
@@ -213,7 +213,8 @@ class Aggregator:
         results = [finished_column(name, each) for name, each in what.aggregates.items()]
         finished = parts.sort([WINDOW, *self.group]).select(*self.group, *ends, *results)
         for name, summary in self._summaries.items():
-            values = list(map(summary.result, finished[name].to_list()))
+            with stored_values(what.name):
+                values = list(map(summary.result, finished[name].to_list()))
             finished = finished.with_columns(result_column(name, what.aggregates[name].annotation(what.of), values))
         return finished
 

@@ -10,12 +10,15 @@ from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, TIME, ChangeKind
 from moldau.streams.operators.operator import OperatorContext
 
 _SCHEMA = {KEY: pl.Binary, TIME: pl.Int64, CHANGE: pl.Int8, HEADERS: pl.Binary}
-_INSERT, _UPDATE_BEFORE, _DELETE = int(ChangeKind.INSERT), int(ChangeKind.UPDATE_BEFORE), int(ChangeKind.DELETE)
+_INSERT, _UPDATE_BEFORE = int(ChangeKind.INSERT), int(ChangeKind.UPDATE_BEFORE)
 _BATCH_ROWS = 1 << 16
 
 
 class RowChanges:
-    def __init__(self, context: OperatorContext) -> None:
+    """`removal`: RETRACT where a key does not identify a row, as with windows."""
+
+    def __init__(self, context: OperatorContext, removal: ChangeKind = ChangeKind.DELETE) -> None:
+        self._removal = int(removal)
         self._context = context
         self._records: list[tuple[bytes, int, int, bytes | None]] = []
         self._values: list[Any] = []
@@ -23,7 +26,7 @@ class RowChanges:
     def add(self, key: bytes, time: int, old: Any, new: Any, headers: bytes | None = None) -> None:
         """None stands for no row."""
         if old is not None:
-            self._records.append((key, time, _DELETE if new is None else _UPDATE_BEFORE, headers))
+            self._records.append((key, time, self._removal if new is None else _UPDATE_BEFORE, headers))
             self._values.append(old)
         if new is not None:
             self._records.append((key, time, _INSERT, headers))

@@ -20,8 +20,18 @@ import polars as pl
 
 from moldau.streams.aggregation.elements import GROUP, SIGN, GroupedRows
 from moldau.streams.aggregation.stored_groups import GroupChange, StoredGroups, group_id, key_of_group
+from moldau.streams.aggregation.summaries import stored_values
 from moldau.streams.aggregation.tallies import FINAL_AT, NEVER
-from moldau.streams.columnar.batch import CHANGE, ROW, STREAM_TIME, TIME, ColumnBatch, concat_rows, row_numbers
+from moldau.streams.columnar.batch import (
+    CHANGE,
+    ROW,
+    STREAM_TIME,
+    TIME,
+    ChangeKind,
+    ColumnBatch,
+    concat_rows,
+    row_numbers,
+)
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.windows import Hopping
@@ -51,7 +61,7 @@ class StoredAggregation:
         self._groups = StoredGroups(node, context.store)
         self._committed = CommittedStore(context.store.view)
         self._queried = StoredGroups(node, cast(KeyedStore, self._committed))  # results only read
-        self._results = RowChanges(context)
+        self._results = RowChanges(context, ChangeKind.DELETE if what.group.window is None else ChangeKind.RETRACT)
         self._by = {f"\0by{at}": to_polars(expr, what.of.schema) for at, expr in enumerate(what.group.by.values())}
         self._by = self._by or {"\0by": pl.col(GROUP_KEY).cast(pl.String)}
         self._new: list[tuple[Sender, pl.DataFrame]] = []
@@ -67,6 +77,10 @@ class StoredAggregation:
         self._new.append((sender, frame))
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
+        with stored_values(self._node.name):
+            return self._advance(progress, now_ms)
+
+    def _advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
         window, times = self._group.window, progress.combined
         if window is not None and window.by_clock:
             now = max(now_ms, self._group.fixed_window.previous_end(self._final_before))

@@ -10,7 +10,7 @@ import pydantic
 import pytest
 
 from moldau import streams as s
-from moldau.streams import App, TaskFailed, TestDriver, col
+from moldau.streams import App, StateMismatch, TaskFailed, TestDriver, col
 from moldau.streams.runtime.interactive_queries import TableQuery
 
 SECOND = timedelta(seconds=1)
@@ -131,6 +131,31 @@ def test_regrouped_windows_expire_only_once_they_are_final():
     driver.send("in", Row("a"), at=2000)
     driver.advance(20 * SECOND)
     assert [each.value and each.json()["n"] for each in driver.read("out") if each.key == b"1000"] == [1, 2, None]
+
+
+def test_a_window_that_loses_its_last_row_is_retracted_and_not_deleted_by_key():
+    app = App("app")
+    counts = app.stream("in", value=Row).group_by("group").window(s.tumbling(SECOND)).aggregate("counts", n=s.count())
+    counts.group_by("n").window(s.tumbling(2 * SECOND)).aggregate("sizes", groups=s.count()).to("out")
+    driver = TestDriver(app, now_ms=1000)
+    for _ in range(2):
+        driver.send("in", Row("a"), at=1000)
+        driver.advance(20 * SECOND)
+    results = [(each.json()["n"], "moldau.retraction" in dict(each.headers)) for each in driver.read("out")]
+    assert results == [(1, False), (1, True), (2, False)]
+
+
+@pytest.mark.parametrize("aggregate", [s.last(n=2), s.collect()], ids=repr)
+def test_stored_records_of_another_type_are_rejected(aggregate):
+    apps = App("app"), App("app")
+    for app, value in zip(apps, (Row, msgspec.defstruct("Row", [("group", str), ("n", str)])), strict=True):
+        app.stream("in", value=value).group_by("group").aggregate("t", rows=aggregate)
+    driver = TestDriver(apps[0])
+    driver.send("in", Row("a"))
+    driver._plan = apps[1].plan()
+    driver.restart()
+    with pytest.raises(StateMismatch, match="a stored value has another type"):
+        driver.send("in", {"group": "a", "n": "one"})
 
 
 def test_stored_windows_are_revised_evicted_and_queried():

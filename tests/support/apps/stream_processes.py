@@ -36,7 +36,7 @@ class Outputs:
 
     def read(self) -> None:
         for part in self._reader.read(0.1):
-            rows = (json.loads(record.value or b"") for record in part.records())
+            rows = (json.loads(record.value) for record in part.records() if record.value is not None)
             self.rows[part.topic] += [row for row in rows if "last" not in (row.get("user"), row.get("key"))]
 
     def until(self, done: Callable[[], bool]) -> None:
