@@ -56,9 +56,9 @@ class JoinBound:
         """At any later stream time, every partner of a record would be late."""
         return self.deadline(self.latest(side, time))
 
-    def first_open(self, stream_time: int) -> Any:
+    def first_open(self, stream_time: int) -> int:
         """The earliest time that is not late."""
-        return self._start(stream_time - self.grace_ms)
+        return int(self._start(stream_time - self.grace_ms))
 
     def _start(self, time: Time) -> Any:
         return time if self.size_ms == 1 else time // self.size_ms * self.size_ms

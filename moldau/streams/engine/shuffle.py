@@ -130,8 +130,8 @@ class ShuffleWriter:
             targets[keys.is_null().to_numpy()] = self._partition % self._targets
         counts = np.bincount(targets, minlength=self._targets)
         ordered = frame if counts.max() == frame.height else frame[np.argsort(targets, kind="stable")]
-        row_bytes = max(1, int(frame.estimated_size()) // frame.height)
-        rows = max(1, CHUNK_BYTES * 3 // 4 // row_bytes)
+        offset_bytes = 8 * sum(dtype in (pl.String, pl.Binary) for dtype in frame.dtypes)  # not in the estimate
+        rows = max(1, CHUNK_BYTES * 7 // 8 // (int(frame.estimated_size()) // frame.height + offset_bytes + 1))
         for target, (end, count) in enumerate(zip(np.cumsum(counts).tolist(), counts.tolist(), strict=True)):
             for start in range(end - count, end, rows):
                 self._send_chunk(ordered[start : min(start + rows, end)], target)

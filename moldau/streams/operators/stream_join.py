@@ -28,7 +28,7 @@ from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.errors import StateMismatch
 from moldau.streams.operators.operator import GROUP_KEY, TOPIC, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.state.row_queue import RowQueue
-from moldau.streams.state.sorted_rows import CODE, SEQUENCE, ChunkCache, Numbers, SortedRows, in_order
+from moldau.streams.state.sorted_rows import CODE, SEQUENCE, ChunkCache, Numbers, SortedRows, in_order, row_order
 
 _STATE_KEY = b"s"
 _PLACES = (TOPIC, PARTITION, OFFSET)
@@ -144,14 +144,14 @@ class StreamJoinOperator:
         return frame.select(*names, *(_passed_on(frame) if side == LEFT else ()))
 
     def _insert(self, side: int, frame: pl.DataFrame) -> None:
-        frame, other = in_order(frame), 1 - side
-        if matches := self._partners(side, frame, self._unmatched[other]):
+        order, other = row_order(frame), 1 - side
+        stored = self._stored(side, frame).rechunk()[order]
+        if matches := self._partners(side, stored, self._unmatched[other]):
             matched = self._unmatched[other].remove(matches[1])
             assert matched is not None
             self._retracted.append(self._alone(other, matched))
-        stored = self._stored(side, frame)
-        if matches := self._partners(side, frame, self._rows[other]):
-            self._results.append(self._pairs(side, frame[matches[0]], matches[1]))
+        if matches := self._partners(side, stored, self._rows[other]):
+            self._results.append(self._pairs(side, frame[order[matches[0]]], matches[1]))
         if self._is_outer(side):
             self._candidates[side].append(_without(stored, matches))
         self._rows[side].add(stored)
@@ -349,7 +349,7 @@ class StreamJoinOperator:
         if time == UNKNOWN or self._node.is_eager:
             return time
         first = self._bound.first_open(time)
-        return min([first, *(self._bound.earliest(1 - side, first) for side in _SIDES if self._is_outer(side))])
+        return min([first, *(int(self._bound.earliest(1 - side, first)) for side in _SIDES if self._is_outer(side))])
 
     def _is_outer(self, side: int) -> bool:
         return self._node.sides[side].is_outer

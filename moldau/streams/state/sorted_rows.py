@@ -246,14 +246,17 @@ class SortedRows:
 
 def in_order(frame: pl.DataFrame) -> pl.DataFrame:
     """Sorted by code, then by time."""
-    if frame.height < 2:
-        return frame
+    return frame if frame.height < 2 else frame.rechunk()[row_order(frame)]
+
+
+def row_order(frame: pl.DataFrame) -> Numbers:
+    """The indexes that put a frame, which is not empty, `in_order`."""
     codes, times = frame[CODE].to_numpy(), frame[TIME].to_numpy()
     lowest, first = int(codes.min()), int(times.min())
     span = int(times.max()) - first + 1
     if (int(codes.max()) - lowest + 1) * span < 1 << 63:  # sorting one number is several times as fast
-        return frame[np.argsort((codes - lowest) * span + (times - first))]
-    return frame[np.lexsort((times, codes))]
+        return np.argsort((codes - lowest) * span + (times - first))
+    return np.lexsort((times, codes))
 
 
 def _matches(

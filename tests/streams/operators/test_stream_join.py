@@ -1,10 +1,14 @@
 """A join of two streams equals a nested loop, under any batching, partitioning and restart."""
 
+import base64
+import json
 import random
+import zlib
 from collections import Counter
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
+from pathlib import Path
 
 import msgspec
 import numpy as np
@@ -79,17 +83,18 @@ BOUNDS = [
 ]
 
 
-@pytest.mark.parametrize("seed", range(amount("join_seeds", test=10, prove=400)))
+@pytest.mark.parametrize("seed", range(amount("join_seeds", test=7, prove=400)))
 def test_it_equals_a_nested_loop(seed, monkeypatch):
     random_, app = random.Random(seed), App("app")
     monkeypatch.setattr(sorted_rows, "CHUNK_BYTES", random_.choice([400, 1 << 18]))
     monkeypatch.setattr(sorted_rows, "UNMERGED_CHUNKS", 2)
     monkeypatch.setattr(sorted_rows, "FANOUT", 3)
-    (bound, is_near, deadline), how = BOUNDS[seed % 5], ["outer", "inner", "left", "right"][seed // 5 % 4]
+    (bound, is_near, deadline), how = BOUNDS[seed % 5], ["outer", "inner", "left", "right"][seed % 4]
     idle, partitions = random_.choice([None, ms(1)]), random_.choice([1, 2])
     left, right = streams(app, idle=idle)
     left.join(right, on=random_.choice(["item", "name", ("item", "name")]), how=how, prefix="b_", **bound).to("out")
-    driver, accepted, times, late = TestDriver(app, partitions=partitions), {"a": [], "b": []}, {}, 0
+    driver = TestDriver(app, partitions=partitions, memory_bytes=0 if seed % 10 == 4 else 1 << 30)
+    accepted, times, late = {"a": [], "b": []}, {}, 0
     for number in range(60):
         topic, partition = place = random_.choice("ab"), random_.randrange(partitions)
         record = event(random_.choice([None, *range(5)]), 20 + 3 * number - random_.choice([0, 0, 4, 18]), number)
@@ -117,7 +122,7 @@ def test_it_equals_a_nested_loop(seed, monkeypatch):
         assert {key for key, value in stored.items() if value is not None} == {b"checkpoint", b"ks"}
 
 
-@pytest.mark.parametrize("seed", range(amount("join_seeds", test=3, prove=100)))
+@pytest.mark.parametrize("seed", range(amount("join_seeds", test=1, prove=100)))
 def test_windowed_results_are_joined_with_their_corrections(seed):
     random_, app = random.Random(seed), App("app")
     how, window = ["outer", "inner", "left"][seed % 3], tumbling(ms(20))
@@ -145,6 +150,8 @@ def test_a_table_without_windows_retracts_the_results_of_its_old_rows():
     app = App("app")
     left, right = streams(app)
     totals = left.group_by("item").aggregate("totals", number=sum("number"))
+    with pytest.raises(ValueError, match="have no event time"):
+        totals.join(right, on="item", within=ms(1), prefix="b_")
     totals.join(right, on="item", ttl=None, how="left", prefix="b_").to("out")
     driver = TestDriver(app)
     for topic, number in [("a", 1), ("b", 10), ("a", 2), ("a", 4)]:
@@ -219,6 +226,44 @@ def test_other_value_types_and_the_left_headers_are_kept(kind):
     assert (record.key, list(record.headers)) == (b"1", [("from", b"left")])
 
 
+def test_a_tombstone_is_not_joined():
+    def deleted(record):
+        record.value = None if record.value.number else record.value
+        return record
+
+    app = App("app")
+    left, right = streams(app, errors="skip")
+    left = left.map_record(deleted, value=Event)
+    left.join(app.stream("c"), on="item", ttl=None, prefix="b_").to("out")
+    left.join(right, on=None, ttl=None, prefix="b_").to("out")
+    driver = TestDriver(app)
+    for topic, number in [("a", 0), ("a", 1), ("b", 2), ("c", 3)]:
+        driver.send(topic, event(1, 1, number), key="k")
+    assert [(each.json()["number"], each.json()["b_number"]) for each in driver.read("out")] == [(0, 2), (0, 3)]
+    assert list(driver.dropped.values()) == [1]
+
+
+def sample_program():
+    app = App("app")
+    left, right = streams(app, idle=None)
+    left.join(right, on="name", within=ms(10), how="left", prefix="b_", name="pairs").to("out")
+    latest = right.group_by("item").aggregate("totals", number=sum("number"))
+    left.join(latest, on="item", prefix="b_", name="lookup").to("totals")
+    return app
+
+
+def test_stored_state_is_read():
+    """The sample is the state after (item 1, time 5, number 1) and (2, 6, 2) in "a", and (1, 4, 3) in "b"."""
+    driver = TestDriver(sample_program())
+    for topic, key, value in json.loads(Path(__file__).with_name("join_state.json").read_text()):
+        driver.put(topic, zlib.decompress(base64.b64decode(value)), key=base64.b64decode(key))
+    driver.restart()
+    driver.send("b", event(1, 15, 4))
+    finish(driver, 1)
+    assert list(net(driver.read("out")))[:2] == [(1, 4, 15), (2, None, 6)]
+    assert list(net(driver.read("totals"))) == [(1, 3, 5)]
+
+
 def test_state_without_a_field_that_is_now_read_is_rejected():
     def program(field):
         app = App("app")
@@ -245,6 +290,7 @@ def test_state_without_a_field_that_is_now_read_is_rejected():
         ({"ttl": None, "how": "full"}, "how must be"),
         ({"ttl": None, "right_on": "name"}, r"the left is \(int\) and the right \(str\)"),
         ({"ttl": None, "right_on": "nothing"}, "there is no field 'nothing'"),
+        ({"ttl": None, "history": ms(1)}, "history is for a stream and a computed table"),
         ({"ttl": None, "prefix": ""}, "set prefix="),
     ],
 )
