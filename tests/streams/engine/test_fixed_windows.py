@@ -159,6 +159,13 @@ def test_a_window_that_is_on_disk_closes_in_ranges_of_groups(monkeypatch):
     assert "".join(row["item"] * row["n"] for row in rows if row["window_start"] == 0) == "abbcddefgg"
 
 
+def test_the_stored_format_of_a_pane():
+    driver = TestDriver(counting(hopping(ms(30), every=ms(10)))[0])
+    driver.send("bids", Bid("a", 105, 7))
+    stored = {each.key: each.value for each in driver.read("app-t-changelog")}
+    assert stored[bytes.fromhex("9220a161")] == bytes.fromhex("920107")  # window 10 * overlap 3 + 2 earlier windows
+
+
 def utc(text):
     return int(datetime.fromisoformat(text).replace(tzinfo=UTC).timestamp() * 1000)
 

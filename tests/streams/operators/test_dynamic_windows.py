@@ -267,6 +267,21 @@ def test_another_gap_is_rejected():
         driver.restart()
 
 
+def test_stored_parts_of_another_type_stop_a_program_that_skips_errors():
+    def summing(kind):
+        app = App("app")
+        numbers = app.stream("numbers", value=kind, errors="skip").group_by_key()
+        numbers.window(session(ms(10))).aggregate("t", total=sum("value"))
+        return app
+
+    driver = TestDriver(summing(float))
+    driver.send("numbers", 1.5, key="k")
+    driver._plan = summing(int).plan()
+    driver.restart()
+    with pytest.raises(StateMismatch, match="another type"):
+        driver.send("numbers", 1, key="k")
+
+
 def test_the_stored_format():
     driver = TestDriver(counting(session(ms(10)))[0])
     driver.send("bids", Bid("a", 1, 5))

@@ -38,7 +38,7 @@ from moldau.streams.engine.partial_aggregates import RECORDS
 from moldau.streams.engine.repartition import IDLE_STEP_MS
 from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, ClockMode, TimeProgress, Timestamps
 from moldau.streams.engine.window_assignment import Mask, late_records
-from moldau.streams.errors import StateMismatch
+from moldau.streams.errors import SpillCorrupt, SpillFailed, StateMismatch
 from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.windows.fragments import LAST, KeyOrder, key_order
 from moldau.streams.operators.windows.numbered_parts import NumberedParts, StoredRows
@@ -78,7 +78,7 @@ class SortedRecords(NamedTuple):
 
     @property
     def is_new_key(self) -> Mask:
-        return np.diff(self.ordered.numbers, prepend=-1) != 0
+        return np.diff(self.ordered.numbers, prepend=-1).astype(np.bool_)
 
     def column(self, name: str) -> Timestamps:
         return self.batch.frame[name].to_numpy()[self.ordered.order]
@@ -280,6 +280,8 @@ class DynamicWindows(ABC):
         """If an aggregate raises, bisect to find the record."""
         try:
             apply = self._prepare(self._sorted(batch))
+        except (SpillFailed, SpillCorrupt):
+            raise
         except Exception as error:  # noqa: BLE001 - a user's function may raise anything
             if len(batch) == 1:
                 self._context.fail(0, batch.frame.row(0, named=True), self._explained(error))

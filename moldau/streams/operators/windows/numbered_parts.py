@@ -12,7 +12,7 @@ import numpy.typing as npt
 import polars as pl
 
 from moldau.streams.columnar.batch import ColumnBatch
-from moldau.streams.columnar.serde import stored_row
+from moldau.streams.columnar.serde import Broken, stored_row
 from moldau.streams.dsl.expressions import FieldExpr
 from moldau.streams.dsl.schema import FieldType
 from moldau.streams.dsl.topology import AggregationNode, Grouping
@@ -36,8 +36,12 @@ class StoredRows:
         return list(map(_encode, zip(*(frame[name].to_list() for name in self._schema), strict=True)))
 
     def decode(self, rows: Sequence[bytes]) -> pl.DataFrame:
+        """Raises Broken if they were stored with other types."""
         array = b"".join([b"\xdd", len(rows).to_bytes(4, "big"), *rows])
-        return pl.DataFrame(self._decode(array), schema=self._schema, orient="row")
+        try:
+            return pl.DataFrame(self._decode(array), schema=self._schema, orient="row")
+        except msgspec.ValidationError as error:
+            raise Broken(0, str(error)) from None
 
 
 class NumberedParts:
