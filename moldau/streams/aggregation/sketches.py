@@ -70,13 +70,13 @@ def _hashes(column: pl.Series) -> npt.NDArray[np.uint64]:
     mixed = column.to_numpy().view(np.uint64) + np.uint64(0x9E3779B97F4A7C15)  # SplitMix64
     mixed = (mixed ^ mixed >> np.uint64(30)) * np.uint64(0xBF58476D1CE4E5B9)
     mixed = (mixed ^ mixed >> np.uint64(27)) * np.uint64(0x94D049BB133111EB)
-    return mixed ^ mixed >> np.uint64(31)  # type: ignore[no-any-return]
+    return mixed ^ mixed >> np.uint64(31)
 
 
 def _highest(entries: npt.NDArray[np.int64]) -> npt.NDArray[np.int64]:
     """The highest entry of each register, in order."""
     entries = np.sort(entries)
-    return entries[np.append(entries[1:] >> 8 != entries[:-1] >> 8, True)]
+    return np.compress(np.append(entries[1:] >> 8 != entries[:-1] >> 8, True), entries)
 
 
 def _packed(entries: npt.NDArray[np.int64]) -> bytes:

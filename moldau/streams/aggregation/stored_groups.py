@@ -71,7 +71,7 @@ class StoredGroups:
         stored = self._store.get_many([_GROUP + each.group for each in groups])
         old = [None if each is None else _decode(each) for each in stored]
         empty = [None] * len(self._tallies)
-        new = [
+        new: list[list[Any]] = [
             [_encode(each.cells), each.rows, each.final_at, *empty]
             if row is None
             else [row[0], row[1] + each.rows, max(row[2], each.final_at), *row[_STATES:]]

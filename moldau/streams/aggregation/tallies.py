@@ -294,7 +294,8 @@ class RankingTally(Tally):
 
     def updated(self, state: Any, change: Mapping[int | None, Counts], entries: Multiset) -> Any:
         final, best = state or ({}, {})
-        gained, has_lost = [best], False
+        gained: list[Counts] = [best]
+        has_lost = False
         for time, counts in change.items():
             if time is None:
                 final = self._elements.best(added([final, counts]))
