@@ -155,7 +155,7 @@ class Stream:
 
     def join(
         self,
-        other: Stream | GlobalTable,
+        table: Stream | GlobalTable,
         on: JoinKey = None,
         *,
         right_on: JoinKey = None,
@@ -185,6 +185,7 @@ class Stream:
 
         Two tables without windows give a table: by key, with any `how`; with `on`, by the left one's foreign key.
         """
+        other = table  # the argument keeps its released name, also for a stream
         is_bounded = within is not None or window is not None or ttl is not NotGiven.NOT_GIVEN
         if not isinstance(other, Stream | GlobalTable):
             raise TypeError(f"join takes a stream or a table, not {other!r}")
