@@ -24,7 +24,7 @@ _INDEXED_ROWS = 1 << 18  # a query would wait too long for the index of more row
 _ROW_BYTES = 12  # in the index
 _VIEW_BYTES = 16  # of a string, which `estimated_size` leaves out
 _FRAME_BYTES = 2048
-_COPIES = 3  # while layers are folded: the old rows, the new ones, and the hash tables
+_COPIES = 4  # measured while layers are folded or spilled: the old rows, the new ones, hash tables and sort keys
 
 Hashes = npt.NDArray[np.uint64]
 

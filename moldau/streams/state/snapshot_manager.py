@@ -128,8 +128,10 @@ class StateSnapshotManager:
             if place in self._topic_ids and (state.offset != offset or now_ms - saved_ms > _REFRESH_MS):
                 taken = state.snapshot()
                 if (spilled := self._link(place, taken)) is not None:
-                    fields = self._topic_ids[place], taken.offset, taken.shape, taken.times, now_ms, spilled
-                    wanted.append((SnapshotFileHeader(*place, *fields), taken))
+                    header = SnapshotFileHeader(
+                        *place, self._topic_ids[place], taken.offset, taken.shape, taken.times, now_ms, spilled
+                    )
+                    wanted.append((header, taken))
         self._due_ms = now_ms + self._interval_ms
         self._writing = Thread(target=self._write, args=(wanted, now_ms), name="snapshots", daemon=True)
         self._writing.start()
