@@ -1,0 +1,1 @@
+"""Nexmark: an auction site's events, and the 23 queries over them as stream programs."""
