@@ -51,6 +51,11 @@ class Tracer:
         self._provider = provider
         self._tracer = provider.get_tracer("moldau")
 
+    @property
+    def opentelemetry_tracer(self) -> Any:
+        """For a library that creates its own spans."""
+        return self._tracer
+
     def start(self, name: str, parents: Iterable[str | bytes | None], **attributes: str | int) -> Span:
         """`parents`: the `traceparent` headers of the records in the batch. One is the parent, several are links."""
         from opentelemetry import trace

@@ -180,6 +180,7 @@ def _connect(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
 
 
 def _streams(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
+    from moldau.cli.services.faust_apps import check_faust, is_faust_app
     from moldau.cli.services.streams import load, run
     from moldau.client.config import Connection
     from moldau.streams.errors import require_streams_extra
@@ -188,6 +189,11 @@ def _streams(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     program = spec.values["app"]
     wiring = {"http": [spec.listener], **_login_flag(spec)}
     flags, settings = _flags(spec, run, wiring, taken=["app"], arguments=[program])
+    with _blaming(f"{spec.name}.app"):
+        is_faust = is_faust_app(program)
+    if is_faust:
+        inputs, name = check_faust(program, settings, once=spec.once)
+        return CheckResult(inputs=inputs, application=name), _runner(run, [*flags, program], spec, settings)
     require_streams_extra()
     with _blaming(f"{spec.name}.app"):
         app = load(program)

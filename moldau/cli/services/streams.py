@@ -10,6 +10,7 @@ import click
 from moldau.cli.common.errors import Exit
 from moldau.cli.common.options import DEFAULT_BOOTSTRAP, connection_options
 from moldau.cli.common.output import confirm, message
+from moldau.cli.services.faust_apps import is_faust_app, run_faust
 from moldau.cli.services.listener_options import listener_options
 from moldau.cli.services.user_objects import find_object
 
@@ -35,7 +36,7 @@ def streams() -> None:
 def run(program: str, connection: Connection, security: ListenerSecurity, http: str | None, once: bool) -> int:
     """Run a program until Ctrl-C or SIGTERM.
 
-    Several instances, on any machines, share the partitions.
+    Several instances, on any machines, share the partitions. PROGRAM may also be a faust.App.
 
     \b
     Example:
@@ -47,6 +48,8 @@ def run(program: str, connection: Connection, security: ListenerSecurity, http: 
     from moldau.worker.failures import LastFailure
 
     with LastFailure(split_address(http)[1] if http else 0, ProgramReport).recording():
+        if is_faust_app(program):
+            return run_faust(program, connection, http, security, once=once)
         app = load(program)
         require_streams_extra()
         plan = app.plan()

@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 
 from moldau.cli.common.errors import TRACEBACK, CliError, Exit
 from moldau.core.base.errors import MoldauError
+from moldau.core.base.extras import install_command
 from moldau.worker.user_code import describe_user_error
 
 T = TypeVar("T")
@@ -27,7 +28,8 @@ def find_object(name: str, kind: type[T]) -> T:
         found: Any = import_module(module)
     except ModuleNotFoundError as error:
         if error.name is None or not f"{module}.".startswith(f"{error.name}."):
-            raise CliError(f"{module} needs {error.name or error}, which is not installed") from None
+            hint = install_command("faust") if error.name == "faust" else None
+            raise CliError(f"{module} needs {error.name or error}, which is not installed", hint=hint) from None
         hint = "modules are searched in the current directory and in the installed packages"
         raise CliError(f"there is no module {module}", hint=hint, code=Exit.USAGE) from None
     except MoldauError:

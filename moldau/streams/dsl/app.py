@@ -28,6 +28,7 @@ from moldau.streams.dsl.topology import (
 )
 from moldau.streams.dsl.windows import milliseconds
 from moldau.streams.errors import require_streams_extra
+from moldau.streams.faust_apps.changelog import FaustChangelog
 
 if TYPE_CHECKING:
     from moldau.streams.engine.engine import StreamEngine
@@ -50,6 +51,7 @@ class App:
         self.bootstrap_servers = bootstrap_servers
         self.settings = dict(settings or {})
         self._roots: list[Step] = []
+        self._faust_changelogs: dict[str, FaustChangelog] = {}
         self._lifespans: list[Lifespan] = []
         self._tables: set[str] = set()
         self._engine: Callable[[], StreamEngine | None] = lambda: None
@@ -156,6 +158,18 @@ class App:
         source = table_source(topic, value_type(value), format, timestamp, history, history_rows, is_global=True)
         return GlobalTable(source)
 
+    def faust_table(
+        self, app_id: str, table: str, *, value: Any = dict, windowed: bool = False, **options: Any
+    ) -> SourceTable:
+        """The table `table` of the Faust app `app_id`, read from its changelog. `options` are those of `table`.
+
+        `windowed`: it is a windowed table. Its key is then the array of Faust's key and the window's start in ms.
+        """
+        topic = f"{app_id}-{table}-changelog"
+        self._faust_changelogs[topic] = FaustChangelog(windowed, value is str)
+        # Faust partitions a changelog like the events that changed it, so a join must copy it.
+        return self.table(topic, value=value, format=JSON, partitioned_by_key=False, **options)
+
     def lifespan(self, function: Callable[[], AsyncIterator[None]]) -> Callable[[], AsyncIterator[None]]:
         """Decorates an `async def` with one `yield`, which opens and closes what the `async def` functions share.
 
@@ -171,6 +185,7 @@ class App:
         if not self._roots:
             raise ValueError(f"{self.name} reads nothing: it needs app.stream(...)")
         plan = ExecutionPlan(self.name, self._roots)
+        plan.faust_changelogs = self._faust_changelogs
         plan.lifespans = self._lifespans
         return plan
 

@@ -19,6 +19,7 @@ from moldau.streams.dsl.topology import (
     steps,
 )
 from moldau.streams.dsl.windowing import check_early_results
+from moldau.streams.faust_apps.changelog import FaustChangelog
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +81,7 @@ class ExecutionPlan:
     def __init__(self, app: str, roots: Sequence[Step]) -> None:
         self.app = app
         self.lifespans: Sequence[Lifespan] = ()
+        self.faust_changelogs: dict[str, FaustChangelog] = {}  # by topic
         self.sources: dict[str, list[Step]] = {}
         self.tables: dict[str, TablePlan] = {}
         self.joins: dict[str, JoinPlan] = {}

@@ -14,7 +14,7 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.batch import HEADERS, KEY
-from moldau.streams.columnar.records import RecordColumns
+from moldau.streams.columnar.records import RecordColumns, from_lists
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, OperatorPlan, TablePlan
 from moldau.streams.dsl.topology import AggregationNode, Step, needs_retractions, steps
@@ -166,6 +166,9 @@ class StreamEngine:
     def feed(self, topic: str, partition: int, records: RecordColumns) -> None:
         """Process records. Raises TaskFailed."""
         self.fed[topic] += len(records)
+        if faust := self.plan.faust_changelogs.get(topic):
+            keys, values = list(map(faust.key, records.keys)), list(map(faust.value, records.values))
+            records = from_lists(keys, values, records.timestamps.tolist(), records.offsets.tolist())
         self._tasks[topic, partition].feed(records)
 
     def wait(self, topic: str, partition: int, now_ms: int | None) -> None:

@@ -1,0 +1,50 @@
+"""`moldau streams run` for a `faust.App`. Faust is imported only if the user's module has imported it."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.options import DEFAULT_BOOTSTRAP
+from moldau.cli.common.output import message
+from moldau.cli.services.user_objects import find_object
+
+if TYPE_CHECKING:
+    from moldau.client.config import Connection
+    from moldau.worker.listener import ListenerSecurity
+
+
+def is_faust_app(program: str) -> bool:
+    """Imports MODULE:NAME. Raises CliError."""
+    found = find_object(program, object)
+    return "faust" in sys.modules and isinstance(found, sys.modules["faust"].App)
+
+
+def check_faust(program: str, settings: Mapping[str, str], *, once: bool) -> tuple[list[str], str]:
+    """The topics that its agents read, and its id. Raises CliError, ConfigError."""
+    from moldau.streams.faust_apps.runner import check_settings
+    from moldau.streams.faust_apps.status import input_topics
+
+    if once:
+        raise CliError(f"{program} is a Faust app, which cannot stop at the end of its input (--once)", code=Exit.USAGE)
+    check_settings(settings)
+    app: Any = find_object(program, object)
+    return [topic for agent in app.agents.values() for topic in input_topics(agent)], app.conf.id
+
+
+def run_faust(program: str, connection: Connection, http: str | None, security: ListenerSecurity, *, once: bool) -> int:
+    from moldau.cli.common.readiness import notify_ready
+    from moldau.streams.faust_apps.runner import run_faust_app
+
+    _, name = check_faust(program, connection.settings, once=once)
+    app: Any = find_object(program, object)
+    is_chosen = connection.bootstrap != DEFAULT_BOOTSTRAP or click.get_current_context().params.get("bootstrap")
+    if not is_chosen and "security.protocol" in connection.settings:
+        raise CliError("security settings replace the app's own only together with its broker: add -b", code=Exit.USAGE)
+    message(f"{name} runs on {connection.bootstrap if is_chosen else 'its own broker'}; Ctrl-C stops it")
+    run_faust_app(app, program.partition(":")[0], connection if is_chosen else None, http, security, notify_ready)
+    return Exit.OK

@@ -1,0 +1,56 @@
+"""Translates the records of a Faust table's changelog into the keys and values of our topics.
+
+    Faust                                   here
+    "ann"                                   ann              a string is not quoted
+    {"n": 1, "__faust": {"ns": "a.Count"}}  {"n":1}          a Record loses its class name
+    ["ann", [1700000000.0, 1700000059.9]]   ["ann",1700000000000]    a window is its start, in milliseconds
+
+What is not JSON stays as it is: a key of the `raw` serializer, or a value that then fails like any other bad record.
+"""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from typing import Any, NamedTuple
+
+import msgspec
+
+_MODEL = "__faust"
+
+_decode = msgspec.json.Decoder(float_hook=Decimal).decode  # numbers keep their digits
+_encode = msgspec.json.Encoder(decimal_format="number").encode
+
+
+class FaustChangelog(NamedTuple):
+    """`is_text`: the table's values are read as `str`."""
+
+    is_windowed: bool
+    is_text: bool
+
+    def key(self, data: bytes | None) -> bytes | None:
+        if data is None:
+            return None
+        try:
+            key = _without_models(_decode(data))
+        except (msgspec.DecodeError, UnicodeDecodeError):
+            return data
+        if self.is_windowed:
+            match key:
+                case [group, [int() | Decimal() as start, _]]:
+                    key = [*(group if isinstance(group, list) else [group]), round(start * 1000)]
+        return key.encode() if isinstance(key, str) else _encode(key)
+
+    def value(self, data: bytes | None) -> bytes | None:
+        if data is None or not (self.is_text or _MODEL.encode() in data):
+            return data
+        try:
+            value = _without_models(_decode(data))
+        except (msgspec.DecodeError, UnicodeDecodeError):
+            return data
+        return value.encode() if self.is_text and isinstance(value, str) else _encode(value)
+
+
+def _without_models(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {name: _without_models(each) for name, each in value.items() if name != _MODEL}
+    return list(map(_without_models, value)) if isinstance(value, list) else value

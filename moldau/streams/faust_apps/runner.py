@@ -1,0 +1,112 @@
+"""Runs a `faust.App` as `faust worker` would, with our connection, security and telemetry settings."""
+
+from __future__ import annotations
+
+import asyncio
+import warnings
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack
+from typing import Any
+
+import faust
+from aiokafka.abc import AbstractTokenProvider
+from faust.auth import OAuthCredentials
+from faust.cli.base import prepare_app
+from faust.exceptions import AlreadyConfiguredWarning
+
+from moldau.client.config import Connection, split_address
+from moldau.client.net.access_token import access_token
+from moldau.client.net.authentication import tls_context
+from moldau.core.base.errors import ConfigError
+from moldau.streams.errors import TaskFailed
+from moldau.streams.faust_apps.status import FaustStatus
+from moldau.worker.listener import ListenerSecurity, open_listener
+from moldau.worker.tracing import tracer_from_environment
+from moldau.worker.user_code import describe_user_error
+
+# Those that have a counterpart in Faust, and what every `Connection` has.
+_SUPPORTED = ("bootstrap.servers", "client.id", "log_level", "security.", "sasl.", "ssl.", "enable.ssl.", "https.")
+
+
+def check_settings(settings: Mapping[str, str]) -> None:
+    """Raises ConfigError for a setting that would have no effect."""
+    if unsupported := [key for key in settings if not key.startswith(_SUPPORTED)]:
+        raise ConfigError(
+            f"{', '.join(unsupported)}: a Faust app takes only security settings; set it in faust.App"
+        )
+
+
+def use_connection(app: Any, connection: Connection) -> None:
+    """Replace the app's broker, and its credentials if `connection` has any. Raises ConfigError, LoginFailed."""
+    servers = [f"kafka://{each.strip().rpartition('://')[2]}" for each in connection.bootstrap.split(",")]
+    # Declaring a topic has copied the settings into the transports and the producer, as Faust would warn.
+    with warnings.catch_warnings(action="ignore", category=AlreadyConfiguredWarning):
+        app.conf.broker = app.conf.broker_consumer = app.conf.broker_producer = servers
+        app.transport.url = app.producer_transport.url = app.conf.broker
+        if credentials := _credentials(connection.settings):
+            app.conf.broker_credentials = app.producer.credentials = credentials
+
+
+def _credentials(settings: Mapping[str, str]) -> Any:
+    protocol = settings.get("security.protocol", "").upper()
+    tls = tls_context(settings) if protocol.endswith("SSL") else None
+    mechanism = settings.get("sasl.mechanism") or settings.get("sasl.mechanisms")
+    if not protocol.startswith("SASL"):
+        return None if tls is None else faust.SSLCredentials(tls)
+    if mechanism == "OAUTHBEARER":
+        return OAuthCredentials(oauth_cb=_TokenProvider(settings), ssl_context=tls)
+    user, password = settings.get("sasl.username"), settings.get("sasl.password")
+    return faust.SASLCredentials(username=user, password=password, ssl_context=tls, mechanism=mechanism)
+
+
+def run_faust_app(
+    app: Any,
+    module: str,
+    connection: Connection | None,
+    http: str | None,
+    security: ListenerSecurity,
+    on_ready: Callable[[], None],
+) -> None:
+    """Until SIGTERM or Ctrl-C. Without `connection`, the app's own broker is used. Raises TaskFailed, ConfigError."""
+    if connection is not None:
+        check_settings(connection.settings)
+        connection.check()  # Faust would retry a wrong address or password without saying which
+        use_connection(app, connection)
+    elif security.login:
+        raise ConfigError("--login checks users at the broker: name it with -b, and its login with --command-config")
+    status = FaustStatus(app)
+
+    class ReportingWorker(faust.Worker):  # type: ignore[misc]
+        async def on_startup_finished(self) -> None:
+            await super().on_startup_finished()
+            status.has_started = True
+            on_ready()
+
+    with ExitStack() as stack:
+        if tracer := tracer_from_environment(app.conf.id):
+            from faust.contrib.opentelemetry import setup_opentelemetry
+
+            stack.callback(tracer.close)
+            setup_opentelemetry(app, tracer=tracer.opentelemetry_tracer)
+        prepare_app(app, module)
+        if http:
+            own = connection or Connection("", {})
+            listener = open_listener(*split_address(http), status.routes(), own, security, exposure="read its status")
+            stack.callback(listener.close)
+            listener.start()
+        worker = ReportingWorker(app, sensors=[status], loglevel="WARNING", quiet=True, redirect_stdouts=False)
+        worker.spinner = None
+        try:
+            worker.execute_from_commandline()
+        except SystemExit as end:
+            if end.code:
+                reason = worker.crash_reason or end.__context__
+                raise TaskFailed(describe_user_error(reason) if reason else f"Faust exited with {end.code}") from None
+
+
+class _TokenProvider(AbstractTokenProvider):  # type: ignore[misc]
+    def __init__(self, settings: Mapping[str, str]) -> None:
+        self._settings = settings
+
+    async def token(self) -> str:
+        return (await asyncio.to_thread(access_token, self._settings)).text
