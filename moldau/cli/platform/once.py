@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from contextlib import suppress
 
 from moldau.cli.common.errors import CliError
 from moldau.cli.platform.messages import CheckResult, PartKind, StartRequest
 from moldau.cli.platform.supervised_part import SupervisedPart
 from moldau.cli.platform.supervisor import PlatformSupervisor
+from moldau.core.base.errors import MoldauError
 
 _ATTEMPTS = 5  # of a stage whose process, or the broker, was killed
 
@@ -83,6 +85,7 @@ async def _run_stage(supervisor: PlatformSupervisor, part: SupervisedPart, reque
     for attempt in range(1, _ATTEMPTS + 1):
         await supervisor.wait_for_broker(part)
         processes = [each.process for each in needed]
+        await _wait_for_input(supervisor, part, request)
         code = await part.run_to_end(request)
         if code == 0:
             supervisor.note(f"{name} has finished")
@@ -92,3 +95,19 @@ async def _run_stage(supervisor: PlatformSupervisor, part: SupervisedPart, reque
             log = supervisor.state.logs / f"{part.spec.name}.log"
             raise CliError(f"{name} failed: {part.error}", hint=f"its output is in {log}")
         supervisor.note(f"{name} has ended: {part.error}; running it again")
+
+
+async def _wait_for_input(supervisor: PlatformSupervisor, part: SupervisedPart, request: StartRequest) -> None:
+    """A stage reads up to the last stable offset, which must include what the stage before it has committed."""
+    if not part.checked.inputs or request.connectors == part.checked.sources:
+        return
+    from confluent_kafka import KafkaException
+
+    from moldau.cli.platform.resources import wait_for_transactions
+
+    # The stage itself reports an outage or a missing right, with the user that it runs as.
+    with suppress(MoldauError, KafkaException):
+        for topic in await asyncio.to_thread(
+            wait_for_transactions, supervisor.platform.connection, part.checked.inputs
+        ):
+            supervisor.note(f"warning: {topic} has an open transaction; {part.spec.name} stops before its records")

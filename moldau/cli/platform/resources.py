@@ -9,11 +9,13 @@ from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
+from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.declarative.applier import Applier
 from moldau.client.declarative.current_state import current_state
 from moldau.client.declarative.items import SETTING, TOPIC, DeclaredState, PlanRejected
 from moldau.client.declarative.planner import plan
 from moldau.client.errors import NotListening
+from moldau.client.model import LATEST, PartitionKey
 from moldau.core.base.errors import ErrorCode
 
 _RETRY_S = 0.25
@@ -67,12 +69,33 @@ def apply_resources(connection: Connection, wanted: DeclaredState, links: Collec
 def topic_sizes(connection: Connection, topics: Iterable[str]) -> dict[str, int]:
     """The sum of each topic's end offsets; 0 for a topic that does not exist."""
     sizes = dict.fromkeys(topics, 0)
-    if not sizes:
-        return sizes
-    cluster = Admin(connection)
-    existing = [topic for topic in sizes if cluster.has_topic(topic)]
-    described = cluster.topics(existing) if existing else []
-    partitions = [(topic.name, each.id) for topic in described for each in topic.partitions]
-    for (topic, _), offset in cluster.offsets(partitions, latest=True).items():
-        sizes[topic] += offset
+    if sizes:
+        cluster = Admin(connection)
+        for (topic, _), offset in cluster.offsets(_partitions(cluster, sizes), latest=True).items():
+            sizes[topic] += offset
     return sizes
+
+
+def wait_for_transactions(connection: Connection, topics: Collection[str]) -> list[str]:
+    """Wait until read_committed consumers see all that is in the topics now. Returns those where they still do not.
+
+    A broker acknowledges a commit before it has written the transaction's markers.
+    """
+    partitions = _partitions(Admin(connection), topics) if topics else []
+    if not partitions:
+        return []
+    deadline = time.monotonic() + connection.timeout_s
+    with BulkReader(connection) as reader:
+        ends = reader.offsets(partitions, LATEST, with_open=True)
+        while True:
+            behind = {key[0] for key, stable in reader.offsets(partitions, LATEST).items() if stable < ends[key]}
+            if not behind or time.monotonic() > deadline:
+                return sorted(behind)
+            time.sleep(_RETRY_S)
+
+
+def _partitions(cluster: Admin, topics: Iterable[str]) -> list[PartitionKey]:
+    existing = [topic for topic in dict.fromkeys(topics) if cluster.has_topic(topic)]
+    return [
+        (topic.name, each.id) for topic in (cluster.topics(existing) if existing else []) for each in topic.partitions
+    ]

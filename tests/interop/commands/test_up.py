@@ -14,7 +14,7 @@ from base64 import b64encode
 
 import pytest
 
-from tests.support.apps.platform_project import BROKER, FILE_SOURCE, PATIENCE_S, PIPELINE, PROGRAM, SQL_SINK, Project
+from tests.support.apps.platform_project import BROKER, FILE_SOURCE, PATIENCE_S, PIPELINE, PROGRAM, Project
 from tests.support.brokers.process import clean_environment
 from tests.support.security.certificates import Site
 
@@ -283,8 +283,7 @@ def test_the_same_file_runs_on_apache_kafka(tmp_path, apache_kafka):
     def own(text):
         return text.replace('"logs"', '"up-logs"').replace("topics.logs", "topics.up-logs").replace('"errors"', '"up"')
 
-    sink = own(SQL_SINK) + '"table.name.format" = "errors"'
-    project = Project(tmp_path, BROKER + own(PIPELINE.replace(SQL_SINK, sink)), jobs=own(PROGRAM))
+    project = Project(tmp_path, f'{BROKER}{own(PIPELINE)}"table.name.format" = "errors"', jobs=own(PROGRAM))
     project.append(50)
     assert project.run("--once", f"--set=bootstrap={apache_kafka.bootstrap}") == 0, project.output
     assert project.stored() == list(range(50))

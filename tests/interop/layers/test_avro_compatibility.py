@@ -38,7 +38,8 @@ def test_decisions_texts_and_readable_values_are_those_of_apache_avro(tmp_path: 
         if reader is not None and writer is not None:
             maker = ValueMaker(random)
             with suppress(Endless):
-                values = [writer.encode(maker.value(writer.type)) for _ in range(VALUES)]
+                # Plain Avro: in Confluent's wire format, which `writer.encode` writes, top-level bytes have no length.
+                values = [writer._codec.encode(maker.value(writer.type)) for _ in range(VALUES)]
         pairs.append((texts, reader, writer, len(values)))
         lines += [*texts, ",".join("=" + value.hex() for value in values)]
     asked = tmp_path / "pairs"
