@@ -211,7 +211,9 @@ class Aggregator:
                 window_end(what.group.fixed_window, pl.col(WINDOW), parts[WINDOW]).alias(WINDOW_END),
             ]
         results = [finished_column(name, each) for name, each in what.aggregates.items()]
-        finished = parts.sort([WINDOW, *self.group]).select(*self.group, *ends, *results)
+        finished = (parts.sort([WINDOW, *self.group]) if parts.height > 1 else parts).select(
+            *self.group, *ends, *results
+        )
         for name, summary in self._summaries.items():
             with stored_values(what.name):
                 values = list(map(summary.result, finished[name].to_list()))

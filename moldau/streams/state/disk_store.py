@@ -14,6 +14,7 @@ from threading import Lock
 from typing import Any
 
 from moldau.core.base.extras import install_command
+from moldau.core.base.file_descriptors import raise_open_files_limit
 from moldau.streams.errors import MissingExtra, StoreClosed
 
 _CACHE_BYTES = 16 << 20  # of blocks, for all databases of the process
@@ -29,6 +30,7 @@ def _rocksdb() -> tuple[Any, Any]:
         raise MissingExtra(
             f"state larger than its memory budget needs rocksdict: {install_command('streams')}"
         ) from None
+    raise_open_files_limit()  # every table file stays open
     table = rocksdict.BlockBasedOptions()
     table.set_block_cache(rocksdict.Cache(_CACHE_BYTES))
     table.set_bloom_filter(10, False)
@@ -36,6 +38,8 @@ def _rocksdb() -> tuple[Any, Any]:
     options.set_block_based_table_factory(table)
     options.set_compression_type(rocksdict.DBCompressionType.lz4())
     options.set_compaction_style(rocksdict.DBCompactionStyle.universal())
+    options.set_target_file_size_base(16 << 20)  # building a file's Bloom filter takes 8 bytes per key
+    options.set_compaction_readahead_size(256 << 10)
     options.set_write_buffer_size(1 << 20)  # only range deletions pass through it
     options.set_manifest_preallocation_size(0)
     options.set_keep_log_file_num(1)

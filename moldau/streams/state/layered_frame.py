@@ -112,7 +112,8 @@ class LayeredFrame:
                 (found,) = frames
         if self.spilled is not None and found.height < by.height:
             missing = by.join(found, on=self._keys, how="anti") if found.height else by
-            found = _concat([found, self.spilled.get(missing)])
+            if (stored := self.spilled.get(missing)) is not None:
+                found = _concat([found, stored]) if found.height else stored
         return _live(found)
 
     def put(self, rows: pl.DataFrame) -> None:

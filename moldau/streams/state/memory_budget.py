@@ -1,7 +1,7 @@
 """The memory budget that all stores of a process share, and the directory into which they spill.
 
 Stores spill only between transactions and while they are restored. So the disk never holds uncommitted state. A
-part of the budget is reserved for the changes of one transaction and for RocksDB's cache.
+part of the budget is reserved for the changes of one transaction and for RocksDB.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from moldau.streams.state.disk_store import DiskStore
 logger = logging.getLogger("moldau.streams")
 
 MEMORY_BYTES = 1 << 30
-_RESERVED_BYTES = 64 << 20
+_RESERVED_BYTES = 128 << 20
 _TRANSACTION_BYTES = 128 << 20  # what the changes of a whole commit interval may need
 
 
@@ -42,7 +42,7 @@ class MemoryBudget:
 
     def __init__(self, limit_bytes: int = MEMORY_BYTES, directory: str = "") -> None:
         self.limit_bytes = limit_bytes
-        self._room = limit_bytes - min(_RESERVED_BYTES, limit_bytes // 2)
+        self._room = limit_bytes - min(_RESERVED_BYTES, limit_bytes * 3 // 4)
         self._directory = directory
         self._own = ""  # this budget's directory in it
         self._numbers = count()

@@ -39,9 +39,10 @@ class SpilledRows:
         self._prefix = _ROW + self._window
         self._end = prefix_end(self._prefix) or _END
 
-    def get(self, by: pl.DataFrame) -> pl.DataFrame:
-        """The rows of the groups in `by`."""
-        return self._decoded(filter(None, self._disk.get_many(sorted(set(self._keys(by))))))
+    def get(self, by: pl.DataFrame) -> pl.DataFrame | None:
+        """The rows of the groups in `by`, if there are any."""
+        values = list(filter(None, self._disk.get_many(sorted(set(self._keys(by))))))
+        return self._decoded(values) if values else None
 
     def slices(self, start: pl.DataFrame | None = None) -> Iterator[pl.DataFrame]:
         """All rows, or those from a group on. `start` has one row, with the first or all columns of the group."""
