@@ -19,7 +19,6 @@ from moldau.streams import (
     count_distinct,
     hopping,
     last,
-    lit,
     max,
     mean,
     min,
@@ -96,7 +95,7 @@ def q5(app: App) -> None:
     """The auctions with the most bids in the last ten seconds, every two seconds."""
     every = timedelta(seconds=2)
     recent = bids(app).group_by("auction").window(hopping(TEN_SECONDS, every=every), grace=GRACE)
-    per_window = recent.aggregate("per-auction", n=count()).group_by(start=col("window_start")).window(tumbling(every))
+    per_window = recent.aggregate("per-auction", n=count()).group_by(start="window_start").window(tumbling(every))
     per_window.aggregate("hottest", hot=top(1, by="n", ties=True)).explode("hot").to("q5")
 
 
@@ -110,7 +109,7 @@ def q6(app: App) -> None:
 def q7(app: App) -> None:
     """The highest bids of every ten seconds."""
     offers = bids(app).select("auction", "bidder", "price", "at", "extra")
-    per_window = offers.group_by(all=lit(0)).window(tumbling(TEN_SECONDS), grace=GRACE)
+    per_window = offers.group_all().window(tumbling(TEN_SECONDS), grace=GRACE)
     per_window.aggregate("highest", bids=top(1, by="price", ties=True)).explode("bids").to("q7")
 
 
@@ -125,7 +124,7 @@ def q8(app: App) -> None:
 
 def q9(app: App) -> None:
     """Each auction with its winning bid: the highest, and of those the earliest."""
-    best = top(1, by=[col("bid_price"), 0 - col("bid_at")])
+    best = top(1, by=[col("bid_price"), -col("bid_at")])
     valid_bids(app).group_by("id").aggregate("winning", bid=best).explode("bid").to("q9")
 
 

@@ -51,6 +51,9 @@ _METHODS: dict[str, Callable[..., Any]] = {
     "field": lambda a, name: a.struct.field(name),
     "list.len": lambda a: a.list.len().cast(pl.Int64),
     "list.get": lambda a, index: a.list.get(index, null_on_oob=True),
+    "list.mean": lambda a: a.cast(pl.List(pl.Float64)).list.mean(),
+    "list.min": lambda a: a.list.min(),
+    "list.max": lambda a: a.list.max(),
     "str.starts_with": lambda a, b: a.str.starts_with(b),
     "str.ends_with": lambda a, b: a.str.ends_with(b),
     "str.contains": lambda a, b: a.str.contains(b, literal=True),
@@ -116,6 +119,8 @@ def _compiled(expr: Expr, schema: FieldTypes, only: pl.Expr | None) -> pl.Expr:
     if name == "list.contains":
         assert given.item is not None
         return first.list.contains(_compiled(expr.of[1], schema, None).cast(DTYPES[given.item]))
+    if name == "list.sum":
+        return first.list.eval(checked_sum(pl.element(), kind)).list.first()
     if name == "cast":
         return _cast(first, given, kind)
     if kind is FieldType.INT:

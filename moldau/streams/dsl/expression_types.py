@@ -190,7 +190,11 @@ def _list(expr: OperationExpr, kind: FieldType) -> FieldType:
         if common_type(expr, [item, expr.of[1]], {item.name: kind.item}).value != kind.item.value:
             raise TypeError(f"{expr!r} needs a constant of type {kind.item.value}")
         return FieldType.BOOL
-    return FieldType.INT if expr.name == "list.len" else kind.item
+    if expr.name in ("list.sum", "list.mean"):
+        _require(expr, [kind.item], *_NUMBERS, "decimal")
+    if expr.name in ("list.min", "list.max"):
+        _require(expr, [kind.item], *_NUMBERS, "decimal", "str", "datetime", "date")
+    return {"list.len": FieldType.INT, "list.mean": FieldType.FLOAT}.get(expr.name, kind.item)
 
 
 def _conversion(expr: OperationExpr, kind: FieldType) -> FieldType:

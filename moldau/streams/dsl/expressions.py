@@ -212,6 +212,19 @@ class ListMethods:
         """An item, from the end if `index` is negative; null if there is none."""
         return _call("list.get", self._items, _integer(index, "index"))
 
+    def sum(self) -> Expr:
+        """This and the next three ignore nulls. The sum of no items is 0; the others are null."""
+        return _call("list.sum", self._items)
+
+    def mean(self) -> Expr:
+        return _call("list.mean", self._items)
+
+    def min(self) -> Expr:
+        return _call("list.min", self._items)
+
+    def max(self) -> Expr:
+        return _call("list.max", self._items)
+
 
 class TimeMethods:
     """`col("at").dt...`. `time_zone` is a name such as "Europe/Prague"."""

@@ -19,7 +19,7 @@ from moldau.serialization.structs import shapes
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.async_steps import AsyncOptions, StepKind, add_async_step, is_async
 from moldau.streams.dsl.expression_types import inferred
-from moldau.streams.dsl.expressions import Expr, as_expr
+from moldau.streams.dsl.expressions import Expr, as_expr, lit
 from moldau.streams.dsl.merging import add_deduplication, add_merge, registered_name
 from moldau.streams.dsl.processors import Context, add_processor
 from moldau.streams.dsl.regrouping import exploder
@@ -139,14 +139,18 @@ class Stream:
         items, value = exploder(self._step.value, field)
         return self._then(MapNode(items, many=True), value)
 
-    def group_by(self, *fields: str, **named: Expr) -> Grouped:
+    def group_by(self, *fields: str, **named: str | Expr) -> Grouped:
         """Group by fields or by named expressions. Records where one of them is null are dropped and counted."""
-        by = {**{column_name(name, self._step.value): as_expr(name) for name in fields}, **named}
-        by = {name: inferred(expr, self._step.value.schema) for name, expr in by.items()}
+        given = {**{column_name(name, self._step.value): name for name in fields}, **named}
+        by = {name: inferred(as_expr(each), self._step.value.schema) for name, each in given.items()}
         if not by:
-            raise ValueError("group_by needs a field; group_by_key() groups by the record's key")
+            raise ValueError("group_by needs a field; group_by_key() groups by key, and group_all() has one group")
         kinds = {name: type_of(expr, self._step.value.schema) for name, expr in by.items()}
         return Grouped(self._step, self._register, Grouping(by, kinds, None, 0))
+
+    def group_all(self) -> Grouped:
+        """Put all records into one group. Its key, and the field `group` of its results, is "all"."""
+        return self.group_by(group=lit("all"))
 
     def group_by_key(self) -> Grouped:
         """Group by the record key, as a string. Unless the keys have changed, this needs no repartitioning."""
