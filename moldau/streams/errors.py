@@ -12,6 +12,17 @@ class TaskFailed(MoldauError):
     """A record cannot be processed. The message gives its topic, partition and offset."""
 
 
+class KeysMoved(MoldauError):
+    """An input topic whose partitioning the program relies on has gained partitions."""
+
+    def __init__(self, topic: str, before: int, now: int) -> None:
+        super().__init__(
+            f"topic {topic} had {before} partitions and now has {now}, so its keys have moved away from their state. "
+            "The program relies on its partitioning: replace group_by_key() with group_by(FIELD), and remove "
+            "partitioned_by_key=True. Then recompute the state with `moldau streams reset PACKAGE:APP`"
+        )
+
+
 class StateMismatch(MoldauError):
     """Stored state does not fit the program."""
 

@@ -11,7 +11,7 @@ from confluent_kafka import KafkaException
 from moldau.client.admin.admin_client import Admin
 from moldau.core.base.errors import ErrorCode
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, TablePlan
-from moldau.streams.errors import MissingSourceTopic, NotCopartitioned, StateMismatch
+from moldau.streams.errors import KeysMoved, MissingSourceTopic, NotCopartitioned, StateMismatch
 
 logger = logging.getLogger("moldau.streams")
 
@@ -30,20 +30,22 @@ def key_topic(app: str) -> str:
 def prepare_topics(cluster: Admin, plan: ExecutionPlan) -> dict[str, int]:
     """Create missing internal topics, and return the partition count of each topic that the program reads.
 
-    Raises MissingSourceTopic, StateMismatch, KafkaException.
+    Raises MissingSourceTopic, KeysMoved, StateMismatch, KafkaException.
     """
     partitions = {
         topic: _partitions(cluster, topic) for topic in [*plan.sources, *plan.table_sources, *plan.global_topics]
     }
     for stage in plan.stages:
         if isinstance(stage, JoinPlan):
-            partitions.update(_prepare_join(cluster, stage, partitions))
+            partitions.update(_prepare_join(cluster, stage, partitions, plan.internal_topics))
             continue
         sources = [stage.source] if isinstance(stage, TablePlan) else [each.source for each in stage.inputs.values()]
         needed = max(partitions[each] for each in sources)
         if stage.repartition:
             needed = partitions[stage.repartition] = ensure_topic(cluster, stage.repartition, needed, _REPARTITION)
         found = ensure_topic(cluster, stage.changelog, needed, _CHANGELOG)
+        if found < needed and not stage.repartition and sources[0] in plan.sources:
+            raise KeysMoved(sources[0], found, needed)
         if found != needed:
             raise StateMismatch(
                 stage.what.name, f"{stage.changelog} has {found} partitions, but its input has {needed}"
@@ -56,7 +58,7 @@ def topic_ids(cluster: Admin, plan: ExecutionPlan) -> dict[str, str]:
     return {topic.name: topic.id for topic in cluster.new_topics(list({*plan.inputs, *plan.internal_topics}))}
 
 
-def _prepare_join(cluster: Admin, join: JoinPlan, known: Mapping[str, int]) -> dict[str, int]:
+def _prepare_join(cluster: Admin, join: JoinPlan, known: Mapping[str, int], internal: list[str]) -> dict[str, int]:
     """The partition counts of both sides, which must be equal for co-partitioning."""
     found: dict[str, int] = {}
     if join.what.table.is_global:
@@ -75,6 +77,9 @@ def _prepare_join(cluster: Admin, join: JoinPlan, known: Mapping[str, int]) -> d
     if join.copied:
         found[join.table] = ensure_topic(cluster, join.table, count, _CHANGELOG)
     if len(set(found.values())) > 1:
+        for topic in (join.source, join.what.table.topic):
+            if topic in found and topic not in internal and found[topic] > min(found.values()):
+                raise KeysMoved(topic, min(found.values()), found[topic])
         sides = ", ".join(f"{topic} has {number}" for topic, number in found.items())
         raise StateMismatch(join.what.name, f"both sides of a join need the same number of partitions, but {sides}")
     return found

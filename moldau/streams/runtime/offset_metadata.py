@@ -1,6 +1,7 @@
 """The topic ids in the metadata of a committed offset: `TIMES;NAME=ID,...`.
 
-Names and ids are stored as 32-bit checksums, because a broker limits the metadata to 4 KB.
+Names and ids are stored as 32-bit checksums, because a broker limits the metadata to 4 KB. If the program relies on
+the topic's partitioning, `#=COUNT` follows, with the number of its partitions.
 """
 
 from __future__ import annotations
@@ -9,16 +10,22 @@ import zlib
 from collections.abc import Mapping
 
 from moldau.streams.dsl.plan import ExecutionPlan
-from moldau.streams.errors import SourceTopicRecreated
+from moldau.streams.errors import KeysMoved, SourceTopicRecreated
+
+_PARTITIONS = "#"
 
 
 class OffsetMetadataCodec:
     """An offset depends on its own topic, on the program's topics, and on the tables that were copied into those."""
 
-    def __init__(self, plan: ExecutionPlan, ids: Mapping[str, str]) -> None:
+    def __init__(self, plan: ExecutionPlan, ids: Mapping[str, str], keyed: Mapping[str, int] | None = None) -> None:
+        """`keyed`: the partition counts that must not change."""
+        self.keyed = keyed or {}
         self._ids = ids
         self._shared = [*plan.internal_topics, *plan.table_sources]
         self._texts = {topic: ",".join(f"{name}={id_}" for name, (_, id_) in self._of(topic).items()) for topic in ids}
+        for topic, count in self.keyed.items():
+            self._texts[topic] = f"{self._texts.get(topic, '')},{_PARTITIONS}={count}"
 
     def _of(self, topic: str) -> dict[str, tuple[str, str]]:
         known = [each for each in (topic, *self._shared) if each in self._ids]
@@ -28,12 +35,14 @@ class OffsetMetadataCodec:
         return f"{times};{self._texts.get(topic, '')}"
 
     def times(self, topic: str, metadata: str) -> str:
-        """The stream times in stored metadata. Raises SourceTopicRecreated."""
+        """The stream times in stored metadata. Raises SourceTopicRecreated and KeysMoved."""
         times, _, text = metadata.partition(";")
         stored = dict(each.partition("=")[::2] for each in text.split(","))
         for name, (each, id_) in self._of(topic).items():
             if stored.get(name, id_) != id_:
                 raise SourceTopicRecreated(each)
+        if topic in self.keyed and (before := int(stored.get(_PARTITIONS, self.keyed[topic]))) != self.keyed[topic]:
+            raise KeysMoved(topic, before, self.keyed[topic])
         return times
 
 

@@ -6,6 +6,10 @@ processed exactly once, whenever a process is killed.
 
     join the group -> restore state from changelogs -> fetch, process, commit, in a loop
 
+Rebalances are cooperative: only the partitions that move are revoked, and the others continue. The two sides of a
+stream-table join must stay together, which only the eager `range` assignor guarantees. Such a program stops for the
+rebalance, and keeps the state of the partitions that it gets back.
+
 A cluster error ends the session: its transaction is aborted, and a new session resumes from the last commit.
 """
 
@@ -20,7 +24,7 @@ from collections.abc import Callable, Iterable
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from confluent_kafka import OFFSET_INVALID, Consumer, KafkaException, Message, Producer, TopicPartition
 
@@ -53,6 +57,7 @@ from moldau.streams.engine.work_budget import WorkBudget
 from moldau.streams.errors import Unwritable, WriteFailed
 from moldau.streams.runtime.acls import required_acls
 from moldau.streams.runtime.config import StreamsConfig, split_settings
+from moldau.streams.runtime.input_partitions import PartitionWatch, keyed_topics, more_partitions
 from moldau.streams.runtime.internal_topics import delete_retention_ms, prepare_topics, topic_ids
 from moldau.streams.runtime.offset_metadata import OffsetMetadataCodec
 from moldau.streams.runtime.peers import client_id_with_address
@@ -77,7 +82,7 @@ _REQUEST_TIMEOUT_S = 30.0
 _OFFSETS_S = _TRANSACTION_TIMEOUT_MS / 1000  # the broker aborts the transaction after this
 _GRACE_S = 1.0  # lets the client's own, more informative timeout fire first
 _READ_S = 0.02
-_ONCE_IDLE_S = 1.0  # records in internal topics arrive within this time
+ONCE_IDLE_S = 1.0  # records in internal topics arrive within this time
 _PIECE_RECORDS = 1 << 16  # fed at once; between pieces a commit may be due
 _TIGHT_RECORDS = 1 << 14  # per piece and per transaction while memory is tight
 _PIECE_S = 0.3  # target time per piece if user functions run: several times a commit's duration
@@ -85,7 +90,20 @@ _FIRST_PIECE, _LARGEST_PIECE = 1, 4096  # records; a function may become slow at
 _SLOW_PIECE_S = 1.0  # a piece that took longer may have made its transaction time out
 _SESSION_TIMEOUT_MS = 9000  # after which other processes take over from a killed one
 _FIRST_WAIT_S, _LONGEST_WAIT_S = 0.2, 10.0
+_RESTORE_SLICE_S = 0.3  # of restoring, after which the other tasks work for one commit interval
+_SECOND_ROUND_S = 3.0  # a new member gets its partitions only after their owners have revoked them
+_REPEATABLE_WRITES = 1 << 17  # a larger transaction is not kept for `_repeat_transaction`
+_STALE_GENERATION = (ErrorCode.ILLEGAL_GENERATION, ErrorCode.REBALANCE_IN_PROGRESS)
+_GENERATION_TRIES = 4
 _ONCE_TRIES = 7  # consecutive failures (about 12 seconds) before a `once` run gives up
+
+
+class WorkerActivity(NamedTuple):
+    """When a worker last had work and last looked for some, in monotonic seconds, and how many tasks it had then."""
+
+    busy_s: float
+    checked_s: float = 0.0
+    tasks: int = 0
 
 
 class StreamWorker:
@@ -110,6 +128,7 @@ class StreamWorker:
         self._stopping = stopping
         self._snapshots = StateSnapshotManager(self.options.directory(plan.app), self.options.snapshot_interval_ms)
         self._once = once
+        self.ends_itself = True  # with `once`; else its owner watches `WorkerSession.activity`
         self._tracer = tracer_from_environment(plan.app)
         self._refusals = RejectedRecords()
         self._budget = WorkBudget()
@@ -183,8 +202,9 @@ class StreamWorker:
                     self._refusals,
                     self._registry,
                     self._tracer,
+                    is_cooperative=not any(join.table in self._plan.inputs for join in self._plan.joins.values()),
                 )
-                session.once = self._once
+                session.once, session.ends_itself = self._once, self.ends_itself
                 if self.session is not None:
                     session.inherit(self.session)
                 self.session = session
@@ -240,14 +260,21 @@ class WorkerSession:
         refusals: RejectedRecords,
         registry: RegistryGate,
         tracer: Tracer | None = None,
+        *,
+        is_cooperative: bool = False,
     ) -> None:
+        self._is_cooperative = is_cooperative
         self._app = app
         self._stopping = stopping
         self._commit_interval_s = options.commit_interval_ms / 1000
         self._snapshots = snapshots
         self._connection = connection
         client_id = client_id_with_address(connection.settings.get("client.id", "moldau"), options.application_server)
-        member = replace(connection, settings={**connection.settings, "client.id": client_id})
+        own = {
+            "client.id": client_id,
+            "partition.assignment.strategy": "cooperative-sticky" if is_cooperative else "range",
+        }
+        member = replace(connection, settings={**connection.settings, **own})
         self._identity = identity
         self._refusals = refusals
         self._registry = registry
@@ -258,8 +285,6 @@ class WorkerSession:
                 "enable.auto.commit": False,
                 "auto.offset.reset": "earliest",
                 "isolation.level": "read_committed",
-                # The same partitions of a program's topics go to the same member.
-                "partition.assignment.strategy": "range",
                 "session.timeout.ms": _SESSION_TIMEOUT_MS,
                 "heartbeat.interval.ms": 1000,
                 "fetch.wait.max.ms": 100,
@@ -288,6 +313,12 @@ class WorkerSession:
         self._barrier: TableBarrier
         self._global_tables: GlobalTableReader
         self._assigned: list[Partition] | None = None  # a new assignment that is not initialized yet
+        self._watch: PartitionWatch
+        self._owned: set[Partition] = set()  # with cooperative rebalances
+        self._joined_as = ""  # the member id of the last assignment
+        self._is_closing = False
+        self._slice_due_s = 0.0
+        self._writes: list[tuple[Any, ...]] = []  # of the open transaction
         self._open: set[Partition] = set()
         self._waiting: dict[Partition, int] = {}  # next offsets of the partitions that are not ready
         self._owns_partitions = False  # the open partitions are owned; false during a rebalance
@@ -299,6 +330,8 @@ class WorkerSession:
         self._span: Span | None = None  # covers the work of the next commit
         self.committed: dict[Partition, int] = {}  # the offsets of the last commit
         self.once = False  # end when nothing is left to do
+        self.ends_itself = True
+        self.activity = WorkerActivity(time.monotonic())
         # The engine's counters as of the last commit: the next session reads and counts later records again.
         self.fed: Counter[str] = Counter()
         self.dropped: Counter[str] = Counter()
@@ -316,7 +349,7 @@ class WorkerSession:
     @property
     def is_running(self) -> bool:
         """Whether it has its partitions and their state."""
-        return self._owns_partitions
+        return self._owns_partitions and self._restorer is None
 
     @property
     def restore_progress(self) -> RestoreProgress | None:
@@ -371,6 +404,8 @@ class WorkerSession:
             if error.args[0].code() in PERMANENT:
                 raise Unwritable(f"topic {topic} rejects the record: {error.args[0].str()}") from error
             raise WriteFailed(f"{topic}: {error}") from error
+        if len(self._writes) < _REPEATABLE_WRITES:
+            self._writes.append((topic, key, value, timestamp, partition, headers, written))
         if suspect is not None:
             self._flush(suspect, timestamp)
 
@@ -391,7 +426,9 @@ class WorkerSession:
     def run(self, engine: StreamEngine, topics: list[str], committed: Any) -> None:
         """Run until a stop is requested or an error is raised. `committed` is called after each commit."""
         self._engine = engine
-        self._ids = OffsetMetadataCodec(engine.plan, engine.topic_ids)
+        keyed = {topic: engine.partitions[topic] for topic in keyed_topics(engine.plan)}
+        self._ids = OffsetMetadataCodec(engine.plan, engine.topic_ids, keyed)
+        self._watch = PartitionWatch(self._consumer, engine.plan, engine.partitions)
         self._has_functions = any(calls_functions(root) for roots in engine.plan.sources.values() for root in roots)
         self._barrier = TableBarrier(self._connection, engine, self._reader)
         self._global_tables = GlobalTableReader(self._connection, engine, self._registry)
@@ -401,7 +438,7 @@ class WorkerSession:
                 self._producer.init_transactions(_REQUEST_TIMEOUT_S)
             self._global_tables.load(self._stopping)
             self._consumer.subscribe(topics, on_assign=self._assign, on_revoke=self._revoke, on_lost=self._lose)
-            due = busy_s = time.monotonic()
+            due = time.monotonic()
             while not self._stopping.is_requested:
                 self._poll_group()
                 if self._is_lost:
@@ -419,8 +456,9 @@ class WorkerSession:
                     engine.memory.enforce()
                     self._snapshots.take(engine.states)
                     due = time.monotonic() + self._commit_interval_s
-                    busy_s = due if is_busy else busy_s
-                    if self.once and due - busy_s > _ONCE_IDLE_S:
+                    busy_s = max(due, self.activity.busy_s) if is_busy else self.activity.busy_s
+                    self.activity = WorkerActivity(busy_s, due, len(self._open))
+                    if self.once and self.ends_itself and due - busy_s > ONCE_IDLE_S:
                         self._stopping.request()
             if self._owns_partitions:
                 self._commit()
@@ -498,6 +536,7 @@ class WorkerSession:
 
     def _commit(self) -> bool:
         """Commit the work since the last commit. Returns whether there was any."""
+        self._watch.check(has_records=self._fed)
         now_ms = time.time_ns() // 1_000_000
         unfed = self._barrier.positions | {part[:2]: part.position for part in reversed(self._parts)}
         reached = {**self._reader.positions, **unfed}
@@ -520,8 +559,9 @@ class WorkerSession:
             for (topic, partition), position in reached.items()
             if (topic, partition) in self._open
         ]
-        self._send_offsets(positions)
+        self._add_offsets(positions)
         self._producer.commit_transaction(_REQUEST_TIMEOUT_S)
+        self._writes = []
         self._engine.committed()
         self.committed = self._processed = reached
         self.written = self._written_before + Counter(self.written_topics)
@@ -530,6 +570,32 @@ class WorkerSession:
         self._fed = False
         self._end_span(None)
         return True
+
+    def _add_offsets(self, positions: list[TopicPartition]) -> None:
+        """A cooperative rebalance may raise the group's generation while the request is on its way.
+
+        That fails the transaction although this member still owns the partitions. Writing it again keeps the state.
+        """
+        for tries in range(1, _GENERATION_TRIES + 1):
+            if self.member != self._joined_as:  # without a member id, the broker would check no generation
+                raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, "our partitions were reassigned to other members")
+            try:
+                self._send_offsets(positions)
+            except KafkaException as error:
+                is_stale = self._is_cooperative and error.args[0].code() in _STALE_GENERATION
+                if not is_stale or tries == _GENERATION_TRIES or len(self._writes) >= _REPEATABLE_WRITES:
+                    raise
+                self._repeat_transaction()
+            else:
+                return
+
+    def _repeat_transaction(self) -> None:
+        writes, self._writes, counts = self._writes, [], self.written_topics.copy()
+        self._producer.abort_transaction(_REQUEST_TIMEOUT_S)
+        self._producer.begin_transaction()
+        for each in writes:
+            self.write(*each)
+        self.written_topics = counts
 
     def _send_offsets(self, positions: list[TopicPartition]) -> None:
         """Add the offsets to the transaction, with a time limit of our own.
@@ -558,22 +624,41 @@ class WorkerSession:
     # Partition assignment.
 
     def _assign(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
-        consumer.assign(partitions)
-        self._identity.joined(self.member)
+        (consumer.incremental_assign if self._is_cooperative else consumer.assign)(partitions)
+        self._joined_as = self.member
+        self._identity.joined(self._joined_as)
         consumer.pause(partitions)  # the bulk reader fetches them
-        self._assigned = [(each.topic, each.partition) for each in partitions]
+        assigned = [(each.topic, each.partition) for each in partitions]
+        if self._is_cooperative:
+            self._owned.update(assigned)
+            self.activity = WorkerActivity(time.monotonic() + (0 if self._owned else _SECOND_ROUND_S))
+            if assigned or not self._owned:  # a restore continues through the rounds that change nothing here
+                self._assigned = list(self._owned)
+            return
+        self._assigned = assigned
         # Now, not later: the next assignment may return a partition after another member has advanced it.
         self._release(self._open.difference(self._assigned))
 
-    def _revoke(self, consumer: Consumer, _partitions: list[TopicPartition]) -> None:
+    def _revoke(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
         if self._owns_partitions:
             self._commit()
+        if not self._is_cooperative:
             self._owns_partitions = False
-        consumer.unassign()
+            consumer.unassign()
+            return
+        if not self._is_closing:  # else the state stays, for the last snapshot and for queries
+            self._owned.difference_update((each.topic, each.partition) for each in partitions)
+            self._assigned = list(self._owned)
+            self._release(self._open - self._owned)
+        consumer.incremental_unassign(partitions)
 
-    def _lose(self, consumer: Consumer, _partitions: list[TopicPartition]) -> None:
+    def _lose(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
         # Other members reprocess what was not committed, and may already have advanced.
-        consumer.unassign()
+        if self._is_cooperative:
+            consumer.incremental_unassign(partitions)
+        else:
+            consumer.unassign()
+        self._owns_partitions = False
         self._is_lost = True
 
     def _pause(self, places: list[Partition]) -> None:
@@ -598,17 +683,19 @@ class WorkerSession:
         self._open -= gone
 
     def _begin(self) -> None:
-        """Initialize newly assigned partitions. Retained ones continue: they were committed when they were revoked."""
+        """Initialize newly assigned partitions. Those that this process had already continue with their state."""
         new, self._assigned = sorted(set(self._assigned or ()) - self._open), None
         if not new:
             self._owns_partitions = True
             return
         grown = {topic for topic, partition in new if partition >= self._engine.partitions[topic]}
-        if grown:  # internal topics carry the partition count, and other tasks wait for that many sources
-            raise KafkaError(
-                ErrorCode.REBALANCE_IN_PROGRESS,
-                f"{', '.join(sorted(grown))} has more partitions now: restarting the session",
-            )
+        if grown:
+            raise more_partitions(sorted(grown))
+        if self._owns_partitions:
+            self._commit()  # a restore may take longer than a transaction may
+            self._pause(self._engine.backlogged())
+        self._check_keyed_topics()
+        self._slice_due_s = time.monotonic() + _RESTORE_SLICE_S
         asked = [TopicPartition(topic, partition) for topic, partition in new]
         known = self._consumer.committed(asked, _REQUEST_TIMEOUT_S)
         times = {place: self._ids.times(place[0], each.metadata or "") for place, each in zip(new, known, strict=True)}
@@ -625,6 +712,12 @@ class WorkerSession:
             self._restorer = None
         self._owns_partitions = True
         logger.info("assigned %d partitions of %d topics", len(self._open), len({topic for topic, _ in self._open}))
+
+    def _check_keyed_topics(self) -> None:
+        """Raises KeysMoved, also if this process has only new partitions, which have no committed offsets."""
+        if firsts := [TopicPartition(topic, 0) for topic in self._ids.keyed]:
+            for each in self._consumer.committed(firsts, _REQUEST_TIMEOUT_S):
+                self._ids.times(each.topic, each.metadata or "")
 
     def _restore(self, restorer: StateRestorer, times: dict[Partition, str], committed: dict[Partition, int]) -> None:
         """Open partitions one after the other. Raises RestoreInterrupted; those that are complete stay open."""
@@ -644,6 +737,18 @@ class WorkerSession:
         self._consumer.poll(0)
         if self._stopping.is_requested or self._assigned is not None or self._is_lost:
             raise RestoreInterrupted
+        if self._owns_partitions and self._open and time.monotonic() >= self._slice_due_s:
+            self._work_between_batches()
+
+    def _work_between_batches(self) -> None:
+        """Let the open tasks work during a restore. No snapshot is taken, because some state is incomplete."""
+        due = time.monotonic() + self._commit_interval_s
+        self._read()
+        while self._fed and time.monotonic() < due:
+            self._read()
+        self._commit()
+        self._pause(self._engine.backlogged())
+        self._slice_due_s = time.monotonic() + _RESTORE_SLICE_S
 
     def _end(self, *, clean: bool) -> None:
         self._engine.clock.user_loop.cancel()
@@ -657,6 +762,7 @@ class WorkerSession:
         except KafkaException as error:
             logger.debug("the last transaction was not aborted: %s", error)
         self._owns_partitions = False  # do not commit when closing revokes the partitions
+        self._is_closing = True
         self._consumer.close()
         with suppress(KafkaException):
             self._producer.poll(0)  # the reports of rejected records
