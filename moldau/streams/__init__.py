@@ -37,7 +37,7 @@ from moldau.streams.dsl.stateless import StreamRecord
 from moldau.streams.dsl.stream import Cogrouped, Grouped, SourceTable, Stream, Table
 from moldau.streams.dsl.table_lookups import GlobalTable
 from moldau.streams.dsl.windows import Tumbling, Window, calendar, hopping, session, sliding, tumbling
-from moldau.streams.errors import MissingExtra, StateMismatch, TaskFailed, require_streams_extra
+from moldau.streams.errors import MissingExtra, StateMismatch, TableUnavailable, TaskFailed, require_streams_extra
 
 if TYPE_CHECKING:
     from moldau.streams.testing import TestDriver
@@ -57,6 +57,7 @@ __all__ = [
     "Stream",
     "StreamRecord",
     "Table",
+    "TableUnavailable",
     "TaskFailed",
     "TestDriver",
     "Tumbling",

@@ -23,6 +23,14 @@ class KeysMoved(MoldauError):
         )
 
 
+class TableUnavailable(MoldauError):
+    """A query of a whole table has failed, because of a rebalance or an unreachable process. It may be retried."""
+
+
+class ProcessFailed(MoldauError):
+    """One of the processes of `--processes` has failed, with this message."""
+
+
 class StateMismatch(MoldauError):
     """Stored state does not fit the program."""
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import sys
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -19,6 +21,8 @@ if TYPE_CHECKING:
     from moldau.streams import App
     from moldau.worker.listener import ListenerSecurity
 
+_PROCESSES_MAX = 256
+
 
 @click.group()
 def streams() -> None:
@@ -31,9 +35,18 @@ def streams() -> None:
     "--http", metavar="HOST:PORT", help="The address for state queries.  [default: 127.0.0.1:8084, or a free port]"
 )
 @click.option("--once", is_flag=True, help="Process the available records, then exit.")
+@click.option(
+    "--processes",
+    type=click.IntRange(1, _PROCESSES_MAX),
+    default=1,
+    metavar="N",
+    help="How many worker processes to run, to use N cores.  [default: 1]",
+)
 @listener_options
 @connection_options
-def run(program: str, connection: Connection, security: ListenerSecurity, http: str | None, once: bool) -> int:
+def run(
+    program: str, connection: Connection, security: ListenerSecurity, http: str | None, once: bool, processes: int
+) -> int:
     """Run a program until Ctrl-C or SIGTERM.
 
     Several instances, on any machines, share the partitions. PROGRAM may also be a faust.App.
@@ -47,6 +60,8 @@ def run(program: str, connection: Connection, security: ListenerSecurity, http: 
     from moldau.streams.errors import require_streams_extra
     from moldau.worker.failures import LastFailure
 
+    if processes > 1:  # or each process would start a thread for every core
+        os.environ.setdefault("POLARS_MAX_THREADS", str(max(1, (os.cpu_count() or 1) // processes)))
     with LastFailure(split_address(http)[1] if http else 0, ProgramReport).recording():
         if is_faust_app(program):
             return run_faust(program, connection, http, security, once=once)
@@ -55,19 +70,30 @@ def run(program: str, connection: Connection, security: ListenerSecurity, http: 
         plan = app.plan()
     from moldau.cli.common.readiness import notify_ready_when
     from moldau.streams.runtime.process import run as run_app
+    from moldau.streams.runtime.process_pool import ProcessPool
 
     connection = app_connection(app, connection)
     message(f"{app.name} runs on {connection.bootstrap}; Ctrl-C stops it")
-    notify_ready_when(lambda: app.is_running)
-    run_app(plan, app.attach, connection, http, once=once, security=security)
+    child = [sys.executable, "-P", "-m", "moldau.cli.services.stream_child", program]
+    pool = ProcessPool(child, processes) if processes > 1 else None
+    notify_ready_when(lambda: app.is_running and (pool is None or pool.is_ready))
+    run_app(plan, app.attach, connection, http, once=once, security=security, pool=pool)
     return Exit.OK
 
 
 @streams.command()
 @click.argument("program")
-def describe(program: str) -> int:
-    """Show a program's topology."""
-    click.echo(load(program).plan().describe())
+@click.option(
+    "--output",
+    type=click.Choice(["text", "mermaid", "dot"]),
+    default="text",
+    help="The kind of drawing.  [default: text]",
+)
+def describe(program: str, output: str) -> int:
+    """Draw a program's topology."""
+    from moldau.streams.dsl.drawing import DRAWINGS
+
+    click.echo(DRAWINGS[output](load(program).plan()))
     return Exit.OK
 
 

@@ -5,7 +5,7 @@ Counters start with the process or task. Fields may be added, and each has a def
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 
 import msgspec
@@ -38,9 +38,11 @@ class ConnectorActivity(msgspec.Struct, frozen=True):
 
 
 class TopologyStep(msgspec.Struct, frozen=True):
-    """One operator. `parent` is the index of the step before it, or None for a source.
+    """One operator. `parent` is the index of the step before it; None for a source, and if it has several `inputs`.
 
-    `kind`: source, filter, map, aggregate, join or sink. `topic` is what it reads, joins or writes.
+    `kind`: source, filter, map, aggregate, join (of a stream and a table), repartition, operator or sink. `topic` is
+    what it reads, joins or writes. `name` is that of an operator, or of the one that a repartition sends to.
+    `watermark`: the event time in ms that its input has reached.
     """
 
     kind: str = ""
@@ -49,6 +51,9 @@ class TopologyStep(msgspec.Struct, frozen=True):
     topic: str = ""
     table: str = ""
     internal_topics: list[str] = []
+    name: str = ""
+    inputs: list[int] = []
+    watermark: int | None = None
 
 
 class TableReport(msgspec.Struct, frozen=True):
@@ -74,7 +79,7 @@ class RestoreProgress(msgspec.Struct, frozen=True):
 
 
 class ProgramReport(msgspec.Struct, frozen=True):
-    """One process of a stream program. The counters are as of its last commit.
+    """One instance of a stream program, with all its `processes`. The counters are as of their last commits.
 
     `lookups` are the topics that it reads as tables, from the beginning at each start. `dropped` is by reason.
     """
@@ -94,6 +99,7 @@ class ProgramReport(msgspec.Struct, frozen=True):
     errors: list[PipelineError] = []
     has_hidden_topics: bool = False
     restore: RestoreProgress | None = None  # while it restores state
+    processes: int = 1
 
     @property
     def source_topics(self) -> list[str]:
@@ -125,7 +131,9 @@ class ProgramReport(msgspec.Struct, frozen=True):
         return msgspec.structs.replace(
             self,
             steps=[
-                TopologyStep(step.kind, step.text.replace(f" {step.topic}", f" {HIDDEN}", 1), step.parent)
+                TopologyStep(
+                    step.kind, step.text.replace(f" {step.topic}", f" {HIDDEN}", 1), step.parent, inputs=step.inputs
+                )
                 if step.topic in hidden
                 else step
                 for step in self.steps
@@ -143,6 +151,17 @@ class ProgramReport(msgspec.Struct, frozen=True):
             ],
             has_hidden_topics=True,
         )
+
+
+def earliest_watermarks(reports: Sequence[ProgramReport]) -> list[TopologyStep]:
+    """The steps of the first report that has any, each with the earliest of the reports' watermarks."""
+    steps = next((report.steps for report in reports if report.steps), [])
+    alike = [report.steps for report in reports if len(report.steps) == len(steps)]
+    times = ([each.watermark for each in same if each.watermark is not None] for same in zip(*alike, strict=True))
+    return [
+        msgspec.structs.replace(step, watermark=min(each, default=None))
+        for step, each in zip(steps, times, strict=True)
+    ]
 
 
 class ProjectionReport(msgspec.Struct, frozen=True):

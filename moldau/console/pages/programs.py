@@ -12,7 +12,7 @@ from moldau.client.errors import NotFound
 from moldau.client.model import GroupDescription
 from moldau.client.pipeline.discovery import topics_of
 from moldau.client.pipeline.model import NodeKind, PipelineError, PipelineNode
-from moldau.client.pipeline.reports import EXPECTED_DROPS, ProgramReport, TopologyStep
+from moldau.client.pipeline.reports import EXPECTED_DROPS, ProgramReport, TopologyStep, earliest_watermarks
 from moldau.console.errors import PageError
 from moldau.console.monitoring.pipeline import PipelineView, pipeline_view
 from moldau.console.monitoring.program_tables import read_table
@@ -66,7 +66,9 @@ def show_program(context: PageContext) -> Response:
         parts=parts,
         plan=plan,
         group=group,
-        chains=[] if plan is None else chains(plan.steps),
+        chains=chains(earliest_watermarks(reports)),
+        origin=lambda at: origin(plan.steps if plan else [], at),
+        processes=len(parts) + sum(report.processes - 1 for report in reports),
         inputs=[topic for topic in topics if topic not in node.internal_topics],
         visible={topic.name for topic in view.sample.cluster.topics},
         read=sum((Counter(report.records_in) for report in reports), Counter[str]()),
@@ -135,6 +137,14 @@ def chains(steps: Sequence[TopologyStep], parent: int | None = None) -> list[Ste
             chain += after
         found.append(StepChain([steps[at] for at in chain], chains(steps, chain[-1])))
     return found
+
+
+def origin(steps: Sequence[TopologyStep], at: int) -> str:
+    """The nearest topic, table or operator from which the records of a step come."""
+    step = steps[at]
+    while step.kind not in ("source", "aggregate", "operator") and step.parent is not None:
+        step = steps[step.parent]
+    return step.table or step.name or step.topic or step.text.removeprefix("read ")
 
 
 def _drops(reports: Sequence[ProgramReport]) -> list[DropReason]:

@@ -141,9 +141,10 @@ class StoredGroups:
         stored = self._store.get(_GROUP + group)
         return None if stored is None else self.result(group, _decode(stored))
 
-    def results(self, window: int) -> Iterator[tuple[bytes, Any]]:
-        """Each group of a window with its result, in the order of their keys."""
-        for key, stored in self._store.range(_GROUP + time_key(window), _GROUP + time_key(window + 1)):
+    def results(self, window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
+        """Each group of a window with `start <= key < stop`, with its result, in the order of their keys."""
+        after = time_key(window + 1) if stop is None else group_id(window, stop)
+        for key, stored in self._store.range(_GROUP + group_id(window, start), _GROUP + after):
             yield key[1:], self.result(key[1:], _decode(stored))
 
     def delete_windows(self, start: int, stop: int) -> None:

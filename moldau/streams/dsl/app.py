@@ -32,7 +32,8 @@ from moldau.streams.faust_apps.changelog import FaustChangelog
 
 if TYPE_CHECKING:
     from moldau.streams.engine.engine import StreamEngine
-    from moldau.streams.runtime.interactive_queries import TableView
+    from moldau.streams.runtime.peers import QueryPeers
+    from moldau.streams.runtime.table_views import TableView
 
 DEFAULT_SERVERS = "localhost:9092"
 ERRORS = ("stop", "skip")
@@ -55,6 +56,7 @@ class App:
         self._lifespans: list[Lifespan] = []
         self._tables: set[str] = set()
         self._engine: Callable[[], StreamEngine | None] = lambda: None
+        self._peers: QueryPeers | None = None
 
     def stream(
         self,
@@ -202,13 +204,18 @@ class App:
         connection = Connection.build(self.bootstrap_servers, DEFAULT_SERVERS, "", from_java(self.settings))
         run(self.plan(), self.attach, connection, http, once=once)
 
-    def view(self, table: str) -> TableView:
-        """The partitions of a table that this process computes. Query it from other threads while the program runs."""
+    def view(self, table: str, *, whole: bool = False) -> TableView:
+        """The partitions of a table that this process computes. Query it from other threads while the program runs.
+
+        With `whole`, it also has those of the other processes, and its methods may raise TableUnavailable.
+        """
         if table not in self._tables:
             raise ValueError(f"{self.name} has no table {table!r}; it has {', '.join(sorted(self._tables)) or 'none'}")
         require_streams_extra()
-        from moldau.streams.runtime.interactive_queries import TableView
+        from moldau.streams.runtime.table_views import TableView, WholeTableView
 
+        if whole:
+            return WholeTableView(lambda: self._engine(), table, lambda: self._peers)
         return TableView(lambda: self._engine(), table)
 
     @property
@@ -216,9 +223,9 @@ class App:
         """Whether this process has found or created the program's topics and started to process them."""
         return self._engine() is not None
 
-    def attach(self, engine: Callable[[], StreamEngine | None]) -> None:
+    def attach(self, engine: Callable[[], StreamEngine | None], peers: QueryPeers | None = None) -> None:
         """For runners: make views read from `engine`."""
-        self._engine = engine
+        self._engine, self._peers = engine, peers
 
     def _register(self, table: str) -> None:
         if table in self._tables:

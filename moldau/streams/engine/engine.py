@@ -29,7 +29,7 @@ from moldau.streams.engine.repartition import AggregateRepartitioner, JoinRepart
 from moldau.streams.engine.result_headers import early_writer
 from moldau.streams.engine.shuffle import ShuffleWriter
 from moldau.streams.engine.step_runner import result_batch
-from moldau.streams.engine.stream_time import UNKNOWN, EngineClock, StreamTime
+from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, EngineClock, StreamTime, TimeProgress, combined_progress
 from moldau.streams.engine.table_partition import TablePartition
 from moldau.streams.engine.tasks import (
     JoinTask,
@@ -103,6 +103,23 @@ class StreamEngine:
         tables = {(table.changelog, partition): table for (_, partition), table in self.tables.items()}
         operators = {(self.plan.operators[name].changelog, at): each for (name, at), each in self.operators.items()}
         return {**tables, **operators, **self.join_tables.opened}
+
+    def is_open(self, topic: str, partition: int) -> bool:
+        """Whether a partition has a task, and so its state is restored."""
+        return (topic, partition) in self._tasks
+
+    def watermarks(self) -> dict[int, int]:
+        """The time up to which each source, table and operator closes windows, by `Step.number`. For any thread."""
+        found: dict[int, list[TimeProgress]] = {}
+        for task in list(self._tasks.values()):
+            for root, progress in task.progress if isinstance(task, SourceTask) else ():
+                found.setdefault(root.number, []).append(progress)
+        for (name, _), table in list(self.tables.items()):
+            found.setdefault(self.plan.tables[name].step.number, []).append(table.progress)
+        for operator in list(self.operators.values()):
+            found.setdefault(operator.plan.step.number, []).append(operator.progress)
+        times = {number: combined_progress(each).closing for number, each in found.items()}
+        return {number: time for number, time in times.items() if 0 <= time < FUTURE}
 
     def repartition_partitions(self) -> list[Partition]:
         """The assigned partitions of repartition topics."""

@@ -69,6 +69,7 @@ class OperatorTask:
         if stored.shape not in ("", plan.what.shape):
             raise StateMismatch(plan.what.name, f"it holds {stored.shape}, and the program {plan.what.shape}")
         self.watermark = stored.shown  # of its input
+        self.progress = TimeProgress(stored.shown, stored.shown)  # of its input, at the last commit
         self._partitions = stored.partitions
         self._senders = {Sender(input, at): TimeProgress(shown, shown) for input, at, shown in stored.senders}
         self._is_used = bool(self._kept)
@@ -158,6 +159,7 @@ class OperatorTask:
         combined = combined_progress(inputs)
         self.watermark = max(self.watermark, combined.shown)
         combined = combined._replace(shown=self.watermark, closing=max(self.watermark, combined.closing))
+        self.progress = combined
         return InputProgress(combined, inputs, senders, len(self._partitions) == len(inputs))
 
     # As the operator's context.

@@ -93,6 +93,7 @@ class TablePartition:
         self._closing_before = UNKNOWN  # as of the last commit; goes back when an idle partition resumes
         self._warned_ms = UNKNOWN
         self.closed_before = UNKNOWN  # windows that begin earlier were closed
+        self.progress = TimeProgress()  # of its input, at the last commit
         self.is_idle = False  # receives no records, so queries do not wait for it
         self.offset = 0  # the state includes at least the changelog's records before this offset
 
@@ -179,6 +180,7 @@ class TablePartition:
         parts, self._new = self._new, []
         if self._group.window is not None and self._group.window.by_clock:
             parts, progress = self._by_clock(parts, progress)
+        self.progress = progress
         self.is_idle = progress.idle and progress.closing == UNKNOWN
         if self._group.window is not None:
             self._commit_windows(parts, progress)

@@ -276,6 +276,7 @@ class SourceTask:
     def __init__(self, streams: Sequence[StreamReader], copies: Sequence[TableCopier]) -> None:
         self._streams = streams
         self._copies = copies
+        self.progress: list[tuple[Step, TimeProgress]] = []  # of each stream, at the last commit
 
     def feed(self, records: RecordColumns) -> None:
         for copy in self._copies:
@@ -293,8 +294,9 @@ class SourceTask:
             copy.reached(offset)
 
     def commit(self, now_ms: int) -> None:
-        for stream in self._streams:
-            stream.flow.commit(stream.time.progress(), now_ms)
+        self.progress = [(stream.flow.root, stream.time.progress()) for stream in self._streams]
+        for stream, (_, progress) in zip(self._streams, self.progress, strict=True):
+            stream.flow.commit(progress, now_ms)
 
     def times(self) -> str:
         return ",".join(stream.time.encode() for stream in self._streams)

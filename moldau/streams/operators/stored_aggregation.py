@@ -110,8 +110,8 @@ class StoredAggregation:
     def get(self, key: bytes, window: int) -> Any:
         return self._queried.get(group_id(window, key))
 
-    def rows(self, window: int) -> Iterator[tuple[bytes, Any]]:
-        return ((key_of_group(group), result) for group, result in self._queried.results(window))
+    def rows(self, window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
+        return ((key_of_group(group), result) for group, result in self._queried.results(window, start, stop))
 
     # Input.
 

@@ -22,8 +22,8 @@ class QueryableOperator(Protocol):
     def get(self, key: bytes, window: int) -> Any:
         """None if there is no such row."""
 
-    def rows(self, window: int) -> Iterator[tuple[bytes, Any]]:
-        """Keys and rows, in the order of the keys' bytes."""
+    def rows(self, window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
+        """Keys with `start <= key < stop` and their rows, in the order of the keys' bytes."""
 
 
 class CommittedStore:

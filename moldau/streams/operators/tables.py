@@ -99,8 +99,8 @@ class _KeyedTable(ABC):
         stored = self._store.view.get(key)
         return None if stored is None else self._row(stored)
 
-    def rows(self, _window: int) -> Iterator[tuple[bytes, Any]]:
-        entries = CommittedStore(self._store.view).range(b"")
+    def rows(self, _window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
+        entries = CommittedStore(self._store.view).range(start, stop)
         return ((key, row) for key, stored in entries if (row := self._row(stored)) is not None)
 
     def _put(self, key: bytes, stored: bytes | None) -> None:

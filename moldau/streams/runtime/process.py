@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import logging
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
@@ -15,12 +16,14 @@ from moldau.client.pipeline.reports import ProgramReport
 from moldau.core.base.memory import keep_freed_memory, reduce_gc_frequency
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.engine.engine import StreamEngine
+from moldau.streams.runtime.config import split_settings
 from moldau.streams.runtime.interactive_queries import http_routes, stream_metrics
 from moldau.streams.runtime.peers import QueryPeers, advertised_address, with_https
+from moldau.streams.runtime.process_pool import ChildReport, ChildSpec, ParentLink, ProcessPool
 from moldau.streams.runtime.query_key import QueryKey
 from moldau.streams.runtime.repartition_purger import RepartitionPurger
 from moldau.streams.runtime.status import ProgramStatus
-from moldau.streams.runtime.worker import StreamWorker
+from moldau.streams.runtime.worker import StreamWorker, WorkerActivity
 from moldau.worker.certificate import peer_context
 from moldau.worker.failures import LastFailure
 from moldau.worker.listener import ListenerSecurity, open_listener
@@ -36,35 +39,60 @@ HTTP_ADDRESS = "127.0.0.1:8084"
 
 def run(
     plan: ExecutionPlan,
-    attach: Callable[[Callable[[], StreamEngine | None]], None],
+    attach: Callable[[Callable[[], StreamEngine | None], QueryPeers], None],
     connection: Connection,
     http: str | None = None,
     *,
     once: bool = False,
     security: ListenerSecurity | None = None,
+    pool: ProcessPool | None = None,
+    parent: ParentLink | None = None,
 ) -> None:
-    """Implements `App.run`; `attach` is `App.attach`. Raises OSError if the `http` address cannot be bound."""
+    """Implements `App.run`; `attach` is `App.attach`. Raises OSError if the `http` address cannot be bound.
+
+    With `--processes`, the first process has the `pool` of the others, and each of those has its `parent`.
+    """
     keep_freed_memory()  # else a sixth of the CPU goes into mapping memory for each batch again
     reduce_gc_frequency()
     stopping = ShutdownFlag()
+    if pool is not None:
+        share = split_settings(connection)[0].memory_bytes // pool.processes
+        connection = replace(connection, settings={**connection.settings, "moldau.state.memory.bytes": str(share)})
     worker = StreamWorker(plan, connection, stopping, once=once)
-    attach(lambda: worker.engine)
+    worker.ends_itself = pool is None and parent is None
     security = (security or ListenerSecurity()).over(worker.options.security)
-    status = ProgramStatus(plan, worker)
-    listener = None if http == "" else _listener(plan.app, worker, http, security, status)
+    peers = _peers(plan.app, worker, security)
+    attach(lambda: worker.engine, peers)
+    status = ProgramStatus(plan, worker, pool)
+    listener = None if http == "" else _listener(plan.app, worker, http, security, status, peers)
     if listener is not None:
-        status.last_failure = LastFailure(split_address(listener.address)[1], ProgramReport)
+        port = split_address(listener.address)[1]
         address = worker.options.application_server or advertised_address(listener.address)
+        if parent is None:
+            status.last_failure = LastFailure(port, ProgramReport)
+            logger.info("%s answers queries at %s/", plan.app, listener.url)
+        else:
+            address = _with_port(address, port)
         worker.options = replace(
             worker.options, application_server=with_https(address) if security.certificate else address
         )
         listener.start()
-        logger.info("%s answers queries at %s/", plan.app, listener.url)
     purging = RepartitionPurger(worker.connection, worker.purgeable_offsets, worker.options.purge_interval_ms)
     purging.start()
     try:
         with shutdown_on_signals(stopping), status.last_failure.recording(status.report):
-            worker.run()
+            if parent is not None:
+                parent.start(lambda: ChildReport(status.report(), _activity(worker)), stopping)
+            if pool is None:
+                worker.run()
+            else:
+                spec = ChildSpec(
+                    connection, "" if listener is None else _with_port(listener.address, 0), security, once
+                )
+                pool.start(spec, stopping, lambda: once and _has_finished(plan, worker, pool))
+                with closing(pool):
+                    worker.run()
+                pool.check()
         status.last_failure.forget()
     finally:
         purging.close()
@@ -72,16 +100,42 @@ def run(
             listener.close()
 
 
-def _listener(
-    app: str, worker: StreamWorker, http: str | None, security: ListenerSecurity, status: ProgramStatus
-) -> RestServer:
-    peers = QueryPeers(
+def _with_port(address: str, port: int) -> str:
+    return f"{address.rpartition(':')[0]}:{port}"
+
+
+def _activity(worker: StreamWorker) -> WorkerActivity | None:
+    return None if worker.session is None or worker.engine is None else worker.session.activity
+
+
+def _has_finished(plan: ExecutionPlan, worker: StreamWorker, pool: ProcessPool) -> bool:
+    engine, own = worker.engine, _activity(worker)
+    return (
+        engine is not None
+        and own is not None
+        and pool.has_finished(own, sum(engine.partitions[each] for each in plan.inputs))
+    )
+
+
+def _peers(app: str, worker: StreamWorker, security: ListenerSecurity) -> QueryPeers:
+    return QueryPeers(
         lambda: describe_group(worker.connection, app, CLASSIC).members,
         lambda: worker.member,
         QueryKey(worker.connection, app) if security.login else None,
         partial(peer_context, security.certificate, worker.connection.settings.get("ssl.ca.location")),
     )
-    routes = http_routes(lambda: worker.engine, stream_metrics(lambda: worker.engine, app), peers)
+
+
+def _listener(
+    app: str,
+    worker: StreamWorker,
+    http: str | None,
+    security: ListenerSecurity,
+    status: ProgramStatus,
+    peers: QueryPeers,
+) -> RestServer:
+    metrics = stream_metrics(lambda: worker.engine, app, status.children, status.watermarks)
+    routes = http_routes(lambda: worker.engine, metrics, peers)
     routes.append(status.route())
     host, port = split_address(http or HTTP_ADDRESS)
     listen = partial(

@@ -2,25 +2,37 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Sequence
+
 from msgspec import structs
 
 from moldau.client.pipeline.model import NodeState, RecordPosition
-from moldau.client.pipeline.reports import STATUS_PATH, ProgramReport, TableReport, TopologyStep
+from moldau.client.pipeline.reports import (
+    STATUS_PATH,
+    ProgramReport,
+    RestoreProgress,
+    TableReport,
+    TopologyStep,
+    earliest_watermarks,
+)
 from moldau.security.acl import AclOperation
+from moldau.streams.dsl.drawing import graph
 from moldau.streams.dsl.expressions import fields_of
 from moldau.streams.dsl.plan import ExecutionPlan, TablePlan
 from moldau.streams.dsl.topology import (
     REDUCED,
     AggregationNode,
     FilterNode,
+    InputNode,
     JoinNode,
     LateNode,
     OperatorNode,
     SinkNode,
     SourceNode,
     Step,
-    steps,
 )
+from moldau.streams.runtime.process_pool import ProcessPool
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.access import any_user, require_group
 from moldau.worker.failures import LastFailure, readable_errors
@@ -30,7 +42,9 @@ from moldau.worker.rest import RestRequest, RestRoute, route
 class ProgramStatus:
     """Reads the worker's counters from another thread. `last_failure` is replaced once the port is known."""
 
-    def __init__(self, plan: ExecutionPlan, worker: StreamWorker) -> None:
+    def __init__(self, plan: ExecutionPlan, worker: StreamWorker, pool: ProcessPool | None = None) -> None:
+        self._pool = pool
+        self._numbers = [step.number for step in plan.steps]
         self._worker = worker
         self._described = described(plan)
         self.last_failure = LastFailure(0, ProgramReport)
@@ -49,14 +63,30 @@ class ProgramStatus:
         return route("GET", STATUS_PATH, respond, any_user)
 
     def report(self) -> ProgramReport:
+        """Of this process and its children."""
+        own = self._own_report()
+        return own if self._pool is None else _merged(own, self._pool.reports(), self._pool.processes)
+
+    def children(self) -> list[ProgramReport]:
+        return [] if self._pool is None else self._pool.reports()
+
+    def watermarks(self) -> dict[str, int]:
+        """By the name of a table or operator, or by the topic of a source."""
+        timed = [(step.watermark, step.table or step.name or step.topic) for step in self.report().steps]
+        return {stage: time for time, stage in sorted((each for each in timed if each[0] is not None), reverse=True)}  # type: ignore[misc]
+
+    def _own_report(self) -> ProgramReport:
         worker, session = self._worker, self._worker.session
         problem = worker.problem
         errors = [*filter(None, [problem]), *worker.recent_drops.errors()]
         if session is None:
             return structs.replace(self._described, errors=errors)
         waiting = NodeState.REBALANCING if session.has_run and problem is None else NodeState.STARTING
+        times = {} if worker.engine is None else worker.engine.watermarks()
+        numbered = zip(self._described.steps, self._numbers, strict=True)
         return structs.replace(
             self._described,
+            steps=[structs.replace(step, watermark=times.get(number)) for step, number in numbered],
             state=NodeState.RUNNING if session.is_running and problem is None else waiting,
             restore=session.restore_progress,
             records_in=dict(session.fed),
@@ -72,15 +102,32 @@ class ProgramStatus:
         return record is None or session.is_past((record.topic, record.partition), record.offset)
 
 
+def _merged(own: ProgramReport, others: Sequence[ProgramReport], processes: int) -> ProgramReport:
+    reports = [own, *others]
+    restores = [each.restore for each in reports if each.restore is not None]
+    counters = {
+        name: dict(sum((Counter(getattr(each, name)) for each in reports), Counter[str]()))
+        for name in ("records_in", "records_out", "dropped")
+    }
+    return structs.replace(
+        own,
+        state=next((each.state for each in reports if each.state is not NodeState.RUNNING), NodeState.RUNNING),
+        steps=earliest_watermarks(reports),
+        errors=[error for each in reports for error in each.errors],
+        restore=RestoreProgress(sum(each.done for each in restores), sum(each.total for each in restores))
+        if restores
+        else None,
+        processes=processes,
+        **counters,
+    )
+
+
 def described(plan: ExecutionPlan) -> ProgramReport:
     """The part of the report that follows from the program's code."""
-    found: list[TopologyStep] = []
-    path: list[int] = []  # the indexes of the current step's ancestors
-    roots = [root for roots in plan.sources.values() for root in roots]
-    for depth, step in steps(roots):
-        del path[depth:]
-        found.append(structs.replace(_step(plan, step), parent=path[-1] if path else None))
-        path.append(len(found) - 1)
+    found = [
+        structs.replace(_step(plan, step), parent=inputs[0] if len(inputs) == 1 else None, inputs=inputs)
+        for step, inputs in graph(plan)
+    ]
     return ProgramReport(
         plan.app,
         steps=found,
@@ -107,7 +154,11 @@ def _step(plan: ExecutionPlan, step: Step) -> TopologyStep:
         return TopologyStep("join", text, topic=what.table.topic, internal_topics=internal)
     if isinstance(what, OperatorNode):
         operator = plan.operators[what.name]
-        return TopologyStep("aggregate", text, internal_topics=[operator.repartition, operator.changelog])
+        return TopologyStep(
+            "operator", text, internal_topics=[operator.repartition, operator.changelog], name=what.name
+        )
+    if isinstance(what, InputNode):
+        return TopologyStep("repartition", text, name=what.operator.label)
     return TopologyStep("filter" if isinstance(what, FilterNode | LateNode) else "map", text)
 
 

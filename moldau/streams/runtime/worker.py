@@ -6,9 +6,8 @@ processed exactly once, whenever a process is killed.
 
     join the group -> restore state from changelogs -> fetch, process, commit, in a loop
 
-Rebalances are cooperative: only the partitions that move are revoked, and the others continue. The two sides of a
-stream-table join must stay together, which only the eager `range` assignor guarantees. Such a program stops for the
-rebalance, and keeps the state of the partitions that it gets back.
+In a rebalance, the tasks that stay keep their state, and work between the batches of the others' restore. With the eager
+`range` assignor they pause until the new assignment is known; with `cooperative-sticky` they do not.
 
 A cluster error ends the session: its transaction is aborted, and a new session resumes from the last commit.
 """
@@ -56,6 +55,7 @@ from moldau.streams.engine.user_loop import UserLoop
 from moldau.streams.engine.work_budget import WorkBudget
 from moldau.streams.errors import Unwritable, WriteFailed
 from moldau.streams.runtime.acls import required_acls
+from moldau.streams.runtime.assignors import COOPERATIVE, EAGER, STRATEGY, has_copartitioned_topics, is_cooperative
 from moldau.streams.runtime.config import StreamsConfig, split_settings
 from moldau.streams.runtime.input_partitions import PartitionWatch, keyed_topics, more_partitions
 from moldau.streams.runtime.internal_topics import delete_retention_ms, prepare_topics, topic_ids
@@ -123,6 +123,7 @@ class StreamWorker:
         if commit_interval_ms is not None:
             self.options = replace(self.options, commit_interval_ms=commit_interval_ms)
         self._plan = plan
+        self._is_cooperative = is_cooperative(plan, self.connection.settings)
         wait_s = self.options.registry_wait_ms / 1000 if once else math.inf
         self._registry = RegistryGate(plan, connection, stopping, wait_s)
         self._stopping = stopping
@@ -202,7 +203,7 @@ class StreamWorker:
                     self._refusals,
                     self._registry,
                     self._tracer,
-                    is_cooperative=not any(join.table in self._plan.inputs for join in self._plan.joins.values()),
+                    is_cooperative=self._is_cooperative,
                 )
                 session.once, session.ends_itself = self._once, self.ends_itself
                 if self.session is not None:
@@ -272,7 +273,7 @@ class WorkerSession:
         client_id = client_id_with_address(connection.settings.get("client.id", "moldau"), options.application_server)
         own = {
             "client.id": client_id,
-            "partition.assignment.strategy": "cooperative-sticky" if is_cooperative else "range",
+            STRATEGY: COOPERATIVE if is_cooperative else EAGER,
         }
         member = replace(connection, settings={**connection.settings, **own})
         self._identity = identity
@@ -316,6 +317,7 @@ class WorkerSession:
         self._watch: PartitionWatch
         self._owned: set[Partition] = set()  # with cooperative rebalances
         self._joined_as = ""  # the member id of the last assignment
+        self._is_revoked = False  # by an eager rebalance that is not complete
         self._is_closing = False
         self._slice_due_s = 0.0
         self._writes: list[tuple[Any, ...]] = []  # of the open transaction
@@ -635,7 +637,7 @@ class WorkerSession:
             if assigned or not self._owned:  # a restore continues through the rounds that change nothing here
                 self._assigned = list(self._owned)
             return
-        self._assigned = assigned
+        self._assigned, self._is_revoked = assigned, False
         # Now, not later: the next assignment may return a partition after another member has advanced it.
         self._release(self._open.difference(self._assigned))
 
@@ -643,7 +645,7 @@ class WorkerSession:
         if self._owns_partitions:
             self._commit()
         if not self._is_cooperative:
-            self._owns_partitions = False
+            self._owns_partitions, self._is_revoked, self._assigned = False, True, None
             consumer.unassign()
             return
         if not self._is_closing:  # else the state stays, for the last snapshot and for queries
@@ -694,6 +696,8 @@ class WorkerSession:
         if self._owns_partitions:
             self._commit()  # a restore may take longer than a transaction may
             self._pause(self._engine.backlogged())
+        elif self._open and not has_copartitioned_topics(self._engine.plan):  # else one side could be missing
+            self._owns_partitions = True
         self._check_keyed_topics()
         self._slice_due_s = time.monotonic() + _RESTORE_SLICE_S
         asked = [TopicPartition(topic, partition) for topic, partition in new]
@@ -735,7 +739,7 @@ class WorkerSession:
 
     def _poll_while_restoring(self) -> None:
         self._consumer.poll(0)
-        if self._stopping.is_requested or self._assigned is not None or self._is_lost:
+        if self._stopping.is_requested or self._assigned is not None or self._is_revoked or self._is_lost:
             raise RestoreInterrupted
         if self._owns_partitions and self._open and time.monotonic() >= self._slice_due_s:
             self._work_between_batches()

@@ -34,6 +34,7 @@ class KeyedView:
 
     def __init__(self, entries: OrderedMap) -> None:
         self._map = entries
+        self.lock = entries.lock  # no commit becomes visible while it is held
 
     def get(self, key: bytes) -> bytes | None:
         with self._map.lock:

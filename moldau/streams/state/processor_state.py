@@ -11,7 +11,8 @@ time has come. Each key is decoded and encoded once between two calls of `save`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from copy import copy
 from itertools import islice
 from typing import Any, Generic, TypeVar
 
@@ -64,6 +65,17 @@ class ProcessorStates:
         """The stored state of a key, or None."""
         data = self._store.get(_STATE + key)
         return None if data is None else self.decoded(data).state
+
+    def items(self, start: bytes, stop: bytes | None) -> Iterator[tuple[bytes, Any]]:
+        """The stored states of the keys with `start <= key < stop`."""
+        entries = self._store.range(_STATE + start, _AFTER_STATES if stop is None else _STATE + stop)
+        return ((key[1:], state) for key, data in entries if (state := self.decoded(data).state) is not None)
+
+    def reading(self, store: KeyedStore) -> ProcessorStates:
+        """A copy for `get` and `items` from another store."""
+        found = copy(self)
+        found._store = store
+        return found
 
     def load(self, keys: Iterable[bytes]) -> None:
         new = [key for key in dict.fromkeys(keys) if key not in self.loaded]

@@ -172,7 +172,7 @@ def test_stored_windows_are_revised_evicted_and_queried():
     driver.send("in", Row("a", n=2), at=5000)
     row = {"group": "a", "window_start": 5000, "window_end": 6000, "n": 2}
     query = TableQuery(driver._engine, "t", None)
-    assert query.rows("latest", "n", 5) == {"window_start": 5000, "windows": [5000], "rows": [row]}
+    assert query.rows({"window": "latest", "by": "n"}) == {"window_start": 5000, "windows": [5000], "rows": [row]}
     assert query.row("", "a") == row
     driver.advance(60 * SECOND)
     driver.send("in", Row("a", n=3), at=5000)

@@ -75,25 +75,25 @@ def produce(address: str) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("strategy", ["range", "cooperative-sticky"])
 def test_tasks_that_stay_continue_even_if_a_commit_meets_a_new_generation(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    strategy: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(worker, "_RESTORE_SLICE_S", 0.0)
     with InProcessBroker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
-        connection = Connection.build(address, "")
+        connection = Connection.build(address, "", overrides={"partition.assignment.strategy": strategy})
         make_topic(address, "words", 4)
         with running(connection) as first:
             produce(address)
             until(lambda: first.total == 100)
             session, before = first.worker.session, first.tasks
             assert session is not None
-            stale = [session._consumer.consumer_group_metadata()]
+            stale = [] if strategy == "range" else [session._consumer.consumer_group_metadata()]
             with running(connection) as second:
                 until(lambda: len(second.tasks) == 4)
                 kept = first.tasks
                 assert len(kept) == 4
-                print(sorted(kept))
 
                 def send_offsets(positions: Any) -> None:
                     if stale:

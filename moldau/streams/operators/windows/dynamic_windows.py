@@ -141,7 +141,7 @@ class DynamicWindows(ABC):
     def _entry_life_ms(self) -> int:
         """How long after its time the last window that depends on an entry ends."""
 
-    # Queries. They change nothing, and see the state as of the last commit.
+    # Queries. They change nothing.
 
     def keys(self, start: bytes = b"", stop: bytes | None = None) -> Iterator[bytes]:
         """The group keys that have state, in the order of their bytes."""
@@ -150,6 +150,10 @@ class DynamicWindows(ABC):
     def windows(self, key: bytes, since: int = UNKNOWN, until: int = FUTURE) -> pl.DataFrame:
         """The open and kept windows of a key that end from `since` to `until`, as rows of a table's results."""
         return self._finished(self._stored(key, max(since, self._retention.horizon + 1), until))
+
+    def last_time(self, end: int) -> int:
+        """The last millisecond of the window with this end."""
+        return end + self._END_OFFSET
 
     # As an operator.
 

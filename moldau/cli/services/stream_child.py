@@ -1,0 +1,32 @@
+"""A further process of `moldau streams run --processes N`. Arguments: MODULE:NAME, and the socket to its parent."""
+
+from __future__ import annotations
+
+import signal
+import sys
+
+
+def main(program: str, descriptor: str) -> int:
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # until it runs; the parent gets a Ctrl-C too, and stops it
+    from moldau.cli.common.errors import describe_error
+    from moldau.cli.services.streams import load
+    from moldau.streams.runtime.process import run
+    from moldau.streams.runtime.process_pool import ParentLink
+    from moldau.worker.failures import fatal_error
+
+    try:
+        parent = ParentLink(int(descriptor))
+    except EOFError:
+        return 0
+    try:
+        app, spec = load(program), parent.spec
+        run(app.plan(), app.attach, spec.connection, spec.http, once=spec.once, security=spec.security, parent=parent)
+    except Exception as error:  # noqa: BLE001 - the parent reports it
+        known = describe_error(error)
+        parent.fail(fatal_error(error, "" if known is None else known.message))
+        return 1
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))
