@@ -64,6 +64,10 @@ def run(
         os.environ.setdefault("POLARS_MAX_THREADS", str(max(1, (os.cpu_count() or 1) // processes)))
     with LastFailure(split_address(http)[1] if http else 0, ProgramReport).recording():
         if is_faust_app(program):
+            if processes > 1:
+                raise click.UsageError(
+                    "--processes does not apply to a faust.App: start the command once for each worker"
+                )
             return run_faust(program, connection, http, security, once=once)
         app = load(program)
         require_streams_extra()
@@ -85,7 +89,7 @@ def run(
 @click.argument("program")
 @click.option(
     "--output",
-    type=click.Choice(["text", "mermaid", "dot"]),
+    type=click.Choice(["text", "list", "mermaid", "dot"]),
     default="text",
     help="The kind of drawing.  [default: text]",
 )

@@ -71,7 +71,7 @@ def as_dot(plan: ExecutionPlan) -> str:
     return "\n".join([*lines, *(f"  n{source} -> n{target};" for source, target in edges), "}"])
 
 
-DRAWINGS = {"text": as_text, "mermaid": as_mermaid, "dot": as_dot}
+DRAWINGS = {"text": as_text, "list": ExecutionPlan.describe, "mermaid": as_mermaid, "dot": as_dot}
 
 
 def _shapes(plan: ExecutionPlan) -> tuple[list[tuple[str, bool]], list[tuple[int, int]]]:

@@ -31,9 +31,7 @@ _SUPPORTED = ("bootstrap.servers", "client.id", "log_level", "security.", "sasl.
 def check_settings(settings: Mapping[str, str]) -> None:
     """Raises ConfigError for a setting that would have no effect."""
     if unsupported := [key for key in settings if not key.startswith(_SUPPORTED)]:
-        raise ConfigError(
-            f"{', '.join(unsupported)}: a Faust app takes only security settings; set it in faust.App"
-        )
+        raise ConfigError(f"{', '.join(unsupported)}: a Faust app takes only security settings; set it in faust.App")
 
 
 def use_connection(app: Any, connection: Connection) -> None:

@@ -6,8 +6,8 @@ processed exactly once, whenever a process is killed.
 
     join the group -> restore state from changelogs -> fetch, process, commit, in a loop
 
-In a rebalance, the tasks that stay keep their state, and work between the batches of the others' restore. With the eager
-`range` assignor they pause until the new assignment is known; with `cooperative-sticky` they do not.
+In a rebalance, the tasks that stay keep their state, and work between the batches of the others' restore. With the
+eager `range` assignor they pause until the new assignment is known; with `cooperative-sticky` they do not.
 
 A cluster error ends the session: its transaction is aborted, and a new session resumes from the last commit.
 """

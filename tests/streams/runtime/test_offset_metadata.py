@@ -9,7 +9,7 @@ import pytest
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.streams import App, StateMismatch, count
-from moldau.streams.errors import SourceTopicRecreated
+from moldau.streams.errors import KeysMoved, SourceTopicRecreated
 from moldau.streams.runtime.offset_metadata import OffsetMetadataCodec
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
@@ -45,3 +45,12 @@ def test_state_notices_a_recreated_input_whose_offsets_are_gone(tmp_path: Path) 
         make_topic(connection.bootstrap, "in", 1)
         with pytest.raises(StateMismatch, match="topic in, which was deleted and created again"):
             StreamWorker(program().plan(), connection, ShutdownFlag(), once=True).run()
+
+
+def test_the_partition_count_of_a_keyed_topic_is_stored_and_checked() -> None:
+    plan = program().plan()
+    assert OffsetMetadataCodec(plan, {}, {"t": 2}).metadata("t", "5") == "5;,#=2"
+    grown = OffsetMetadataCodec(plan, {}, {"t": 3})
+    assert grown.times("t", "5;") == "5"  # written by an earlier version
+    with pytest.raises(KeysMoved, match="had 2 partitions and now has 3"):
+        grown.times("t", "5;,#=2")
