@@ -96,7 +96,8 @@ class TableQuery:
             shares = self._view.shares(query)
             rows = named_floats(self._view.merged(query, shares))
         windows = sorted({each for share in shares for each in share.windows})
-        return {"window_start": query.window if windows else None, "windows": windows, "rows": rows}
+        start = (query.window or 0) if windows and not query.has_times else None
+        return {"window_start": start, "windows": windows, "rows": rows}
 
     def row(self, window: str, key: str) -> Row:
         with _as_http_errors():

@@ -178,7 +178,7 @@ class ParentLink:
         self._channel = Channel(descriptor)
         self._lock = threading.Lock()
         self._has_failed = False
-        self._report = lambda: ChildReport(ProgramReport())
+        self._report: Callable[[], ChildReport] = lambda: ChildReport(ProgramReport())
         self.spec: ChildSpec = self._channel.recv()
 
     def start(self, report: Callable[[], ChildReport], stopping: ShutdownFlag) -> None:

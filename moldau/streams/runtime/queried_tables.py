@@ -119,7 +119,7 @@ def queried_tables(plan: ExecutionPlan) -> dict[str, QueriedTable]:
         windowing = Windowing.NONE if table.what.group.window is None else Windowing.FIXED
         keys = list(kinds.values()), list(kinds), {**table.step.value.schema, **kinds}
         found[name] = QueriedTable(name, table.changelog, topic, bool(table.repartition), *keys, windowing)
-    return found | {name: table for name, each in plan.operators.items() if (table := _operator_table(each))}
+    return found | {each.name: each for each in map(_operator_table, plan.operators.values()) if each is not None}
 
 
 def _operator_table(plan: OperatorPlan) -> QueriedTable | None:
