@@ -136,7 +136,7 @@ def chains(steps: Sequence[TopologyStep], parent: int | None = None) -> list[Ste
         while len(after := following(chain[-1])) == 1:
             chain += after
         found.append(StepChain([steps[at] for at in chain], chains(steps, chain[-1])))
-    return found
+    return sorted(found, key=lambda each: len(each.steps[0].inputs) > 1)  # sources before the operators that join them
 
 
 def origin(steps: Sequence[TopologyStep], at: int) -> str:
