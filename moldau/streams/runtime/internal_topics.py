@@ -121,14 +121,14 @@ def _partitions(cluster: Admin, topic: str) -> int:
 
 def ensure_topic(cluster: Admin, topic: str, partitions: int, configs: dict[str, str]) -> int:
     """Create the topic if it is missing, and return its partition count."""
-    if cluster.has_topic(topic):  # CreateTopics would need the right to create it
-        return _partitions(cluster, topic)
-    try:
-        cluster.create_replicated_topic(topic, partitions, -1, configs)
-    except KafkaException as error:
-        if error.args[0].code() != ErrorCode.TOPIC_ALREADY_EXISTS:
-            raise
-        # Another process has just created it, and the brokers may not know it yet.
-        (found,) = cluster.new_topics([topic])
-        return len(found.partitions)
-    return partitions
+    if not cluster.has_topic(topic):  # CreateTopics would need the right to create it
+        try:
+            cluster.create_replicated_topic(topic, partitions, -1, configs)
+        except KafkaException as error:
+            if error.args[0].code() != ErrorCode.TOPIC_ALREADY_EXISTS:
+                raise
+        else:
+            return partitions
+    # Another process may have just created it, and not all brokers know it yet.
+    (found,) = cluster.new_topics([topic])
+    return len(found.partitions)
