@@ -27,8 +27,8 @@ CLOCK_MS = END_MS + 3_600_000
 FIRST_LABEL = 1_005  # bids on earlier auctions have none
 
 VIEWS = """
-    CREATE VIEW timed AS SELECT *, strftime(epoch_ms(ts), '%Y-%m-%d') AS day, strftime(epoch_ms(ts), '%H:%M') AS minute,
-        hour(epoch_ms(ts)) AS hour, ts // 10000 * 10000 AS ten FROM bids;
+    CREATE VIEW timed AS SELECT *, strftime(epoch_ms(ts), '%Y-%m-%d') AS day,
+        strftime(epoch_ms(ts), '%H:%M') AS minute, hour(epoch_ms(ts)) AS hour, ts // 10000 * 10000 AS ten FROM bids;
     CREATE VIEW valid AS SELECT a.*, b.auction, b.bidder, b.price, b.ts AS bid_ts
         FROM auctions a JOIN bids b ON b.auction = a.id AND b.ts BETWEEN a.ts AND a.expires;
     CREATE VIEW won AS SELECT id, category, seller, expires, max(price) AS price FROM valid GROUP BY ALL;

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from moldau.streams.dsl.async_steps import Lifespan
 from moldau.streams.dsl.schema import ValueType
+from moldau.streams.dsl.table_lookups import insert_memory
 from moldau.streams.dsl.topology import (
     REGISTRY_FORMATS,
     AggregationNode,
@@ -86,6 +87,8 @@ class ExecutionPlan:
         self.tables: dict[str, TablePlan] = {}
         self.joins: dict[str, JoinPlan] = {}
         self.operators: dict[str, OperatorPlan] = {}
+        for _, step in list(steps(list(roots))):
+            insert_memory(step)
         self._join_nodes = {
             step.what.name: step.what for _, step in steps(list(roots)) if isinstance(step.what, JoinNode)
         }

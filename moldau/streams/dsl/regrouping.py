@@ -9,7 +9,7 @@ from typing import Any
 
 from moldau.streams.dsl.field_annotations import annotation_of, without_none
 from moldau.streams.dsl.schema import ValueType, value_type
-from moldau.streams.dsl.topology import AggregationNode, OperatorInput, OperatorNode, Step, add_operator
+from moldau.streams.dsl.topology import AggregationNode, OperatorInput, OperatorNode, Step, add_operator, is_awaited
 from moldau.streams.dsl.windows import DynamicWindow
 
 
@@ -41,6 +41,9 @@ class StoredAggregationNode(OperatorNode):
     @property
     def calls_functions(self) -> bool:
         return self.aggregation.calls_functions
+
+    def awaits_table(self, input: int, step: Step) -> bool:  # noqa: ARG002
+        return self.aggregation.group.window is None and is_awaited(step)
 
     def __str__(self) -> str:
         return str(self.aggregation)

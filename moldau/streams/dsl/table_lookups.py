@@ -17,6 +17,7 @@ from moldau.streams.dsl.topology import (
     HISTORY_ROWS,
     REGISTRY_FORMATS,
     AggregationNode,
+    InputNode,
     JoinNode,
     OperatorInput,
     OperatorNode,
@@ -25,6 +26,7 @@ from moldau.streams.dsl.topology import (
     add_operator,
     checked_format,
     checked_name,
+    needs_retractions,
 )
 from moldau.streams.dsl.windows import milliseconds
 
@@ -53,12 +55,28 @@ class TableLookupNode(OperatorNode):
     def shape(self) -> str:
         return "the versions of a table's rows"
 
-    def awaits_table(self, input: int) -> bool:
+    def awaits_table(self, input: int, step: Step) -> bool:  # noqa: ARG002
         return input == 1
 
     def __str__(self) -> str:
         kind = "left join" if self.keeps_unmatched else "join"
         return f"{kind} {self.name}: on {', '.join(map(repr, self.on)) or 'key'}, as of the record's time"
+
+
+@dataclass(frozen=True, eq=False)
+class JoinedRowsNode(OperatorNode):
+    """Follows the join of updated results with a table. `left` and `becomes_final` describe those results."""
+
+    left: ValueType
+    becomes_final: bool
+    history_ms: int
+
+    @property
+    def shape(self) -> str:
+        return "joined results that may be retracted"
+
+    def __str__(self) -> str:
+        return f"keep {self.name} for retractions"
 
 
 def table_source(
@@ -105,7 +123,7 @@ def join_table(
     found = registered_name(name, checked_name(f"{table.topic}-join", "a join"), register)
     step = stream.then(JoinNode(found, table, by, how == "left", combine, is_named=bool(name)), value)
     step.is_keyed = stream.is_keyed or not table.is_global
-    return step
+    return _with_memory(step, stream, table.history_ms, register)
 
 
 def join_computed_table(
@@ -131,7 +149,25 @@ def join_computed_table(
     ]
     step = add_operator(node, value, inputs, is_updating=stream.is_updating)
     step.has_event_time, step.becomes_final = stream.has_event_time, stream.becomes_final
-    return step
+    return _with_memory(step, stream, node.history_ms, register)
+
+
+def _with_memory(join: Step, stream: Step, history_ms: int, register: Callable[[str], None]) -> Step:
+    if stream.is_updating:
+        register(name := f"{join.label}-results")
+        node = JoinedRowsNode(name, stream.value, stream.becomes_final, max(history_ms, milliseconds(HISTORY, "")))
+        join.memory = Step(node, join.value, is_updating=True)
+    return join
+
+
+def insert_memory(join: Step) -> None:
+    """Put `Step.memory` after a join if a later step takes retractions. That is known only once all are added."""
+    if join.memory is None or not any(map(needs_retractions, join.next)):
+        return
+    memory = join.memory
+    memory.next += [each for each in join.next if memory not in each.next]
+    sending = Step(InputNode(memory, 0, (), None, keeps_null_keys=True, is_timed=False), join.value, [memory])
+    sending.is_updating, join.next = True, [sending]
 
 
 def _checked(

@@ -60,6 +60,7 @@ class Step:
     becomes_final: bool = False  # a record is never retracted once the watermark has passed its stream time
     is_table: bool = False  # a record's key identifies the row that it replaces
     has_deletes: bool = False  # of a table: a row that leaves a filter is deleted
+    memory: Step | None = None  # of a table lookup for updated results: the operator that may have to follow it
 
     @property
     def label(self) -> str:
@@ -277,8 +278,8 @@ class OperatorNode(ABC):
     def shape(self) -> str:
         """What its stored state depends on. State of another shape is rejected."""
 
-    def awaits_table(self, input: int) -> bool:  # noqa: ARG002
-        """Whether it needs to know how far a table without windows has read, although its results have no time."""
+    def awaits_table(self, input: int, step: Step) -> bool:  # noqa: ARG002
+        """Whether it needs to know how far a table without windows has read. `step` is the operator's own."""
         return False
 
     @property
@@ -304,7 +305,7 @@ class InputNode:
     @property
     def awaits_table(self) -> bool:
         assert isinstance(self.operator.what, OperatorNode)
-        return self.operator.what.awaits_table(self.index)
+        return self.operator.what.awaits_table(self.index, self.operator)
 
     @property
     def fields(self) -> Sequence[str] | None:
@@ -403,6 +404,11 @@ def fields_read_after(step: Step) -> list[str] | None:
 def needs_retractions(step: Step) -> bool:
     """Whether this step, or one after it in the same task, must see the old value of an updated row."""
     return isinstance(step.what, InputNode) or deletes_rows(step) or any(map(needs_retractions, step.next))
+
+
+def is_awaited(step: Step) -> bool:
+    """Whether an operator that reads the output of `step`, after stateless steps only, `awaits_table`."""
+    return any(each.what.awaits_table if isinstance(each.what, InputNode) else is_awaited(each) for each in step.next)
 
 
 def deletes_rows(step: Step) -> bool:

@@ -17,6 +17,7 @@ from moldau.streams.engine.error_handling import NULL_KEY, UNMATCHED, DroppedRec
 from moldau.streams.engine.join_tables import JoinTable
 from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.engine.topic_formats import TopicFormats
+from moldau.streams.operators.joined_rows import RetractionMarker
 
 _DECODED_BYTES = 4 << 20  # of encoded values
 
@@ -27,6 +28,7 @@ class StreamTableJoin:
     def __init__(self, plan: JoinPlan, table: Callable[[], JoinTable | None], formats: TopicFormats) -> None:
         self._what = plan.what
         self._table = table
+        self._marker = RetractionMarker(plan.step)
         self._row = plan.step.value
         self._format = formats.decoder(plan.what.table.format, plan.what.table.value)
         self._is_nested = plan.what.table.value.is_nested
@@ -51,8 +53,9 @@ class StreamTableJoin:
         left_out: dict[str, list[int]] = {NULL_KEY: [], UNMATCHED: []}
         keys, origins = key_column.to_list(), batch.frame[ORIGIN].to_list()
         found = table.rows.get_many(keys, batch.frame[TIME].to_list())
-        for place, (data, value) in enumerate(zip(found, batch.selected(), strict=True)):
-            if data is None and not what.keeps_unmatched:
+        values, retractions = batch.selected(), self._marker.retractions(batch.frame)
+        for place, (data, value) in enumerate(zip(found, values, strict=True)):
+            if data is None and not what.keeps_unmatched and not retractions[place]:
                 left_out[NULL_KEY if keys[place] is None else UNMATCHED].append(origins[place])
                 continue
             try:
@@ -67,7 +70,7 @@ class StreamTableJoin:
                 places.append(place)
         for reason, dropped in left_out.items():
             rejections.count(reason, dropped)
-        frame = batch.frame.select(internal_columns(batch.frame))[places]
+        frame = self._marker.marked(batch.frame.select(internal_columns(batch.frame)), values)[places]
         return ColumnBatch(frame.with_columns(row_numbers(ROW, len(rows))), self._row, rows)
 
     def _decode(self, data: bytes) -> Any:

@@ -16,13 +16,14 @@ from moldau.streams.dsl.topology import calls_functions
 from moldau.streams.engine.error_handling import BROKEN, DroppedRecords, ErrorPolicy, OriginalRecord, RecordWriter
 from moldau.streams.engine.partial_aggregates import OFFSET, PARTITION
 from moldau.streams.engine.shuffle import original_record
-from moldau.streams.engine.stream_time import UNKNOWN, EngineClock, TimeProgress, combined_progress
+from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, EngineClock, TimeProgress, combined_progress
 from moldau.streams.engine.tasks import Subtopology
 from moldau.streams.errors import StateMismatch
 from moldau.streams.operators.factory import create_operator
 from moldau.streams.operators.operator import GROUP_KEY, TOPIC, VALUE, InputProgress, Sender
 from moldau.streams.state import shuffle_format
 from moldau.streams.state.changelog import Changelog
+from moldau.streams.state.internal_formats import SHAPE_KEY, TIMES_KEY
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.shuffle_format import CHECKPOINT_KEY, OperatorCheckpoint, ShuffleProgress
@@ -55,6 +56,7 @@ class OperatorTask:
         self.cancel_calls: Callable[[], None] | None = None  # while it waits for async calls
         self._calls_functions = any(map(calls_functions, plan.step.next))
         self._piece_rows = 1 if self._calls_functions else _FIRST_PIECE
+        self._passes_future = not plan.step.is_updating and not all(each.what.is_timed for each in plan.inputs.values())
         self._flow = flow
         self._policies = policies
         self._write = write
@@ -82,6 +84,9 @@ class OperatorTask:
             self.store.load_snapshot(log.saved)
             kept = log.saved.times
         for batch in log.batches():
+            if any(key in (SHAPE_KEY, TIMES_KEY) for key, _ in batch):
+                reason = f"it holds partial aggregates, and the program {self._plan.what.shape}"
+                raise StateMismatch(self._plan.what.name, reason)
             kept = next((value for key, value in reversed(batch) if key == CHECKPOINT_KEY), kept)
             self.store.restore(each for each in batch if each[0] != CHECKPOINT_KEY)
         return kept
@@ -183,6 +188,8 @@ class OperatorTask:
             row_numbers(ROW, count),
             row_numbers(ORIGIN, count),
         )
+        if self._passes_future:
+            own = self._with_future_marked(own)
         batch = ColumnBatch(own, value, (lambda: value.from_columns(frame)) if values is None else values)
 
         def original(at: int) -> OriginalRecord:
@@ -200,6 +207,12 @@ class OperatorTask:
         else:
             partitions, offsets = (places[name].fill_null(-1).to_numpy() for name in (PARTITION, OFFSET))
             self._flow.run(batch, rejections, partitions, offsets, topics=places[TOPIC])
+
+    def _with_future_marked(self, frame: pl.DataFrame) -> pl.DataFrame:
+        """The mark that a source sets is lost in a repartition, but the windows after this operator need it."""
+        ahead_ms = max(policy.source.ahead_ms for policy in self._policies)
+        is_future = frame[TIME] > max(self.clock.now_ms, self.clock.followed_ms) + ahead_ms
+        return frame.with_columns(frame[STREAM_TIME].set(is_future, FUTURE)) if is_future.any() else frame
 
     def in_pieces(self, work: Callable[[int], int]) -> bool:
         budget = self.clock.budget

@@ -24,8 +24,11 @@ from moldau.streams.columnar.json_encoder import json_values
 from moldau.streams.columnar.keys import group_keys, partitions_of
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import ValueSerde, to_json
-from moldau.streams.dsl.expressions import fields_of
+from moldau.streams.dsl.expression_types import type_of
+from moldau.streams.dsl.expressions import Expr, fields_of
 from moldau.streams.dsl.plan import InputPlan
+from moldau.streams.dsl.regrouping import StoredAggregationNode
+from moldau.streams.dsl.schema import FieldType, FieldTypes
 from moldau.streams.dsl.topology import AggregationNode
 from moldau.streams.engine.error_handling import (
     BROKEN,
@@ -67,14 +70,14 @@ class ShuffleWriter:
         self._policy = policy
         self._clock = clock
         value = plan.step.value
-        self._by = [to_polars(expr, value.schema).alias(str(index)) for index, expr in enumerate(plan.what.by)]
+        self._by = [_key_column(expr, value.schema).alias(str(index)) for index, expr in enumerate(plan.what.by)]
         named = [*(plan.what.fields or ()), *(name for expr in plan.what.by for name in fields_of(expr))]
         self._fields = list(dict.fromkeys(named))
         self._combiner = combiner_of(plan.what.operator.what)
         serde = ValueSerde(value)
         self._encode = partial(_with_tombstones, serde) if plan.root.is_table else serde.encode_column
         self._new: list[pl.DataFrame] = []
-        table = plan.root.what
+        table = plan.root.what.aggregation if isinstance(plan.root.what, StoredAggregationNode) else plan.root.what
         self._is_timeless = (
             isinstance(table, AggregationNode) and table.group.window is None and not plan.what.awaits_table
         )
@@ -159,6 +162,12 @@ class ShuffleWriter:
             return True
         step_ms = IDLE_STEP_MS if self._clock.follows is ClockMode.NONE else 1  # a test's clock costs nothing
         return abs(progress.closing - sent.closing) >= step_ms
+
+
+def _key_column(expr: Expr, schema: FieldTypes) -> pl.Expr:
+    """0.0 and -0.0 are one group, although their texts differ."""
+    column = to_polars(expr, schema)
+    return pl.when(column == 0).then(0.0).otherwise(column) if type_of(expr, schema) is FieldType.FLOAT else column
 
 
 def _with_tombstones(serde: ValueSerde, values: Sequence[Any]) -> pl.Series:

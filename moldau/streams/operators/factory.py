@@ -10,12 +10,13 @@ from moldau.streams.dsl.merging import DeduplicationNode, MergeNode
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.stream_joins import StreamJoinNode
-from moldau.streams.dsl.table_lookups import TableLookupNode
+from moldau.streams.dsl.table_lookups import JoinedRowsNode, TableLookupNode
 from moldau.streams.dsl.tables import ForeignKeyJoinNode, LatestRowsNode, MatchNode, TableJoinNode
 from moldau.streams.dsl.topology import OperatorNode
 from moldau.streams.dsl.windowing import SessionNode, SlidingNode
 from moldau.streams.operators.async_calls import AsyncOperator
 from moldau.streams.operators.deduplication import DeduplicationOperator
+from moldau.streams.operators.joined_rows import JoinedRows
 from moldau.streams.operators.merge import MergeOperator
 from moldau.streams.operators.operator import Operator, OperatorContext
 from moldau.streams.operators.processor import ProcessOperator
@@ -31,6 +32,7 @@ OPERATORS: dict[type[OperatorNode], Callable[[Any, OperatorContext], Operator]] 
     AsyncNode: AsyncOperator,
     DeduplicationNode: DeduplicationOperator,
     ForeignKeyJoinNode: ForeignKeyJoin,
+    JoinedRowsNode: JoinedRows,
     LatestRowsNode: LatestRows,
     MatchNode: MatchFinder,
     MergeNode: MergeOperator,

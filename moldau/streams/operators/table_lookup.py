@@ -17,7 +17,8 @@ from moldau.streams.columnar.batch import CHANGE, STREAM_TIME, TIME, ChangeKind,
 from moldau.streams.dsl.table_lookups import TableLookupNode
 from moldau.streams.engine.error_handling import UNMATCHED
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
-from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.operators.joined_rows import RetractionMarker
+from moldau.streams.operators.operator import AS_OF, GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.state.row_history import RowHistory
 from moldau.streams.state.row_queue import RowQueue
 
@@ -30,6 +31,7 @@ class TableLookupOperator:
     def __init__(self, node: TableLookupNode, context: OperatorContext) -> None:
         self._node = node
         self._context = context
+        self._marker = RetractionMarker(context.plan.step)
         self._rows = RowHistory(context.store)
         self._waiting = RowQueue(context.store, b"")
         stored = context.store.get(_TIMES_KEY)
@@ -57,21 +59,23 @@ class TableLookupOperator:
         return time
 
     def _stamped(self, frame: pl.DataFrame, partition: int, sender: TimeProgress) -> pl.DataFrame:
-        """The results of a table without windows hold from the event time that its input had reached."""
+        """The results of a table without windows hold from AS_OF, or from the event time that its input had reached."""
         time = max(self._times.get(partition, UNKNOWN), sender.shown if sender.idle else sender.closing)
         self._times[partition] = time
         self._context.store.put(_TIMES_KEY, msgspec.msgpack.encode(self._times))
-        return frame.with_columns(pl.lit(time, pl.Int64).alias(TIME))
+        reached = pl.lit(time, pl.Int64)
+        return frame.with_columns((pl.col(AS_OF).fill_null(reached) if AS_OF in frame.columns else reached).alias(TIME))
 
     def _update(self, frame: pl.DataFrame) -> None:
         changes = frame[CHANGE].to_list() if CHANGE in frame.columns else [ChangeKind.INSERT] * frame.height
         for (key, time, value), change in zip(frame.select(GROUP_KEY, TIME, VALUE).iter_rows(), changes, strict=True):
-            if change == ChangeKind.INSERT:
+            is_insert = change == ChangeKind.INSERT
+            if not self._node.has_event_time:
+                self._rows.put(key, max(time, self._rows.latest_time(key) or time), value if is_insert else None)
+            elif is_insert:
                 self._rows.put(key, time, value)
-            elif self._node.has_event_time:
-                self._rows.forget(key, time)
             else:
-                self._rows.put(key, time, None)
+                self._rows.forget(key, time)
 
     def _release(self, table: TimeProgress, most: int) -> int:
         if not len(self._waiting):
@@ -91,14 +95,15 @@ class TableLookupOperator:
             VALUE, list(self._rows.get_many(frame[GROUP_KEY].to_list(), frame[TIME].to_list())), pl.Binary
         )
         if found.null_count() and not self._node.keeps_unmatched:
-            context.drop(UNMATCHED, frame.filter(found.is_null()))
-            frame, found = frame.filter(found.is_not_null()), found.drop_nulls()
+            is_kept = found.is_not_null() | pl.Series(self._marker.retractions(frame))
+            context.drop(UNMATCHED, frame.filter(~is_kept))
+            frame, found = frame.filter(is_kept), found.filter(is_kept)
         rows = iter(context.values(_TABLE, found.drop_nulls().to_frame()))
-        values, places = [], []
-        for at, (value, is_null) in enumerate(zip(context.values(_STREAM, frame), found.is_null(), strict=True)):
+        left_values, values, places = context.values(_STREAM, frame), [], []
+        for at, (value, is_null) in enumerate(zip(left_values, found.is_null(), strict=True)):
             try:
                 values.append(self._node.combine(value, None if is_null else next(rows)))
                 places.append(at)
             except TypeError as error:  # two dicts with the same key
                 context.fail(_STREAM, frame.row(at, named=True), error)
-        context.emit(with_keys(frame, frame[GROUP_KEY])[places], values)
+        context.emit(self._marker.marked(with_keys(frame, frame[GROUP_KEY]), left_values)[places], values)

@@ -42,6 +42,10 @@ class RowHistory:
                 self._put_earlier(key, known, at, latest[8:])
         self._put_latest(key, at, data)
 
+    def latest_time(self, key: bytes) -> int | None:
+        latest = self._store.get(_LATEST + key)
+        return None if latest is None else key_time(latest)
+
     def forget(self, key: bytes, time: int) -> None:
         """Remove a version, if it exists."""
         at, latest = time_key(time), self._store.get(_LATEST + key)

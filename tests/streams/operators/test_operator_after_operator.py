@@ -1,0 +1,116 @@
+"""Cases in which two operators that are right alone must also agree with each other."""
+
+from datetime import timedelta
+
+import msgspec
+import pytest
+
+from moldau.streams import App, StateMismatch, TestDriver, col, count, count_distinct, max, session, sum, tumbling
+
+BEGIN = 1_700_000_000_000
+SECOND, MINUTE = timedelta(seconds=1), timedelta(minutes=1)
+
+
+class Event(msgspec.Struct):
+    item: str
+    at: int
+    price: float = 0.0
+
+
+class Shelf(msgspec.Struct):
+    shelf: str
+
+
+def events(app, topic="events", **options):
+    return app.stream(topic, value=Event, timestamp="at", **options)
+
+
+def driver_of(app, partitions=1):
+    return TestDriver(app, partitions=partitions, now_ms=BEGIN + 100_000, strict_clock=True)
+
+
+def rows(driver):
+    last = {each.key: each.json() for each in driver.read("out")}
+    return sorted(tuple(row.values()) for row in last.values() if row)
+
+
+@pytest.mark.parametrize("kind", ["table", "global_table"])
+@pytest.mark.parametrize("emit", ["close", "update"])
+@pytest.mark.parametrize("shelves", [("old", "new"), (None, "new"), ("old", None)])
+def test_a_corrected_result_retracts_what_it_was_joined_with(kind, emit, shelves):
+    app = App("shop")
+    counts = events(app).group_by("item").window(tumbling(SECOND), emit=emit).aggregate("counts", n=count())
+    joined = counts.join(getattr(app, kind)("shelves", value=Shelf), on="item")
+    joined.group_by("shelf").aggregate("per-shelf", n=sum("n")).to("out")
+    app.plan()  # planning twice must not add the operator twice
+    driver = driver_of(app)
+    for at, shelf in enumerate(shelves, BEGIN):
+        driver.send("shelves", shelf and Shelf(shelf), key="a", at=at)
+        driver.send("events", Event("a", at))
+        driver.advance(MINUTE)
+        driver.restart()
+    assert rows(driver) == ([("new", 2)] if shelves[1] else [])
+
+
+def test_joined_results_are_stored_only_for_a_later_step_and_until_they_are_final():
+    app = App("shop")
+    counts = events(app, idle=None).group_by("item").window(tumbling(SECOND), emit="update").aggregate("t", n=count())
+    joined = counts.join(app.global_table("shelves", value=Shelf), on="item", how="left", name="j")
+    joined.to("joined")
+    assert "shop-j-results-changelog" not in app.plan().internal_topics
+    joined.group_all().aggregate("all", n=sum("n")).to("out")
+    driver = driver_of(app)
+    for second in range(4):
+        driver.send("events", Event("a", BEGIN + 1_000 * second))
+    stored = {each.key: each.value for each in driver.read("shop-j-results-changelog") if each.key != b"checkpoint"}
+    assert [value is not None for value in stored.values()] == [False, False, False, True]
+    assert rows(driver) == [("all", 4)]
+
+
+@pytest.mark.parametrize("is_chained", [False, True])
+def test_a_lookup_waits_for_a_regrouped_table(is_chained):
+    app = App("shop")
+    counts = events(app, idle=None).group_by("item").window(tumbling(SECOND)).aggregate("counts", n=count())
+    most = counts.group_by(start="window_start").aggregate("most", most=max("n"))
+    most = most.group_by("start").aggregate("again", most=max("most")) if is_chained else most
+    counts.join(most, on="window_start").filter(col("n") == col("most")).select("item", "n").to("out")
+    driver = driver_of(app, partitions=3)
+    for second, items in enumerate(["abbcccd", "aaaabcd"]):
+        for item in items:
+            driver.put("events", Event(item, BEGIN + 1_000 * second), key=item)
+    for partition in range(3):
+        driver.put("events", Event("z", BEGIN + 9_000), partition=partition)
+    driver.run()
+    assert sorted(tuple(each.json().values()) for each in driver.read("out")) == [("a", 4), ("c", 3)]
+    assert not driver.dropped
+
+
+def test_a_window_after_a_merge_drops_a_record_from_the_future():
+    app = App("shop")
+    merged = events(app).merge(events(app, "others"))
+    merged.to("merged")
+    merged.group_by("item").window(tumbling(SECOND)).aggregate("counts", n=count())
+    driver = driver_of(app)
+    driver.send("events", Event("a", 2 * BEGIN))
+    driver.advance(MINUTE)
+    assert (len(driver.read("merged")), driver.dropped) == (1, {"future": 1})
+
+
+def test_both_zeros_are_one_group():
+    app = App("shop")
+    events(app).group_by("price").aggregate("items", n=count_distinct("item")).to("out")
+    driver = driver_of(app)
+    driver.send("events", Event("a", BEGIN, 0.0))
+    driver.send("events", Event("b", BEGIN, -0.0))
+    assert rows(driver) == [(0.0, 2)]
+
+
+def test_an_operator_rejects_the_state_of_a_table_with_its_name():
+    old, new = App("shop"), App("shop")
+    events(old).group_by("item").aggregate("counts", n=count())
+    events(new).group_by("item").window(session(MINUTE)).aggregate("counts", n=count())
+    driver = driver_of(old)
+    driver.send("events", Event("a", BEGIN))
+    driver._plan = new.plan()
+    with pytest.raises(StateMismatch, match="it holds partial aggregates"):
+        driver.restart()
