@@ -106,7 +106,7 @@ class SpillFailed(MoldauError):
         )
 
 
-class StoreClosed(MoldauError):
+class StoreClosed(TableUnavailable):
     """A query needs spilled state that was deleted meanwhile."""
 
     def __init__(self) -> None:
