@@ -64,7 +64,7 @@ SQL = {
             price AS bid_price, channel AS bid_channel, url AS bid_url, b.ts AS bid_at, b.extra AS bid_extra
         FROM auctions a JOIN bids b ON auction = id AND b.ts BETWEEN a.ts AND expires
         QUALIFY row_number() OVER (PARTITION BY id ORDER BY price DESC, b.ts) = 1""",
-    "q10": """SELECT auction, bidder, price, ts, extra, day, minute, 'q10-' || day AS topic, minute AS key FROM timed""",
+    "q10": "SELECT auction, bidder, price, ts, extra, day, minute, 'q10-' || day AS topic, minute AS key FROM timed",
     "q11": """SELECT bidder, min(ts) AS window_start, max(ts) + 10000 AS window_end, count(*) AS n FROM (
             SELECT *, sum(is_first) OVER (PARTITION BY bidder ORDER BY ts) AS visit FROM (
                 SELECT *, coalesce(ts - lag(ts) OVER (PARTITION BY bidder ORDER BY ts) >= 10000, true)::INT AS is_first

@@ -5,11 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
+from functools import reduce
 from itertools import count
 
+from moldau.serialization.structs import shapes
 from moldau.streams.dsl.expression_types import inferred
 from moldau.streams.dsl.expressions import Expr, as_expr
-from moldau.streams.dsl.schema import type_of
+from moldau.streams.dsl.field_annotations import without_none
+from moldau.streams.dsl.schema import ValueType, struct_type, type_of
 from moldau.streams.dsl.topology import OperatorInput, OperatorNode, Step, add_operator, checked_name
 from moldau.streams.dsl.windows import milliseconds
 
@@ -40,16 +43,29 @@ class DeduplicationNode(OperatorNode):
 def add_merge(steps: Sequence[Step], name: str, register: Callable[[str], None]) -> Step:
     if len(steps) < 2:
         raise ValueError("merge needs another stream")
-    value = steps[0].value
-    for other in (step.value for step in steps):
-        if other.type != value.type:
-            raise TypeError(
-                f"merge needs streams of one value type, not {value.type!r} and {other.type!r}: "
-                "map them to one type, or process different types together with group_by(...).cogroup(...)"
-            )
+    value = reduce(_common_type, (step.value for step in steps))
     inputs = [OperatorInput(step, keeps_null_keys=True, is_timed=False) for step in steps]
     node = MergeNode(registered_name(name, default_name(steps[0], "merge"), register))
     return add_operator(node, value, inputs, is_updating=any(step.is_updating for step in steps))
+
+
+def _common_type(first: ValueType, second: ValueType) -> ValueType:
+    """Users' classes stay distinct. The Structs of `select`, joins and aggregations only need the same fields."""
+    if first.type == second.type:
+        return first
+    if all(hasattr(each.type, shapes.SCHEMA_DEFAULTS) for each in (first, second)):
+        ours, theirs = ({(*each[:2], without_none(each.type)) for each in value.fields} for value in (first, second))
+        if ours == theirs:
+            types = {each.name: each.type for each in second.fields}
+            fields = [
+                each if each.type == types[each.name] else each._replace(type=each.type | None, default=None)
+                for each in first.fields
+            ]
+            return struct_type(first.type.__name__, fields)
+    raise TypeError(
+        f"merge needs streams of one value type, not {first.type!r} and {second.type!r}: "
+        "select the same fields, or process different types together with group_by(...).cogroup(...)"
+    )
 
 
 def add_deduplication(

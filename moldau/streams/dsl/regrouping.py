@@ -9,7 +9,15 @@ from typing import Any
 
 from moldau.streams.dsl.field_annotations import annotation_of, without_none
 from moldau.streams.dsl.schema import ValueType, value_type
-from moldau.streams.dsl.topology import AggregationNode, OperatorInput, OperatorNode, Step, add_operator, is_awaited
+from moldau.streams.dsl.topology import (
+    TIMELESS,
+    AggregationNode,
+    OperatorInput,
+    OperatorNode,
+    Step,
+    add_operator,
+    is_awaited,
+)
 from moldau.streams.dsl.windows import DynamicWindow
 
 
@@ -76,7 +84,7 @@ def _check_retractable(source: Step, what: AggregationNode) -> None:
     if window is not None and window.by_clock:
         raise ValueError(f"{name} cannot put updated results into windows of processing time")
     if window is not None and not source.has_event_time:
-        raise ValueError(f"{name} cannot have windows: its input is a table without event time")
+        raise ValueError(f"{name} cannot have windows: {TIMELESS} have no event time")
     for column, each in what.aggregates.items():
         if each.accumulator is not None and not hasattr(each.accumulator, "retract"):
             raise ValueError(f"{name} aggregates updated results, so {column}={each!r} needs a method retract")

@@ -13,7 +13,7 @@ from moldau.streams.dsl.expression_types import inferred
 from moldau.streams.dsl.expressions import Expr, as_expr
 from moldau.streams.dsl.field_types import DECLARABLE, RECORD_MARK
 from moldau.streams.dsl.schema import FieldType, ValueType, combined_type, type_of
-from moldau.streams.dsl.topology import OperatorInput, OperatorNode, Step, add_operator, fields_read_after
+from moldau.streams.dsl.topology import TIMELESS, OperatorInput, OperatorNode, Step, add_operator, fields_read_after
 from moldau.streams.dsl.windows import Tumbling, milliseconds
 
 LEFT, RIGHT = 0, 1
@@ -196,8 +196,8 @@ def join_streams(
     left, right = steps
     if not is_eager and not (left.has_event_time and right.has_event_time):
         raise ValueError(
-            "the results of a table without windows have no event time, so within= and window= cannot pair them: "
-            "aggregate them in a window, or join with ttl=None"
+            f"{TIMELESS} have no event time, so within= and window= cannot pair them: "
+            "give that step a window or a bound, or join with ttl=None"
         )
     left_by, left_kinds = join_key(keys[0], left.value, join_key(keys[1], right.value)[1])
     right_by, right_kinds = join_key(keys[1], right.value, left_kinds)
@@ -218,6 +218,8 @@ def join_streams(
     ]
     node.output.append(add_operator(node, value, inputs, is_updating=node.is_updating))
     node.output[0].becomes_final = not is_eager and all(each.becomes_final or not each.is_updating for each in steps)
+    if outer and bound.grace_ms == FOREVER:  # a row without a partner may be retracted after any watermark
+        node.output[0].has_event_time = False
     return node.output[0]
 
 
@@ -227,6 +229,11 @@ def _check_comparable(kinds: tuple[list[FieldType], list[FieldType]], values: tu
     if not left or not right:
         return
     is_declared = not any(value.schema.is_open for value in values)
-    if len(left) != len(right) or (is_declared and left != right):
+    if len(left) != len(right) or (is_declared and _key_types(left) != _key_types(right)):
         first, second = (", ".join(kind.value for kind in each) for each in kinds)
         raise TypeError(f"the join keys cannot be equal: the left is ({first}) and the right ({second})")
+
+
+def _key_types(kinds: list[FieldType]) -> list[FieldType | str]:
+    """The key of a Decimal does not depend on its scale."""
+    return [kind.family if kind.family == "decimal" else kind for kind in kinds]

@@ -16,6 +16,7 @@ from moldau.streams.dsl.topology import (
     HISTORY,
     HISTORY_ROWS,
     REGISTRY_FORMATS,
+    TIMELESS,
     AggregationNode,
     InputNode,
     JoinNode,
@@ -177,8 +178,8 @@ def _checked(
         raise ValueError(f"how must be 'inner' or 'left' in a join with a table, not {how!r}")
     if stream.is_updating and not stream.has_event_time:
         raise ValueError(
-            "the updates of a table without windows cannot be joined as of a time, because they have no event time: "
-            "join the table itself with an app.table(...), or write its results into a topic first"
+            f"{TIMELESS} cannot be joined as of a time, because they have no event time: "
+            "join a table itself with an app.table(...), or write the results into a topic first"
         )
     by, _ = join_key(on, stream.value, kinds)
     return by, combined_type(stream.value, table, prefix, right_optional=how == "left")

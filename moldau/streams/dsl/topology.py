@@ -35,6 +35,8 @@ REVISE_BYTES = 64 << 20
 HISTORY = timedelta(hours=24)
 HISTORY_ROWS = 1_000_000
 
+TIMELESS = "the results of a table without windows, or of an outer join with ttl=None,"  # for messages
+
 # These names become part of topic names.
 _NAME = re.compile(r"[A-Za-z0-9._-]{1,150}")
 

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 from functools import partial
+from typing import Any
 
 import polars as pl
 
 from moldau.streams.dsl.merging import MergeNode
 from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.operators.operator import InputProgress, OperatorContext, Sender
-from moldau.streams.operators.ordered_buffer import OrderedBuffer, input_values
+from moldau.streams.operators.ordered_buffer import OrderedBuffer, OrderedRows, input_values
 
 
 class MergeOperator:
     def __init__(self, _node: MergeNode, context: OperatorContext) -> None:
         self._context = context
+        self._converts = any(
+            each.step.value.type != context.plan.step.value.type for each in context.plan.inputs.values()
+        )
         self._buffer = OrderedBuffer(context)
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
@@ -28,6 +32,14 @@ class MergeOperator:
         rows = self._buffer.peek(progress, most)
         if rows is None:
             return 0
-        self._context.emit(rows.frame, input_values(self._context, rows))
+        self._context.emit(rows.frame, self._values(rows))
         self._buffer.consume(rows.frame.height)
         return rows.frame.height
+
+    def _values(self, rows: OrderedRows) -> list[Any]:
+        values = input_values(self._context, rows)
+        if not self._converts:
+            return values
+        value = self._context.plan.step.value
+        names = [each.name for each in value.fields]
+        return [value.type(*(getattr(each, name) for name in names)) for each in values]

@@ -345,8 +345,8 @@ class StreamJoinOperator:
         return [None if is_null else next(values) for is_null in data.is_null().to_list()]
 
     def _output_time(self, time: int) -> int:
-        """Later results are not before this. Without a bound they carry their records' stream time instead."""
-        if time == UNKNOWN or self._node.is_eager:
+        """Later results are not before this. With a ttl and no retractions they carry their stream time instead."""
+        if time == UNKNOWN or self._keeps_stream_time or self._bound.grace_ms == FOREVER:
             return time
         first = self._bound.first_open(time)
         return min([first, *(int(self._bound.earliest(1 - side, first)) for side in _SIDES if self._is_outer(side))])

@@ -78,7 +78,16 @@ class Program:
     def chain(self, length):
         stage = self.source()
         for _ in range(length):
-            takes_updates = [self.fixed, self.fixed, self.join, self.join, self.merge, self.lookup, self.stateless]
+            takes_updates = [
+                self.fixed,
+                self.fixed,
+                self.join,
+                self.join,
+                self.merge,
+                self.lookup,
+                self.stateless,
+                self.calls,
+            ]
             others = [] if stage.is_updating else [self.sessions, self.slide, self.process, self.deduplicate]
             after = self.rng.choice([*takes_updates, *others])(stage)
             stream = after.stream.select("k", "v", at=record_timestamp())
@@ -134,7 +143,7 @@ class Program:
                 ({"within": (ms(0), ms(1500)), "grace": GRACE}, lambda a, b: 0 <= b - a <= 1500),
                 ({"window": tumbling(ms(2000)), "grace": GRACE}, lambda a, b: a // 2000 == b // 2000),
                 ({"ttl": ms(1000), "grace": GRACE}, lambda a, b: abs(a - b) <= 1000),
-                ({"ttl": None}, lambda a, b: True),
+                *[({"ttl": None}, lambda a, b: True)] * (how == "inner"),
             ]
         )
         joined = stage.stream.join(other.stream, on="k", how=how, prefix="r_", name=self.name(), **bound)
@@ -167,6 +176,27 @@ class Program:
     def stateless(self, stage):
         stream = self.typed(stage.stream).filter(col("v") % 4 != 1).flat_map(lambda row: [row] * 2, value=self.row)
         return Stage(stream.with_key("v"), [row for row in stage.rows if row[1] % 4 != 1] * 2, "stateless")
+
+    def calls(self, stage):
+        async def increment(each):
+            return self.row(each.k, each.v + 1, each.at)
+
+        stream = stage.stream.map(increment, value=self.row, name=self.name())
+        return Stage(stream, [(k, v + 1, at) for k, v, at in stage.rows], "async")
+
+    def tables(self, stage):
+        """Only at the end of a chain, because the result has no event time."""
+        other, how = self.chain(self.rng.randrange(2)), self.rng.choice(["inner", "left"])
+        per_time = stage.stream.group_by("k", "at").aggregate(self.name(), v=total("v"))
+        per_key = other.stream.group_by("k").aggregate(self.name(), v=highest("v")).filter(col("v") % 2 == 0)
+        joined = per_time.join(per_key, on="k", how=how, prefix="r_", name=self.name())
+        sums, most = defaultdict(int), {k: v for k, v, _ in sorted(other.rows)}
+        for k, v, at in stage.rows:
+            sums[k, at] += v
+        even = {k: v for k, v in most.items() if v % 2 == 0}
+        rows = [(k, v + even.get(k, 0), at) for (k, at), v in sums.items() if k in even or how == "left"]
+        stream = joined.select("k", "at", v=col("v") + col("r_v").fill_null(0))
+        return Stage(stream, rows, f"{stage.text} > {how} join of tables ({other.text})")
 
     def process(self, stage):
         row = self.row
@@ -228,11 +258,13 @@ def test_a_chain_of_operators_equals_plain_loops(seed):
     idle = rng.choice([None, timedelta(seconds=5), timedelta(seconds=5)])
     program = Program(rng, App("chain"), key, idle, lambda: f"s{next(names)}", row, {})
     stage = program.chain(rng.randint(2, 3))
+    stage = program.tables(stage) if rng.random() < 0.25 else stage
     stage.stream.group_by("k", "v", "at").aggregate("rows", n=count()).to("rows")
     partitions = rng.randint(1, 2)
     memory = {"memory_bytes": 0} if rng.random() < 0.1 else {}
     driver = TestDriver(program.app, partitions=partitions, now_ms=BEGIN + 200_000, strict_clock=True, **memory)
     feed(program, driver, partitions)
+    driver.close()
     result = msgspec.defstruct("Result", [("n", int)], bases=(row,))
     last = [each.decode(result) for each in {each.key: each for each in driver.read("rows")}.values()]
     found, wanted = Counter({(each.k, each.v, each.at): each.n for each in last if each}), Counter(stage.rows)

@@ -1,6 +1,7 @@
 """Cases in which two operators that are right alone must also agree with each other."""
 
 from datetime import timedelta
+from decimal import Decimal
 
 import msgspec
 import pytest
@@ -114,3 +115,51 @@ def test_an_operator_rejects_the_state_of_a_table_with_its_name():
     driver._plan = new.plan()
     with pytest.raises(StateMismatch, match="it holds partial aggregates"):
         driver.restart()
+
+
+def test_a_window_waits_for_the_retractions_of_an_outer_join_with_a_ttl():
+    app = App("shop")
+    left, right = events(app, idle=None), events(app, "others", idle=None)
+    joined = left.join(right, on="item", ttl=timedelta(seconds=10), how="left", prefix="r_")
+    joined.group_by("item").window(tumbling(SECOND)).aggregate("counts", n=count()).select("window_start").to("out")
+    driver = driver_of(app)
+    for topic, item, seconds in (("events", "a", 0), ("events", None, 8), ("others", None, 8), ("others", "a", 9)):
+        driver.send(topic, Event(item or topic, BEGIN + 1_000 * seconds))
+    for topic in ("events", "others"):
+        driver.send(topic, Event(topic, BEGIN + 90_000))
+    assert [(each.key, each.json()["window_start"] - BEGIN) for each in driver.read("out")] == [
+        (b"events", 8_000),
+        (b"a", 9_000),
+    ]
+    assert not driver.dropped
+
+
+def test_no_window_follows_an_outer_join_without_a_bound():
+    app = App("shop")
+    joined = events(app).join(events(app, "others"), on="item", ttl=None, how="left", prefix="r_")
+    with pytest.raises(ValueError, match="outer join with ttl=None"):
+        joined.group_by("item").window(tumbling(SECOND)).aggregate("counts", n=count())
+
+
+def test_selections_with_the_same_fields_can_be_merged():
+    app = App("shop")
+    ours, theirs = events(app).select("item", "price"), events(app, "others").select(price=-col("price"), item="item")
+    ours.merge(theirs).group_by("item").aggregate("net", price=sum("price")).to("out")
+    with pytest.raises(TypeError, match="one value type"):
+        ours.merge(events(app, "more").select("item", price="at"))
+    driver = driver_of(app)
+    driver.send("events", Event("a", BEGIN, 5.0))
+    driver.send("others", Event("a", BEGIN, 2.0))
+    driver.advance(MINUTE)
+    assert rows(driver) == [("a", 3.0)]
+
+
+def test_decimal_keys_of_different_scales_join():
+    app = App("shop")
+    price = col("price").cast(Decimal)
+    joined = events(app).join(events(app, "others"), on=price, right_on=price.round(2), within=SECOND, prefix="r_")
+    joined.select("item", "r_item").to("out")
+    driver = driver_of(app)
+    driver.send("events", Event("a", BEGIN, 1.5))
+    driver.send("others", Event("b", BEGIN, 1.5))
+    assert rows(driver) == [("a", "b")]

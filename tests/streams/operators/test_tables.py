@@ -147,7 +147,7 @@ def test_lookups_of_a_stream_store_no_table():
         (lambda users, cities: users.group_by("age").aggregate("t", city=first("city")), "needs event time"),
         (
             lambda users, cities: users.group_by("age").window(tumbling(timedelta(1))).aggregate("t", n=count()),
-            "a table without event time",
+            "have no event time",
         ),
     ],
 )
