@@ -27,6 +27,7 @@ from bench.platform_start import PlatformStart
 from bench.rows import Row, Scale, all_rows
 from bench.side_by_side import side_by_side_rows
 from bench.sides import ClientFailed, Side
+from bench.stream_peers import PeerRow, stream_peer_rows
 from bench.streams import streams_rows
 from bench.transactional import transactional_rows
 from tests.support import peer
@@ -45,6 +46,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         *side_by_side_rows(),
         *eventstore_rows(),
         *streams_rows(),
+        *stream_peer_rows(),
         *connect_rows(),
         PlatformStart(),
     ]
@@ -136,6 +138,9 @@ def run(
             except FAILURES as error:
                 say(f"{row.name}: {error}")
                 failed.append(row.name)
+            finally:
+                if isinstance(row, PeerRow):
+                    row.close()
     finally:
         for side in shared:
             side.close()

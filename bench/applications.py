@@ -38,14 +38,14 @@ def steady(
     while True:
         number, now = done(), time.monotonic()
         if number >= records:
-            return number - first, Usage(now - begun, _cpu_seconds(process.pid) - cpu)
+            return number - first, Usage(now - begun, cpu_seconds(process.pid) - cpu)
         if not first and number >= records * warm_up:
-            first, begun, cpu = number, now, _cpu_seconds(process.pid)
+            first, begun, cpu = number, now, cpu_seconds(process.pid)
         if process.poll() is not None or now > deadline:
             raise ClientFailed(f"{process.args!r} stopped at {number} of {records} records")
         time.sleep(0.02)
 
 
-def _cpu_seconds(pid: int) -> float:
+def cpu_seconds(pid: int) -> float:
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return sum(int(field) for field in fields[11:13]) / CLOCK_TICKS

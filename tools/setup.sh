@@ -157,3 +157,6 @@ if command -v mvn >/dev/null 2>&1 && command -v java >/dev/null 2>&1; then
 fi
 # Clients in other languages go into the user's cache. One whose toolchain is missing is reported and skipped.
 "$venv/bin/python" -m tests.support.foreign "$what"
+if [ "$what" = prove ]; then
+    "$venv/bin/python" -m bench.peers.installation || say "Flink or Quix Streams could not be installed: their benchmark rows will fail"
+fi

@@ -1,0 +1,1 @@
+"""Other stream processors as peers of the benchmark: their installation, and the jobs that they run."""

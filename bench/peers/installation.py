@@ -1,0 +1,64 @@
+"""Installs Flink SQL and Quix Streams into the user's cache: `python -m bench.peers.installation`."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+import venv
+from pathlib import Path
+
+from bench.sides import ClientFailed
+from tests.support import peer
+
+FLINK_VERSION = "2.2.1"  # as in flink.pom.xml
+QUIX_VERSION = "3.28.1"
+HERE = Path(__file__).parent
+# The parallel collector needs less CPU than the default one. Compiler threads must not exit: their time is subtracted.
+FLINK_JVM = ("-Xms4G", "-Xmx4G", "-XX:+UseParallelGC", "-XX:-UseDynamicNumberOfCompilerThreads")
+
+
+def flink_command() -> list[str]:
+    """Raises ClientFailed if Flink is not installed."""
+    return ["java", *FLINK_JVM, "-cp", f"{_installed(_flink_libraries())}/*", str(HERE / "FlinkJobs.java")]
+
+
+def quix_command() -> list[str]:
+    """Raises ClientFailed if Quix Streams is not installed."""
+    return [str(_installed(_quix_home()) / "bin" / "python"), "-I", str(HERE / "quix_jobs.py")]
+
+
+def install() -> None:
+    """Fetch what is missing. Raises CalledProcessError or FileNotFoundError."""
+    if not _stamp(home := _quix_home()).exists():
+        venv.create(home, clear=True, symlinks=True)  # of this interpreter, so that both sides run on the same
+        pip = [sys.executable, "-m", "pip", "--python", str(home / "bin" / "python")]
+        subprocess.run([*pip, "install", "-q", f"quixstreams=={QUIX_VERSION}"], check=True)
+        _stamp(home).touch()
+    if not _stamp(libraries := _flink_libraries()).exists():
+        shutil.rmtree(libraries, ignore_errors=True)
+        maven = ["mvn", "-q", "-B", "-f", str(HERE / "flink.pom.xml"), "dependency:copy-dependencies"]
+        subprocess.run([*maven, f"-DoutputDirectory={libraries}"], check=True)
+        _stamp(libraries).touch()
+
+
+def _flink_libraries() -> Path:
+    return peer.home().parent / f"flink-{FLINK_VERSION}" / "libs"
+
+
+def _quix_home() -> Path:
+    return peer.home().parent / f"quixstreams-{QUIX_VERSION}"
+
+
+def _stamp(directory: Path) -> Path:
+    return directory / ".installed"
+
+
+def _installed(directory: Path) -> Path:
+    if not _stamp(directory).exists():
+        raise ClientFailed(f"{directory} is not installed: run `make setup-prove`")
+    return directory
+
+
+if __name__ == "__main__":
+    install()

@@ -1,0 +1,48 @@
+"""Moldau's side of the rows in `bench/stream_peers.py`.
+
+Each line of the standard input is a job: BOOTSTRAP APPLICATION JOB. It writes the topic JOB.
+"""
+
+from __future__ import annotations
+
+import gc
+import sys
+
+import msgspec
+
+from bench.nexmark.queries import QUERIES
+from bench.nexmark.values import Bid
+from moldau.streams import App, Context
+
+
+class HighestBid(msgspec.Struct):
+    bidder: int
+    bids: int
+    price: int
+
+
+def on_bid(bid: Bid, ctx: Context[tuple[int, int]]) -> None:
+    bids, highest = ctx.state or (0, 0)
+    ctx.state = bids + 1, max(highest, bid.price)
+    if bid.price > highest:
+        ctx.emit(HighestBid(bid.bidder, bids + 1, bid.price))
+
+
+def highest_bids(app: App) -> None:
+    """Each bid that is its bidder's highest so far, with the number of the bidder's bids."""
+    bids = app.stream("bids-by-bidder", value=Bid).group_by_key()
+    bids.process("highest", on_bid, state=tuple[int, int], value=HighestBid).to("highest-bids")
+
+
+def run(bootstrap: str, name: str, job: str) -> None:
+    app = App(name, bootstrap_servers=bootstrap)
+    {**QUERIES, "highest-bids": highest_bids}[job](app)
+    gc.collect()  # the job before this one
+    print("started", flush=True)
+    app.run(http="", once=True)
+    print("done", flush=True)
+
+
+if __name__ == "__main__":
+    for line in sys.stdin:
+        run(*line.split())

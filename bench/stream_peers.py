@@ -1,0 +1,235 @@
+"""Stream programs beside other stream processors: Nexmark beside Flink SQL, and a processor beside Quix Streams.
+
+Each side is one process that runs a job again in every round, as a new application, from the same topics of one Moldau
+broker. The results of every run are checked.
+"""
+
+from __future__ import annotations
+
+import io
+import sys
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Sequence
+from contextlib import ExitStack, closing
+from itertools import count, repeat
+from pathlib import Path
+from statistics import geometric_mean
+from string import Template
+
+import confluent_kafka
+import polars as pl
+
+from bench.applications import PATIENCE_S
+from bench.figures import Better, Figure
+from bench.nexmark.events import generate, json_values
+from bench.peers import installation
+from bench.peers.expected import EXPECTED, Topics, difference
+from bench.peers.job_process import JobProcess
+from bench.rows import Measured, Row, Scale
+from bench.sides import ClientFailed, Side, Usage
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.wire.topic_admin import make_topic
+
+UNIT = "events/CPU s"
+INPUTS = {
+    "q3": ("persons", "auctions"),
+    "q5": ("bids",),
+    "q7": ("bids",),
+    "q8": ("persons", "auctions"),
+    "q11": ("bids",),
+}
+SQL = installation.HERE / "flink_sql"
+WARM_BELOW = 0.15  # a JVM's compiler time, as a fraction of the job's
+WARM_UPS_MAX = 4
+CLOSING_ID = 0  # of the last event of a topic, which closes the windows before it
+
+
+class PeerRow(ABC):
+    """Keeps a broker and the process of each side until `close`."""
+
+    name: str
+    own_brokers = True
+
+    def __init__(self) -> None:
+        self._stack = ExitStack()
+        self._processes: dict[str, JobProcess] = {}
+        self._topics: Topics = {}
+        self._read_until: dict[str, int] = {}  # by result topic
+        self._numbers = count()
+        self._broker: MoldauBroker
+
+    def close(self) -> None:
+        self._stack.close()
+        self._topics = {}
+
+    @abstractmethod
+    def _peer_job(self, application: str, job: str) -> str:
+        """The line that makes the peer's process run a job."""
+
+    def _start_broker(self, side: Side, jobs: Iterable[str]) -> None:
+        self._broker = self._stack.enter_context(MoldauBroker(side.broker.directory.parent / "both"))
+        for topic in (*self._topics, *jobs):
+            make_topic(self._broker.bootstrap, topic, 1, {"retention.ms": "-1"})
+
+    def _start_process(self, side: Side, command: Sequence[str]) -> JobProcess:
+        process = self._processes[side.name] = JobProcess(command, self._broker.directory / f"{side.name}-jobs.log")
+        return self._stack.enter_context(closing(process))
+
+    def _run(self, side: Side, job: str) -> Usage:
+        """Raises ClientFailed if the results are wrong."""
+        application, bootstrap = f"{side.name}-{job}-{next(self._numbers)}", self._broker.bootstrap
+        line = self._peer_job(application, job) if side.name == "peer" else f"{bootstrap} {application} {job}"
+        used = self._processes[side.name].run(line)
+        results, self._read_until[job] = _results(bootstrap, job, self._read_until.get(job, 0))
+        if wrong := difference(EXPECTED[job](self._topics), results):
+            raise ClientFailed(f"{application} produced {wrong}")
+        return used
+
+
+class Nexmark(PeerRow):
+    """Five Nexmark queries in Moldau or in Flink SQL. An event is a record of a topic that the query reads."""
+
+    name = "streams-nexmark"
+
+    def __init__(self) -> None:
+        super().__init__()
+        what, peer = "Nexmark over JSON, exactly once", f"Flink SQL {installation.FLINK_VERSION}"
+        self.rates = {query: Figure(f"{what}: {query}", UNIT, "synced", Better.HIGHER, 2.0, peer) for query in INPUTS}
+        self.mean = Figure(f"{what}: geometric mean", UNIT, "synced", Better.HIGHER, 5.0, peer)
+
+    @property
+    def figures(self) -> tuple[Figure, ...]:
+        return (*self.rates.values(), self.mean)
+
+    def warm_up(self, side: Side, scale: Scale) -> None:
+        if not self._topics:
+            events = scale.bulk_bytes // 500
+            # Only 8 % of the events are persons and auctions: so few would measure little but the start of a job.
+            self._topics = {**generate(4 * events), "bids": generate(events)["bids"]}
+            self._start_broker(side, INPUTS)
+            for topic, frame in self._topics.items():
+                _produce(self._broker.bootstrap, topic, _with_closing_event(frame))
+        process = self._start_process(side, installation.flink_command() if side.name == "peer" else _MOLDAU)
+        for query in INPUTS:
+            for _ in range(WARM_UPS_MAX if scale.warm_jvm else 1):
+                self._run(side, query)
+                if process.compiler_share < WARM_BELOW:
+                    break
+
+    def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
+        used = {query: self._run(side, query) for query in INPUTS}
+        rates = {
+            self.rates[query]: sum(self._topics[topic].height for topic in topics) / used[query].cpu_seconds
+            for query, topics in INPUTS.items()
+        }
+        total = Usage(sum(each.seconds for each in used.values()), sum(each.cpu_seconds for each in used.values()))
+        return Measured({**rates, self.mean: geometric_mean(rates.values())}, total)
+
+    def _peer_job(self, application: str, job: str) -> str:
+        script = self._broker.directory / f"{application}.sql"
+        script.write_text(flink_script(job, self._broker.bootstrap, application, script.with_suffix("")))
+        return str(script)
+
+
+class Processor(PeerRow):
+    """A Python function with state for each bidder, in Moldau or in Quix Streams."""
+
+    name = "streams-process"
+    job, topic = "highest-bids", "bids-by-bidder"
+
+    def __init__(self) -> None:
+        super().__init__()
+        what, peer = "a Python processor with state over JSON, exactly once", f"Quix Streams {installation.QUIX_VERSION}"
+        self.rate = Figure(f"{what}: bids", UNIT, "synced", Better.HIGHER, 5.0, peer)
+
+    @property
+    def figures(self) -> tuple[Figure, ...]:
+        return (self.rate,)
+
+    def warm_up(self, side: Side, scale: Scale) -> None:
+        if not self._topics:
+            bids = generate(scale.bulk_bytes // 2000)["bids"]
+            self._topics = {self.topic: bids}
+            self._start_broker(side, [self.job])
+            _produce(self._broker.bootstrap, self.topic, bids, bids["bidder"].cast(pl.String))
+        if side.name == "peer":  # its measurement begins at the first record, and it compiles nothing
+            self._start_process(side, installation.quix_command())
+        else:
+            self._start_process(side, _MOLDAU)
+            self._run(side, self.job)
+
+    def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
+        used = self._run(side, self.job)
+        return Measured({self.rate: self._topics[self.topic].height / used.cpu_seconds}, used)
+
+    def _peer_job(self, application: str, job: str) -> str:
+        return f"{self._broker.bootstrap} {application} {self._topics[self.topic].height}"
+
+
+_MOLDAU = (sys.executable, "-m", "bench.stream_jobs")
+
+
+def stream_peer_rows() -> list[Row]:
+    return [Nexmark(), Processor()]
+
+
+def flink_script(query: str, bootstrap: str, application: str, checkpoints: Path) -> str:
+    """The statements of a job that reads its topics to their end, and writes the topic `query`."""
+    both = {"connector": "kafka", "format": "json", "properties.bootstrap.servers": bootstrap}
+    source = {
+        "properties.group.id": application,
+        "properties.isolation.level": "read_committed",
+        "scan.startup.mode": "earliest-offset",
+        "scan.bounded.mode": "latest-offset",
+    }
+    sink = {
+        "topic": query,
+        "sink.delivery-guarantee": "exactly-once",
+        "sink.transactional-id-prefix": application,
+        "properties.transaction.timeout.ms": "600000",
+        "properties.compression.type": "lz4",
+    }
+    options = {
+        name: ", ".join(f"'{key}' = '{value}'" for key, value in (both | own).items())
+        for name, own in (("source", source), ("sink", sink))
+    }
+    text = (SQL / "tables.sql").read_text() + (SQL / f"{query}.sql").read_text()
+    return Template(text).substitute(options, checkpoints=checkpoints)
+
+
+def _with_closing_event(frame: pl.DataFrame) -> pl.DataFrame:
+    ids = [pl.lit(CLOSING_ID, pl.Int64).alias(name) for name in ("id", "auction", "bidder") if name in frame.columns]
+    category = [pl.lit(0, pl.Int64).alias("category")] if "category" in frame.columns else []  # q3 skips it
+    return pl.concat([frame, frame.tail(1).with_columns(pl.col("at") + 60_000, *ids, *category)])
+
+
+def _produce(bootstrap: str, topic: str, frame: pl.DataFrame, keys: Iterable[str | None] | None = None) -> None:
+    producer = confluent_kafka.Producer(
+        {"bootstrap.servers": bootstrap, "linger.ms": 50, "compression.type": "lz4", "enable.idempotence": True}
+    )
+    for value, key, at in zip(json_values(frame), repeat(None) if keys is None else keys, frame["at"], strict=False):
+        while True:
+            try:
+                producer.produce(topic, value, key, timestamp=at)
+                break
+            except BufferError:
+                producer.poll(0.1)
+    if producer.flush(PATIENCE_S):
+        raise ClientFailed(f"the broker did not take the records of {topic}")
+
+
+def _results(bootstrap: str, topic: str, offset: int) -> tuple[pl.DataFrame, int]:
+    """The committed results from an offset on, and the end offset. Only Flink closes the closing event's windows."""
+    settings = {"bootstrap.servers": bootstrap, "group.id": "results", "enable.partition.eof": True}
+    values: list[bytes] = []
+    with closing(confluent_kafka.Consumer({**settings, "enable.auto.commit": False})) as consumer:
+        consumer.assign([confluent_kafka.TopicPartition(topic, 0, offset)])
+        while (message := consumer.poll(PATIENCE_S)) is not None and not message.error():
+            values.append(message.value())
+        if message is None or message.error().code() != confluent_kafka.KafkaError._PARTITION_EOF:
+            raise ClientFailed(f"{topic} could not be read: {message and message.error()}")
+        end = message.offset()
+    results = pl.read_ndjson(io.BytesIO(b"\n".join(values))) if values else pl.DataFrame()
+    for name in {"auction", "bidder"}.intersection(results.columns):
+        results = results.filter(pl.col(name) != CLOSING_ID)
+    return results, end
