@@ -63,13 +63,14 @@ class PeerRow(ABC):
         self._topics = {}
 
     @abstractmethod
-    def _peer_job(self, application: str, job: str) -> str:
+    def _peer_job(self, bootstrap: str, application: str, job: str) -> str:
         """The line that makes the peer's process run a job."""
 
-    def _start_broker(self, side: Side, jobs: Iterable[str]) -> None:
-        self._broker = self._stack.enter_context(MoldauBroker(side.broker.directory.parent / "both"))
+    def _start_broker(self, side: Side, name: str, jobs: Iterable[str]) -> MoldauBroker:
+        broker = self._stack.enter_context(MoldauBroker(side.broker.directory.parent / name))
         for topic in (*self._topics, *jobs):
-            make_topic(self._broker.bootstrap, topic, 1, {"retention.ms": "-1"})
+            make_topic(broker.bootstrap, topic, 1, {"retention.ms": "-1"})
+        return broker
 
     def _start_process(self, side: Side, command: Sequence[str]) -> JobProcess:
         process = self._processes[side.name] = JobProcess(command, self._broker.directory / f"{side.name}-jobs.log")
@@ -77,13 +78,15 @@ class PeerRow(ABC):
 
     def _run(self, side: Side, job: str) -> Usage:
         """Raises ClientFailed if the results are wrong."""
-        application, bootstrap = f"{side.name}-{job}-{next(self._numbers)}", self._broker.bootstrap
-        line = self._peer_job(application, job) if side.name == "peer" else f"{bootstrap} {application} {job}"
-        used = self._processes[side.name].run(line)
-        results, self._read_until[job] = _results(bootstrap, job, self._read_until.get(job, 0))
+        used = self._run_unchecked(side, job, self._broker.bootstrap)
+        results, self._read_until[job] = _results(self._broker.bootstrap, job, self._read_until.get(job, 0))
         if wrong := difference(EXPECTED[job](self._topics), results):
-            raise ClientFailed(f"{application} produced {wrong}")
+            raise ClientFailed(f"{job} of {side.name} produced {wrong}")
         return used
+
+    def _run_unchecked(self, side: Side, job: str, bootstrap: str) -> Usage:
+        words = bootstrap, f"{side.name}-{job}-{next(self._numbers)}", job
+        return self._processes[side.name].run(self._peer_job(*words) if side.name == "peer" else " ".join(words))
 
 
 class Nexmark(PeerRow):
@@ -96,6 +99,8 @@ class Nexmark(PeerRow):
         what, peer = "Nexmark over JSON, exactly once", f"Flink SQL {installation.FLINK_VERSION}"
         self.rates = {query: Figure(f"{what}: {query}", UNIT, "synced", Better.HIGHER, 2.0, peer) for query in INPUTS}
         self.mean = Figure(f"{what}: geometric mean", UNIT, "synced", Better.HIGHER, 5.0, peer)
+        self._nearly_empty: MoldauBroker
+        self._start_s: dict[tuple[str, str], float] = {}  # the CPU time of a job with one record per topic
 
     @property
     def figures(self) -> tuple[Figure, ...]:
@@ -106,28 +111,32 @@ class Nexmark(PeerRow):
             events = scale.bulk_bytes // 500
             # Only 8 % of the events are persons and auctions: so few would measure little but the start of a job.
             self._topics = {**generate(4 * events), "bids": generate(events)["bids"]}
-            self._start_broker(side, INPUTS)
+            self._broker, self._nearly_empty = (self._start_broker(side, name, INPUTS) for name in ("both", "empty"))
             for topic, frame in self._topics.items():
                 _produce(self._broker.bootstrap, topic, _with_closing_event(frame))
+                _produce(self._nearly_empty.bootstrap, topic, frame.head(1))
         process = self._start_process(side, installation.flink_command() if side.name == "peer" else _MOLDAU)
         for query in INPUTS:
             for _ in range(WARM_UPS_MAX if scale.warm_jvm else 1):
                 self._run(side, query)
                 if process.compiler_share < WARM_BELOW:
                     break
+        for query in INPUTS:
+            self._start_s[side.name, query] = self._run_unchecked(side, query, self._nearly_empty.bootstrap).cpu_seconds
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
         used = {query: self._run(side, query) for query in INPUTS}
-        rates = {
-            self.rates[query]: sum(self._topics[topic].height for topic in topics) / used[query].cpu_seconds
-            for query, topics in INPUTS.items()
-        }
+        rates = {}
+        for query, topics in INPUTS.items():
+            # Only a very short run, as with --quick, can be faster than its start.
+            seconds = max(used[query].cpu_seconds - self._start_s[side.name, query], used[query].cpu_seconds / 4)
+            rates[self.rates[query]] = sum(self._topics[topic].height for topic in topics) / seconds
         total = Usage(sum(each.seconds for each in used.values()), sum(each.cpu_seconds for each in used.values()))
         return Measured({**rates, self.mean: geometric_mean(rates.values())}, total)
 
-    def _peer_job(self, application: str, job: str) -> str:
+    def _peer_job(self, bootstrap: str, application: str, job: str) -> str:
         script = self._broker.directory / f"{application}.sql"
-        script.write_text(flink_script(job, self._broker.bootstrap, application, script.with_suffix("")))
+        script.write_text(flink_script(job, bootstrap, application, script.with_suffix("")))
         return str(script)
 
 
@@ -150,7 +159,7 @@ class Processor(PeerRow):
         if not self._topics:
             bids = generate(scale.bulk_bytes // 2000)["bids"]
             self._topics = {self.topic: bids}
-            self._start_broker(side, [self.job])
+            self._broker = self._start_broker(side, "both", [self.job])
             _produce(self._broker.bootstrap, self.topic, bids, bids["bidder"].cast(pl.String))
         if side.name == "peer":  # its measurement begins at the first record, and it compiles nothing
             self._start_process(side, installation.quix_command())
@@ -162,8 +171,8 @@ class Processor(PeerRow):
         used = self._run(side, self.job)
         return Measured({self.rate: self._topics[self.topic].height / used.cpu_seconds}, used)
 
-    def _peer_job(self, application: str, job: str) -> str:
-        return f"{self._broker.bootstrap} {application} {self._topics[self.topic].height}"
+    def _peer_job(self, bootstrap: str, application: str, job: str) -> str:
+        return f"{bootstrap} {application} {self._topics[self.topic].height}"
 
 
 _MOLDAU = (sys.executable, "-m", "bench.stream_jobs")
