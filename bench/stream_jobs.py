@@ -35,7 +35,7 @@ def highest_bids(app: App) -> None:
 
 
 def run(bootstrap: str, name: str, job: str) -> None:
-    app = App(name, bootstrap_servers=bootstrap)
+    app = App(name, bootstrap_servers=bootstrap, settings={"commit.interval.ms": "1000"})  # as the peers
     {**QUERIES, "highest-bids": highest_bids}[job](app)
     gc.collect()  # the job before this one
     print("started", flush=True)

@@ -40,7 +40,7 @@ INPUTS = {
 }
 SQL = installation.HERE / "flink_sql"
 WARM_BELOW = 0.15  # a JVM's compiler time, as a fraction of the job's
-WARM_UPS_MAX = 4
+WARM_UPS_MAX = 3
 CLOSING_ID = 0  # of the last event of a topic, which closes the windows before it
 
 
@@ -108,7 +108,7 @@ class Nexmark(PeerRow):
 
     def warm_up(self, side: Side, scale: Scale) -> None:
         if not self._topics:
-            events = scale.bulk_bytes // 500
+            events = scale.bulk_bytes * 3 // 2000
             # Only 8 % of the events are persons and auctions: so few would measure little but the start of a job.
             self._topics = {**generate(4 * events), "bids": generate(events)["bids"]}
             self._broker, self._nearly_empty = (self._start_broker(side, name, INPUTS) for name in ("both", "empty"))
@@ -119,6 +119,7 @@ class Nexmark(PeerRow):
         for query in INPUTS:
             for _ in range(WARM_UPS_MAX if scale.warm_jvm else 1):
                 self._run(side, query)
+                print(f"{self.name}: {query} of {side.name}: compilers {process.compiler_share:.0%}", file=sys.stderr)
                 if process.compiler_share < WARM_BELOW:
                     break
         for query in INPUTS:
@@ -148,7 +149,10 @@ class Processor(PeerRow):
 
     def __init__(self) -> None:
         super().__init__()
-        what, peer = "a Python processor with state over JSON, exactly once", f"Quix Streams {installation.QUIX_VERSION}"
+        what, peer = (
+            "a Python processor with state over JSON, exactly once",
+            f"Quix Streams {installation.QUIX_VERSION}",
+        )
         self.rate = Figure(f"{what}: bids", UNIT, "synced", Better.HIGHER, 5.0, peer)
 
     @property

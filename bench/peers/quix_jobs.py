@@ -20,6 +20,7 @@ def run(bootstrap: str, name: str, records: str) -> None:
         consumer_group=name,
         auto_offset_reset="earliest",
         processing_guarantee="exactly-once",
+        commit_interval=1.0,
         state_dir=Path(os.environ["XDG_STATE_HOME"]) / "quix",
         producer_extra_config={"compression.type": "lz4"},
         loglevel="WARNING",
