@@ -9,8 +9,9 @@ from __future__ import annotations
 from typing import Any
 
 import numpy as np
+from numba.cpython.unsafe.numbers import trailing_zeros
 
-from moldau.streams.columnar.jit import kernel
+from moldau.streams.columnar.jit import kernel, word_at
 
 # JSON types, of fields and of values.
 TEXT, INTEGER, FRACTION, LITERAL, NULL, NESTED, ANYTHING = 1, 2, 3, 4, 5, 6, 7
@@ -25,6 +26,9 @@ _ESCAPED = np.zeros(256, np.uint8)  # what a backslash and one character stand f
 _ESCAPED[list(b'"\\/bfnrt')] = list(b'"\\/\b\f\n\r\t')
 _QUOTE, _BACKSLASH, _SPACE, _COMMA, _COLON = 34, 92, 32, 44, 58
 _OPEN, _CLOSE, _LINE, _MINUS, _POINT, _ZERO, _NINE = 123, 125, 10, 45, 46, 48, 57
+_ONES, _HIGH_BITS, _QUOTES, _BACKSLASHES = (
+    np.uint64(0x0101_0101_0101_0101 * octet) for octet in (1, 0x80, _QUOTE, _BACKSLASH)
+)
 _TRUE = np.frombuffer(b"true", np.uint8)
 _FALSE = np.frombuffer(b"false", np.uint8)
 _NULL = np.frombuffer(b"null", np.uint8)
@@ -62,6 +66,14 @@ def _escape(data: Any, at: int) -> Any:
 @kernel
 def _plain_end(data: Any, at: int) -> int:
     """The position of the next quote, backslash or control character."""
+    while at + 8 <= len(data):
+        word = word_at(data, at)
+        # A subtraction sets the high bit of each byte that is too small. A borrow can only mark later bytes too.
+        small = (word - _ONES * np.uint64(_SPACE)) | ((word ^ _QUOTES) - _ONES) | ((word ^ _BACKSLASHES) - _ONES)
+        found = small & ~word & _HIGH_BITS
+        if found:
+            return at + (np.int64(trailing_zeros(found)) >> 3)  # type: ignore[return-value]
+        at += 8
     while data[at] != _QUOTE and data[at] >= _SPACE and data[at] != _BACKSLASH:
         at += 1
     return at

@@ -78,14 +78,14 @@ def read_records(
         if at < 0 or length > stop - at:
             return -1
         value_there[record] = length >= 0
-        lines = 0
-        for _ in range(length):
-            octet = data[at]
-            values[value_at] = octet
-            lines += octet == _LINE
-            value_at += 1
-            at += 1
-        broken_lines += lines > 0
+        length, has_line = max(length, 0), False
+        source, target = np.uint64(at), np.uint64(value_at)  # only a loop with unsigned indexes is vectorized
+        for step in range(np.uint64(length)):
+            octet = data[source + np.uint64(step)]
+            values[target + np.uint64(step)] = octet
+            has_line |= octet == _LINE
+        at, value_at = at + length, value_at + length
+        broken_lines += has_line
         values[value_at] = _LINE
         value_at += 1
         key_ends[record + 1] = key_at

@@ -13,6 +13,7 @@ from moldau.streams.columnar.serde import key_of
 
 _SEED = np.uint32(0x9747B28C)
 _M = np.uint32(0x5BD1E995)
+_ESCAPED = r'["\\\x00-\x1f]'  # in JSON
 _KEYS_MIN = 64  # fewer keys of one length are hashed faster one by one
 
 
@@ -23,7 +24,14 @@ def group_keys(groups: pl.DataFrame) -> pl.Series:
     if all(dtype == pl.Int64 for dtype in groups.dtypes):
         text = pl.concat_str(pl.all().cast(pl.String), separator=",")
         return groups.select(text if groups.width == 1 else "[" + text + "]").to_series().cast(pl.Binary)
+    if groups.width > 1 and groups.height >= _KEYS_MIN and all(map(_needs_no_escapes, groups)):
+        cells = ['"' + pl.nth(at) + '"' if dtype == pl.String else pl.nth(at) for at, dtype in enumerate(groups.dtypes)]
+        return groups.select("[" + pl.concat_str(cells, separator=",") + "]").to_series().cast(pl.Binary)
     return pl.Series([None if None in row else key_of(row) for row in groups.iter_rows()], dtype=pl.Binary)
+
+
+def _needs_no_escapes(column: pl.Series) -> bool:
+    return column.dtype == pl.Int64 or (column.dtype == pl.String and not column.str.contains(_ESCAPED).any())
 
 
 def partitions_of(keys: pl.Series, partitions: int) -> npt.NDArray[np.int64]:

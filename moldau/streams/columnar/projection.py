@@ -22,6 +22,7 @@ from moldau.streams.dsl.schema import FieldType, ValueType
 from moldau.streams.dsl.topology import SourceNode, Step, fields_read_after
 
 _MAX_FIELDS = 60  # the fields seen are bits of one integer
+_LAST_ASCII = 127
 _LONGEST_PAUSE = 64  # batches
 
 _CLASSES = (int, str, float, bool, datetime, Any)
@@ -70,7 +71,8 @@ class JsonProjection:
         if not all(self._kernels.instants(data, *(each[place] for each in found)) for place in self._times):
             return None
         try:
-            data.tobytes().decode()
+            if data.max() > _LAST_ASCII:
+                str(data.data, "utf-8")
         except UnicodeDecodeError:
             return None
         columns = zip(self._columns.items(), *found, strict=False)

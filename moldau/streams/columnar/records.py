@@ -84,7 +84,14 @@ class RecordColumns:
 
     def slice(self, start: int, stop: int) -> RecordColumns:
         at = slice(start, stop)
-        return self._taken(at, self.values[at])
+        if self._packed is None or not callable(self._values) or self.lines is None:
+            return self._taken(at, self.values[at])
+        # Values stay in their buffer: a piece is decoded as fast as a whole fetch.
+        data, ends = self._packed[0], self._packed[1][start : stop + 1]
+        data, ends = data[ends[0] : ends[-1]], ends - ends[0]
+        piece = self._taken(at, lambda: _slices(data.data, ends, np.ones(len(ends) - 1, np.bool_)))
+        piece.lines, piece._packed = data.data, (data, ends)
+        return piece
 
     def only(self, places: Sequence[int]) -> RecordColumns:
         """The records at the given indexes."""

@@ -137,7 +137,7 @@ class Stream:
     def explode(self, field: str) -> Stream:
         """A record for each item of the list `field`, such as the result of `top` or `collect`."""
         items, value = exploder(self._step.value, field)
-        return self._then(MapNode(items, many=True), value)
+        return self._then(MapNode(items, many=True, is_builtin=True), value)
 
     def group_by(self, *fields: str, **named: str | Expr) -> Grouped:
         """Group by fields or by named expressions. Records where one of them is null are dropped and counted."""

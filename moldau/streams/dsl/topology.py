@@ -128,6 +128,7 @@ class LateNode:
 class MapNode:
     function: Callable[[Any], Any]
     many: bool
+    is_builtin: bool = False  # its cost is known, so its input needs no small pieces
 
     def __str__(self) -> str:
         return f"{'flat_map' if self.many else 'map'} {function_name(self.function)}"
@@ -369,7 +370,7 @@ def steps(roots: list[Step]) -> Iterator[tuple[int, Step]]:
 def calls_functions(step: Step) -> bool:
     """Whether this step or one after it runs a user's function."""
     return any(
-        isinstance(what, MapNode)
+        (isinstance(what, MapNode) and not what.is_builtin)
         or (isinstance(what, FilterNode) and not isinstance(what.predicate, Expr))
         or (isinstance(what, AggregationNode | OperatorNode | StatelessNode) and what.calls_functions)
         for what in (each.what for _, each in steps([step]))

@@ -24,6 +24,8 @@ from moldau.streams.operators.processor_context import CallContext
 from moldau.streams.state.processor_state import EVENT_TIMERS, EXPIRIES, NEVER, WALL_TIMERS, KeyState, ProcessorStates
 from moldau.worker.user_code import sync_result
 
+_LOADED_KEYS = 4096
+
 
 class ProcessOperator:
     def __init__(self, node: ProcessNode, context: OperatorContext) -> None:
@@ -46,6 +48,7 @@ class ProcessOperator:
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
         self._ctx.now = now_ms
         is_done = self._context.in_pieces(partial(self._work, progress))
+        self._save()
         result = self._buffer.save(progress)
         return result if is_done else held_back(result, self.states.first(EVENT_TIMERS))
 
@@ -57,6 +60,7 @@ class ProcessOperator:
         rows = self._rows = self._buffer.peek(progress, most)
         until = min(progress.combined.closing, self._buffer.next_time) if rows is None else int(rows.times[-1])
         ctx.due = self.states.due(EVENT_TIMERS, until, most)  # sorted, and so a heap
+        has_timers = bool(ctx.due)
         self._fence = ctx.due[-1] if len(ctx.due) == most else (NEVER, b"")
         ctx.frame = pl.DataFrame() if rows is None else rows.frame
         if rows is None:
@@ -67,12 +71,18 @@ class ProcessOperator:
             self._buffer.consume(done)
         if not self._context.clock.once:
             self._fire_wall_timers(max(progress.combined.shown, 0))
-        for key, error in self.states.save():
-            self._context.fail(0, {GROUP_KEY: key}, error)
+        # The next piece reads the indexes of timers and expiries from the store. Without them, keys can stay decoded.
+        has_indexes = has_timers or self._fired or self._node.on_timer is not None or self._node.ttl_ms is not None
+        if has_indexes or len(self.states.loaded) >= _LOADED_KEYS:
+            self._save()
         if ctx.outputs:
             budget = self._context.clock.budget
             self._most_outputs = budget.run(self._emit, self._most_outputs, calls_functions=self._calls_functions) or 1
         return done + self._fired + expired
+
+    def _save(self) -> None:
+        for key, error in self.states.save():
+            self._context.fail(0, {GROUP_KEY: key}, error)
 
     def _emit(self, _most: int) -> int:
         frame, values = self._ctx.take_outputs()

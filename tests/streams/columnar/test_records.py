@@ -56,6 +56,14 @@ def test_both_ways_give_the_same(batches: list[list[Record]], position: int, cod
         assert bytes(compiled.lines).split(b"\n") == [*compiled.values, b""]
 
 
+def test_a_slice_keeps_its_values_as_lines() -> None:
+    fetched = part([[Record(0, number, b"k", b"v" * number) for number in range(6)]])
+    for start, stop in ((0, 2), (2, 5), (3, 9), (5, 5)):
+        piece = _compiled(fetched, kernels).slice(1, 6).slice(start, stop)
+        assert content(piece) == content(_one_by_one(fetched).slice(1, 6).slice(start, stop))
+        assert bytes(piece.lines).split(b"\n") == [*piece.values, b""]
+
+
 def test_values_without_line_feeds_are_lines() -> None:
     assert _compiled(part([[Record(0, 0, None, b"a"), Record(0, 0, b"k", b"")]]), kernels).lines is not None
     assert _compiled(part([[Record(0, 0, None, b"a\nb")]]), kernels).lines is None

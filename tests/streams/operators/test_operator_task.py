@@ -126,8 +126,9 @@ def test_keys_and_partitions_of_columns_equal_those_of_single_values():
         "int": [random_.choice([None, random_.randrange(-(10**6), 10**6)]) for _ in range(2000)],
         "other": [random_.randrange(10) for _ in range(2000)],
         "str": ["".join(random_.choices('aä\0"', k=random_.randrange(7))) for _ in range(2000)],
+        "plain": [random_.choice([None, "", "a b", "ä/\x7f\u2028😀"]) for _ in range(2000)],
     }
-    for names in (["int"], ["str"], ["int", "other"], ["str", "int"]):
+    for names in (["int"], ["str"], ["int", "other"], ["str", "int"], ["int", "plain"], ["plain", "str"]):
         frame = pl.DataFrame(columns).select(names)
         keys = group_keys(frame)
         assert keys.to_list() == [None if None in row else key_of(row) for row in frame.iter_rows()]
