@@ -179,7 +179,7 @@ class Aggregator:
     def _groups(self, frame: pl.DataFrame) -> list[pl.Series]:
         if not self._by:
             return [frame[KEY].cast(pl.String).alias(f"\0by_{KEY_FIELD}")]
-        computed = frame.select(self._computed) if self._computed else frame
+        computed = frame.with_columns(self._computed) if self._computed else frame  # a constant fills every row
         return [
             frame[expr.name].alias(name) if isinstance(expr, FieldExpr) else computed[name]
             for name, expr in self._by.items()
