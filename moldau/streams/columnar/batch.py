@@ -162,3 +162,9 @@ def _record_column(name: str, frame: pl.DataFrame) -> pl.Series:
         return (found.cast(pl.String) if declared == "str" else found).alias(name)
     except pl.exceptions.PolarsError:
         raise ValueError(f"the {part} is not UTF-8: read it as bytes") from None
+
+
+def evaluated(frame: pl.DataFrame, columns: Sequence[pl.Expr]) -> pl.DataFrame:
+    """`frame.select`, but with all its rows even if every column is a constant."""
+    found = frame.select(columns)
+    return found if found.height == frame.height else found[[0] * frame.height]

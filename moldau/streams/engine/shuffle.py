@@ -18,6 +18,7 @@ from moldau.streams.columnar.batch import (
     TIME,
     ColumnBatch,
     concat_rows,
+    evaluated,
     internal_columns,
 )
 from moldau.streams.columnar.json_encoder import json_values
@@ -110,7 +111,7 @@ class ShuffleWriter:
 
     def _rows(self, batch: ColumnBatch) -> pl.DataFrame:
         frame = batch.with_fields(self._fields)
-        keys = group_keys(frame.select(self._by)) if self._by else frame[KEY]
+        keys = group_keys(evaluated(frame, self._by)) if self._by else frame[KEY]
         added = [keys.alias(GROUP_KEY)]
         if self._what.fields is None:
             texts = json_values(batch)

@@ -24,6 +24,7 @@ from moldau.streams.columnar.batch import (
     ChangeKind,
     ColumnBatch,
     concat_rows,
+    evaluated,
     row_numbers,
 )
 from moldau.streams.columnar.polars_expressions import DTYPES, to_polars
@@ -309,7 +310,7 @@ class DynamicWindows(ABC):
                 raise ValueError("group_by_key needs a key in UTF-8") from None
         groups = [b""] * len(keys)
         if self._groups is not None:
-            groups = self._groups.encode(frame[ordered.firsts].select(self._by))
+            groups = self._groups.encode(evaluated(frame[ordered.firsts], self._by))
         return SortedRecords(batch, keys.to_list(), groups, ordered, times[ordered.order])
 
     def _partial(self, records: SortedRecords, is_first: Mask) -> list[bytes]:

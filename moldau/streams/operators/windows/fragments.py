@@ -13,7 +13,7 @@ from typing import NamedTuple
 import numpy as np
 import polars as pl
 
-from moldau.streams.columnar.batch import KEY, STREAM_TIME, TIME, ColumnBatch
+from moldau.streams.columnar.batch import KEY, STREAM_TIME, TIME, ColumnBatch, evaluated
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.dsl.topology import AggregationNode, TopologyNode
 from moldau.streams.dsl.windowing import SessionNode
@@ -69,7 +69,7 @@ class SessionCombiner:
 
     def _combined(self, batch: ColumnBatch) -> Sequence[ColumnBatch]:
         frame, rest = batch.with_fields(self._what.columns), []
-        keys, now = frame.select(self._by), frame[STREAM_TIME].to_numpy()
+        keys, now = evaluated(frame, self._by), frame[STREAM_TIME].to_numpy()
         is_dropped = late_records(self._window, self._what.group.grace_ms, frame[TIME].to_numpy(), now) | (
             now == FUTURE
         )
