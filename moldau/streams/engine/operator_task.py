@@ -70,6 +70,9 @@ class OperatorTask:
         stored = shuffle_format.decode_checkpoint(self._kept) if self._kept else OperatorCheckpoint("", UNKNOWN)
         if stored.shape not in ("", plan.what.shape):
             raise StateMismatch(plan.what.name, f"it holds {stored.shape}, and the program {plan.what.shape}")
+        self._labels = [plan.inputs[index].step.label for index in sorted(plan.inputs)]
+        if stored.labels != self._labels and sorted(stored.labels) == sorted(self._labels):
+            raise StateMismatch(plan.what.name, f"its inputs were in another order: {', '.join(stored.labels)}")
         self.watermark = stored.shown  # of its input
         self.progress = TimeProgress(stored.shown, stored.shown)  # of its input, at the last commit
         self._partitions = stored.partitions
@@ -129,7 +132,7 @@ class OperatorTask:
             self._write(self._plan.changelog, key, value, None, self.partition, None, self._reached)
         senders = sorted((*sender, each.shown) for sender, each in self._senders.items())
         stored = shuffle_format.encode(
-            OperatorCheckpoint(self._plan.what.shape, self.watermark, self._partitions, senders)
+            OperatorCheckpoint(self._plan.what.shape, self.watermark, self._partitions, senders, self._labels)
         )
         if self._is_used and stored != self._kept:
             self._kept = stored

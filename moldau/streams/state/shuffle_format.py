@@ -36,6 +36,7 @@ class OperatorCheckpoint(msgspec.Struct):
     shown: int
     partitions: dict[int, int] = {}  # of each input
     senders: list[tuple[int, int, int]] = []  # input, partition, shown
+    labels: list[str] = []  # of the inputs
 
 
 encode = msgspec.msgpack.encode

@@ -163,3 +163,28 @@ def test_decimal_keys_of_different_scales_join():
     driver.send("events", Event("a", BEGIN, 1.5))
     driver.send("others", Event("b", BEGIN, 1.5))
     assert rows(driver) == [("a", "b")]
+
+
+def test_a_join_rejects_its_state_if_the_sides_are_swapped():
+    old, new = App("shop"), App("shop")
+    for app, (left, right) in ((old, "ab"), (new, "ba")):
+        events(app, left).join(events(app, right), on="item", within=MINUTE, prefix="r_", name="pairs")
+    driver = driver_of(old)
+    driver.send("a", Event("a", BEGIN))
+    driver._plan = new.plan()
+    with pytest.raises(StateMismatch, match="another order: a, b"):
+        driver.restart()
+
+
+def test_the_stored_format_of_joined_results():
+    app = App("shop")
+    counts = events(app).group_by("item").window(tumbling(SECOND), emit="update").aggregate("t", n=count())
+    counts.join(app.global_table("shelves", value=Shelf), on="item", name="j").group_all().aggregate("u", n=count())
+    driver = driver_of(app)
+    driver.send("shelves", Shelf("top"), key="a")
+    driver.send("events", Event("a", BEGIN))
+    ((key, value),) = {each[:2] for each in driver.read("shop-j-results-changelog") if each.key != b"checkpoint"}
+    assert (key.hex(), value) == (
+        "6b8000018bcfe56be70ac32a06dd74c18ce9866d0785137ec5",
+        b'\x91\xc4X{"item":"a","window_start":1700000000000,"window_end":1700000001000,"n":1,"shelf":"top"}',
+    )
