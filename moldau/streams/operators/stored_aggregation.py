@@ -30,6 +30,7 @@ from moldau.streams.columnar.batch import (
     ChangeKind,
     ColumnBatch,
     concat_rows,
+    evaluated,
     row_numbers,
 )
 from moldau.streams.columnar.polars_expressions import to_polars
@@ -202,7 +203,7 @@ class StoredAggregation:
         totals = frame.group_by(GROUP).agg(pl.sum(SIGN), pl.max(FINAL_AT).fill_null(UNKNOWN)).sort(GROUP)
         firsts = frame[totals[GROUP]]
         ids = map(group_id, firsts[_WINDOW].to_list(), firsts[GROUP_KEY].to_list())
-        cells = firsts.select(**self._by).iter_rows()
+        cells = evaluated(firsts, [expr.alias(name) for name, expr in self._by.items()]).iter_rows()
         numbers, signs, times = (column.to_list() for column in totals)
         return list(map(GroupChange, ids, numbers, cells, signs, times)), GroupedRows(frame, batch)
 

@@ -21,7 +21,7 @@ from typing import Any
 import msgspec
 import polars as pl
 
-from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, ROW, TIME, ColumnBatch, row_numbers
+from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, ROW, TIME, ColumnBatch, evaluated, row_numbers
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import Broken, ValueSerde
@@ -269,7 +269,7 @@ class ForeignKeyJoin(_Join):
 
     def _foreign_keys(self, batch: ColumnBatch) -> list[bytes | None]:
         try:
-            return group_keys(batch.with_fields(self._fields).select(self._on)).to_list()
+            return group_keys(evaluated(batch.with_fields(self._fields), self._on)).to_list()
         except Exception:  # noqa: BLE001 - the same row has failed, and was reported, on its way to the matches
             if len(batch) == 1:
                 return [None]
