@@ -102,6 +102,11 @@ class MemoryBudget:
         try:
             self._disks[store] = DiskStore(path, self._failed, copied)
         except SpillFailed as error:
+            if copied and not os.path.exists(os.path.join(copied, "CURRENT")):
+                # The partition's earlier owner has finished a newer snapshot. The other snapshots are intact.
+                shutil.rmtree(copied, ignore_errors=True)
+                self._failure = SpillCorrupt(f"{copied} was replaced while it was restored")
+                raise self._failure from error
             if copied:  # the changelog can replace it
                 raise self._failed(Exception(f"Corruption: {copied}: {error.__cause__}")) from error
             raise

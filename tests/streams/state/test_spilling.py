@@ -28,6 +28,7 @@ from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.disk_store import DiskStore
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.memory_budget import MemoryBudget
+from moldau.streams.state.ordered_map import OrderedMap
 from moldau.streams.state.snapshot_file import PendingSnapshot
 from moldau.streams.state.snapshot_manager import ChangelogExtent, StateSnapshotManager
 from tests.support.scale import amount
@@ -239,3 +240,11 @@ def test_a_slow_restore_shows_its_progress(is_terminal: bool, caplog: pytest.Log
     text = "25% of 4,000 records, 30 s left"
     assert output.getvalue() == (f"restoring [{'#' * 7:30}] {text}\x1b[K\r" if is_terminal else "")
     assert caplog.messages == ([] if is_terminal else [f"restoring state: {text}"])
+
+
+def test_a_snapshot_that_was_replaced_leaves_the_others(tmp_path: Path) -> None:
+    other = tmp_path / "t-0.snapshot.a.spilled"
+    other.mkdir()
+    with pytest.raises(SpillCorrupt, match="was replaced"):
+        OrderedMap(MemoryBudget(0, str(tmp_path))).open_disk(str(tmp_path / "t-1.snapshot.b.spilled"))
+    assert other.exists()
