@@ -225,11 +225,12 @@ class StreamEngine:
     @property
     def has_more_work(self) -> bool:
         """Whether another commit has something to do, even without new records."""
-        return any(task.has_backlog or task.cancel_calls for task in self.operators.values())
+        has_windows = any(table.has_backlog for table in self.tables.values())
+        return has_windows or any(task.has_backlog or task.cancel_calls for task in self.operators.values())
 
     def _has_backlog(self, place: Partition) -> bool:
         task = self._tasks.get(place)
-        return isinstance(task, OperatorTask) and task.has_backlog
+        return isinstance(task, OperatorTask | MergeTask) and task.has_backlog
 
     def times(self, topic: str, partition: int) -> str:
         """The stream times to store with the partition's committed offset."""

@@ -18,8 +18,8 @@ from moldau.streams.engine.error_handling import BROKEN, EXPIRED, ErrorPolicy, O
 from moldau.streams.engine.partial_aggregates import OFFSET, PARTITION, RECORDS, UPDATED, WINDOW, Aggregator
 from moldau.streams.engine.result_headers import EARLY, revision_headers
 from moldau.streams.engine.row_expiry import RowExpiry
-from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
-from moldau.streams.engine.window_assignment import assign_panes, first_pane, pane_start
+from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress
+from moldau.streams.engine.window_assignment import assign_panes, first_pane, pane_end, pane_start
 from moldau.streams.engine.window_view import window_view
 from moldau.streams.errors import SpillCorrupt, SpillFailed, StateMismatch
 from moldau.streams.state.aggregate_store import AggregateStore
@@ -42,6 +42,7 @@ logger = logging.getLogger("moldau.streams")
 
 _WINDOW_BYTES = 1024  # what a window costs besides its rows
 _WARN_AGAIN_MS = 60_000
+_PANES_AT_ONCE = 500  # closed in one commit; each takes about a millisecond, and ten if it is spilled
 
 
 class TablePartition:
@@ -94,6 +95,7 @@ class TablePartition:
         self._warned_ms = UNKNOWN
         self.closed_before = UNKNOWN  # windows that begin earlier were closed
         self.progress = TimeProgress()  # of its input, at the last commit
+        self.has_backlog = False  # more windows have ended than the last commit could close
         self.is_idle = False  # receives no records, so queries do not wait for it
         self.offset = 0  # the state includes at least the changelog's records before this offset
 
@@ -180,6 +182,9 @@ class TablePartition:
         parts, self._new = self._new, []
         if self._group.window is not None and self._group.window.by_clock:
             parts, progress = self._by_clock(parts, progress)
+        if self._group.window is not None:
+            limited = self._limited(progress, parts)
+            self.has_backlog, progress = limited != progress, limited
         self.progress = progress
         self.is_idle = progress.idle and progress.closing == UNKNOWN
         if self._group.window is not None:
@@ -191,6 +196,26 @@ class TablePartition:
             self._kept = checkpoint
             self._write(self.changelog, TIMES_KEY, checkpoint, None, self.partition)
         self._advanced(self._result_progress(progress), now_ms)
+
+    def _limited(self, progress: TimeProgress, parts: list[pl.DataFrame]) -> TimeProgress:
+        """Hold time back, so that the windows of a long history do not all close in one transaction."""
+        window, final = self._group.fixed_window, self._closings.final_before
+        added = {pane for each in parts for pane in each[WINDOW].unique().to_list()}
+        panes = self.state.windows()
+        if len(panes) + len(added) <= _PANES_AT_ONCE:
+            return progress
+        panes = sorted(added.union(panes)) if added else panes
+
+        def limit(since: int) -> int:
+            at = bisect_left(panes, first_pane(window, since)) + _PANES_AT_ONCE
+            return pane_end(window, panes[at]) + self._group.grace_ms if at < len(panes) else FUTURE
+
+        if progress.shown > (time := limit(final)):
+            return TimeProgress(time, time)
+        since = min([self._closing_before, *(pane_start(window, pane) for pane in added)])
+        if progress.closing > (time := limit(max(since, final))):
+            return TimeProgress(progress.shown, time)
+        return progress
 
     def _commit_rows(self, added: pl.DataFrame | None) -> None:
         if self._expiry is not None:

@@ -307,6 +307,10 @@ class MergeTask:
         self._table = table
         self._format = RepartitionFormat(table.aggregator)
 
+    @property
+    def has_backlog(self) -> bool:
+        return self._table.has_backlog
+
     def feed(self, records: RecordColumns) -> None:
         try:
             parts = self._format.decode(_without_time_records(records, self._table.times).values)  # type: ignore[arg-type]

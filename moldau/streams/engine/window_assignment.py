@@ -66,6 +66,11 @@ def pane_start(window: FixedWindow, pane: int) -> int:
     return pane_windows(window, pane)[0] if isinstance(window, Hopping) else pane
 
 
+def pane_end(window: FixedWindow, pane: int) -> int:
+    """The end of the pane's last window."""
+    return window.end(pane_windows(window, pane)[-1] if isinstance(window, Hopping) else pane)
+
+
 def pane_bounds(window: Hopping, panes: Timestamps) -> tuple[Timestamps, Timestamps]:
     """The starts of each pane's first and last window."""
     last, earlier = np.divmod(panes, window.overlap)
