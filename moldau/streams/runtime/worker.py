@@ -67,6 +67,7 @@ from moldau.streams.runtime.rejected_records import PERMANENT, RejectedRecords, 
 from moldau.streams.runtime.route_targets import RouteTargets
 from moldau.streams.runtime.state_restorer import RestoreInterrupted, StateRestorer, pieces
 from moldau.streams.runtime.table_readers import GlobalTableReader, TableBarrier
+from moldau.streams.runtime.transaction_timeout import DEFAULT_MS, SETTING, TransactionTimeout
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.snapshot_manager import StateSnapshotManager
 from moldau.streams.state.state_dir import remove_abandoned_spills
@@ -77,9 +78,8 @@ from moldau.worker.tracing import HEADER, Span, Tracer, tracer_from_environment
 
 logger = logging.getLogger("moldau.streams")
 
-_TRANSACTION_TIMEOUT_MS = 10_000  # the longest that a killed process's transaction blocks readers
 _REQUEST_TIMEOUT_S = 30.0
-_OFFSETS_S = _TRANSACTION_TIMEOUT_MS / 1000  # the broker aborts the transaction after this
+_OFFSETS_S = DEFAULT_MS / 1000  # the broker aborts the transaction after this
 _GRACE_S = 1.0  # lets the client's own, more informative timeout fire first
 _READ_S = 0.02
 ONCE_IDLE_S = 1.0  # records in internal topics arrive within this time
@@ -133,6 +133,7 @@ class StreamWorker:
         self._tracer = tracer_from_environment(plan.app)
         self._refusals = RejectedRecords()
         self._budget = WorkBudget()
+        self._timeout = TransactionTimeout(self.connection.settings)
         self._user_loop = UserLoop(plan.lifespans)
         self.engine: StreamEngine | None = None  # the current one, for queries
         self.session: WorkerSession | None = None
@@ -204,6 +205,7 @@ class StreamWorker:
                     self._registry,
                     self._tracer,
                     is_cooperative=self._is_cooperative,
+                    timeout=self._timeout,
                 )
                 session.once, session.ends_itself = self._once, self.ends_itself
                 if self.session is not None:
@@ -229,6 +231,9 @@ class StreamWorker:
                 session.run(engine, self._plan.inputs, committed)
                 self._snapshots.take(self.engine.states, last=True)
             except (KafkaException, KafkaError, Unreachable, WriteFailed) as error:
+                self._timeout.failed()
+                if isinstance(error, KafkaException) and error.args[0].code() == ErrorCode.INVALID_TRANSACTION_TIMEOUT:
+                    self._timeout.reset()  # the broker allows less
                 if self._refusals.findings > news:
                     logger.info("the broker rejected a record; repeating the transaction to find it")
                     continue
@@ -263,7 +268,9 @@ class WorkerSession:
         tracer: Tracer | None = None,
         *,
         is_cooperative: bool = False,
+        timeout: TransactionTimeout,
     ) -> None:
+        self._timeout = timeout
         self._is_cooperative = is_cooperative
         self._app = app
         self._stopping = stopping
@@ -292,17 +299,7 @@ class WorkerSession:
                 "queued.max.messages.kbytes": 1024,
             }
         )
-        self._producer: Producer = connection.producer(
-            {
-                "transactional.id": identity.transactional_id,
-                "on_delivery": refusals.delivered,
-                "transaction.timeout.ms": _TRANSACTION_TIMEOUT_MS,
-                "partitioner": "murmur2_random",
-                "compression.type": "lz4",
-                "linger.ms": 5,
-                "queue.buffering.max.messages": 10_000_000,
-            }
-        )
+        self._producer, self._producer_timeout_ms = self._new_producer(), timeout.ms
         self.written_topics: defaultdict[str, int] = defaultdict(int)  # records, including uncommitted ones
         self._reader = BulkReader(connection)
         self._parts: deque[FetchedPartition] = deque()  # read and not yet fed
@@ -342,6 +339,25 @@ class WorkerSession:
         self.has_run = False  # it has committed, or has found nothing to do
         self._processed: dict[Partition, int] = {}  # like `committed`, but also where there was nothing to commit
         self.slow_until: dict[Partition, int] = {}  # the last offset of a slow piece
+
+    def _new_producer(self) -> Producer:
+        return self._connection.producer(
+            {
+                "transactional.id": self._transactional_id,
+                "on_delivery": self._refusals.delivered,
+                SETTING: self._timeout.ms,
+                "partitioner": "murmur2_random",
+                "compression.type": "lz4",
+                "linger.ms": 5,
+                "queue.buffering.max.messages": 10_000_000,
+            }
+        )
+
+    def _adopt_timeout(self) -> None:
+        """Between transactions. A producer's timeout cannot change, so it is replaced."""
+        if self._producer_timeout_ms != self._timeout.ms:
+            self._producer, self._producer_timeout_ms = self._new_producer(), self._timeout.ms
+            self._producer.init_transactions(_REQUEST_TIMEOUT_S)
 
     def inherit(self, earlier: WorkerSession) -> None:
         """Take over what outlasts a failed session."""
@@ -454,6 +470,7 @@ class WorkerSession:
                     is_busy = is_busy or engine.has_more_work or self._barrier.positions
                     self._pause(engine.backlogged())
                     committed()
+                    self._adopt_timeout()
                     self.has_run = self.has_run or bool(self.committed) or not is_busy
                     engine.memory.enforce()
                     self._snapshots.take(engine.states)
@@ -529,7 +546,8 @@ class WorkerSession:
         if len(records):
             self._engine.clock.now_ms = time.time_ns() // 1_000_000
             began_s = time.monotonic()
-            self._engine.feed(*place, records)
+            with self._timeout.working():
+                self._engine.feed(*place, records)
             took_s = max(time.monotonic() - began_s, 1e-6)
             if took_s > _SLOW_PIECE_S:
                 self.slow_until[place] = max(int(records.offsets[-1]), self.slow_until.get(place, -1))
@@ -546,10 +564,12 @@ class WorkerSession:
         for place in self._open & self._reader.drained() - unfed.keys():
             self._engine.wait(*place, now_ms if self.once else self._reader.empty_at_ms.get(place))
         self._engine.clock.now_ms = now_ms
-        self._engine.commit(now_ms)
+        with self._timeout.working():
+            self._engine.commit(now_ms)
         if not self._fed and not self._in_transaction:
             self._processed = reached
             self._engine.committed()
+            self._timeout.committed()
             return False
         if not self._in_transaction:
             self._producer.begin_transaction()
@@ -565,6 +585,7 @@ class WorkerSession:
         self._producer.commit_transaction(_REQUEST_TIMEOUT_S)
         self._writes = []
         self._engine.committed()
+        self._timeout.committed()
         self.committed = self._processed = reached
         self.written = self._written_before + Counter(self.written_topics)
         self.fed, self.dropped = self._engine.fed.copy(), self._engine.dropped.copy()
