@@ -41,6 +41,17 @@ class StateMismatch(MoldauError):
         )
 
 
+class MissedRows(StateMismatch):
+    """A new step follows a table that has rows already."""
+
+    def __init__(self, step: str, table: str) -> None:
+        MoldauError.__init__(
+            self,
+            f"{step!r} is new, and would miss the rows that table {table!r} has already. "
+            "Compute both from the beginning with `moldau streams reset PACKAGE:APP`",
+        )
+
+
 class MissingSourceTopic(MoldauError):
     """An input topic does not exist."""
 

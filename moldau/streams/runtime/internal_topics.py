@@ -10,8 +10,8 @@ from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
 from moldau.core.base.errors import ErrorCode
-from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, TablePlan
-from moldau.streams.errors import KeysMoved, MissingSourceTopic, NotCopartitioned, StateMismatch
+from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, OperatorPlan, TablePlan
+from moldau.streams.errors import KeysMoved, MissedRows, MissingSourceTopic, NotCopartitioned, StateMismatch
 
 logger = logging.getLogger("moldau.streams")
 
@@ -39,6 +39,8 @@ def prepare_topics(cluster: Admin, plan: ExecutionPlan) -> dict[str, int]:
         if isinstance(stage, JoinPlan):
             partitions.update(_prepare_join(cluster, stage, partitions, plan.internal_topics))
             continue
+        if isinstance(stage, OperatorPlan):
+            _check_no_rows_missed(cluster, plan, stage)
         sources = [stage.source] if isinstance(stage, TablePlan) else [each.source for each in stage.inputs.values()]
         needed = max(partitions[each] for each in sources)
         if stage.repartition:
@@ -51,6 +53,20 @@ def prepare_topics(cluster: Admin, plan: ExecutionPlan) -> dict[str, int]:
                 stage.what.name, f"{stage.changelog} has {found} partitions, but its input has {needed}"
             )
     return partitions
+
+
+def _check_no_rows_missed(cluster: Admin, plan: ExecutionPlan, operator: OperatorPlan) -> None:
+    """A step that is added after a table would get only its changes, including retractions of rows it never saw."""
+    changelogs = {stage.step: stage.changelog for stage in plan.stages if not isinstance(stage, JoinPlan)}
+    for each in operator.inputs.values():
+        is_table = each.step.is_updating and not each.step.has_event_time and each.root in changelogs
+        if not is_table or cluster.has_topic(operator.changelog):
+            continue
+        (table,) = cluster.new_topics([changelogs[each.root]])
+        ends = cluster.offsets([(table.name, partition.id) for partition in table.partitions], latest=True)
+        # Asked again: another process may have created the topic meanwhile, and written these rows after that.
+        if any(ends.values()) and not cluster.has_topic(operator.changelog):
+            raise MissedRows(operator.what.name, each.root.label)
 
 
 def topic_ids(cluster: Admin, plan: ExecutionPlan) -> dict[str, str]:
