@@ -72,7 +72,7 @@ def _plain_end(data: Any, at: int) -> int:
         small = (word - _ONES * np.uint64(_SPACE)) | ((word ^ _QUOTES) - _ONES) | ((word ^ _BACKSLASHES) - _ONES)
         found = small & ~word & _HIGH_BITS
         if found:
-            return at + (np.int64(trailing_zeros(found)) >> 3)  # type: ignore[return-value]
+            return at + (np.int64(trailing_zeros(found)) >> 3)  # type: ignore[return-value, call-arg]
         at += 8
     while data[at] != _QUOTE and data[at] >= _SPACE and data[at] != _BACKSLASH:
         at += 1

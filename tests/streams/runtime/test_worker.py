@@ -203,6 +203,35 @@ def test_a_piece_that_timed_out_is_repeated_in_single_records_and_counters_go_on
     assert (running.engine.fed, running.engine.dropped) == ({"words": 60}, {"null-value": 30})
 
 
+def test_a_raised_transaction_timeout_returns_to_the_default(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    timeouts: list[int] = []
+
+    class Observed(Producer):
+        def __init__(self, settings: dict[str, Any]) -> None:
+            timeouts.append(settings["transaction.timeout.ms"])
+            super().__init__(settings)
+
+    monkeypatch.setattr("confluent_kafka.Producer", Observed)
+    monkeypatch.setattr("moldau.streams.runtime.transaction_timeout._QUICK_COMMITS", 1)
+    app = App("test")
+    app.stream("words", value=str).map(str.upper, value=str).to("out")
+    with InProcessBroker(tmp_path) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        make_topic(address, "words", 1)
+        make_topic(address, "out", 1)
+        producer = Producer({"bootstrap.servers": address})
+        for _ in range(60):
+            producer.produce("words", "word")
+        assert producer.flush(30) == 0
+        connection = Connection.build(address, "")
+        running = StreamWorker(app.plan(), connection, ShutdownFlag(), commit_interval_ms=0, once=True)
+        running._timeout.ms = 40_000
+        running.run()
+    assert timeouts == [40_000, 10_000]
+    assert running.session is not None
+    assert running.session.written == {"out": 60}
+
+
 def joining() -> App:
     app = App("joining")
     users = app.table("users", value=User)
