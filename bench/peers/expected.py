@@ -19,10 +19,10 @@ def q3(topics: Topics) -> pl.DataFrame:
 
 
 def q5(topics: Topics) -> pl.DataFrame:
-    hops = topics["bids"].group_by("auction", start=_AT // HOP_MS * HOP_MS).agg(n=pl.len())
-    windows = pl.concat(hops.with_columns(pl.col("start") - earlier) for earlier in range(0, WINDOW_MS, HOP_MS))
-    counts = windows.group_by("start", "auction").agg(pl.sum("n"))
-    return counts.filter(pl.col("n") == pl.max("n").over("start"))
+    hops = topics["bids"].group_by("auction", window_start=_AT // HOP_MS * HOP_MS).agg(n=pl.len())
+    windows = pl.concat(hops.with_columns(pl.col("window_start") - earlier) for earlier in range(0, WINDOW_MS, HOP_MS))
+    counts = windows.group_by("window_start", "auction").agg(pl.sum("n"))
+    return counts.filter(pl.col("n") == pl.max("n").over("window_start"))
 
 
 def q7(topics: Topics) -> pl.DataFrame:

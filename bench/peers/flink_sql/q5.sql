@@ -1,4 +1,4 @@
-CREATE TABLE results (`start` TIMESTAMP(3), auction BIGINT, n BIGINT) WITH ($sink);
+CREATE TABLE results (window_start TIMESTAMP(3), auction BIGINT, n BIGINT) WITH ($sink);
 
 INSERT INTO results
 WITH counts AS (
