@@ -27,13 +27,17 @@ class AggregateView:
         self._aggregator = aggregator
         self._empty = empty
         self._windows = windows
+        self._sorted: tuple[dict[int, LayeredFrame], list[int]] | None = None  # of that very dict
 
     def __contains__(self, window: int) -> bool:
         return window in self._windows
 
     def windows(self) -> list[int]:
-        """The start times of the stored windows."""
-        return sorted(self._windows)
+        """The start times of the stored windows. Do not modify the list: closing asks for it once per window."""
+        windows, known = self._windows, self._sorted
+        if known is None or known[0] is not windows:
+            known = self._sorted = windows, sorted(windows)
+        return known[1]
 
     def size(self, window: int) -> int:
         """The bytes of a window, estimated."""
@@ -163,12 +167,15 @@ class AggregateStore(AggregateView):
 
     def _changing(self, window: int) -> LayeredFrame:
         known = self._windows.get(window)
+        if known is None:
+            self._sorted = None
         self._windows[window] = known.copy() if known else LayeredFrame(self._empty, self._aggregator.keys)
         self._is_changed = True
         return self._windows[window]
 
     def _pop(self, window: int) -> LayeredFrame:
         layers = self._windows.pop(window)
+        self._sorted = None
         self._is_changed = True
         if layers.spilled is not None:
             self._dropped.append(layers.spilled)
@@ -204,7 +211,7 @@ class AggregateStore(AggregateView):
 
     def _publish(self) -> None:
         self._is_changed = False
-        self.view._windows = self._windows.copy()
+        self.view._windows, self.view._sorted = self._windows.copy(), None
         self.memory_bytes = sum(layers.memory_bytes() for layers in self._windows.values())
 
     def spill(self) -> None:
