@@ -31,11 +31,11 @@ from moldau.streams.dsl.aggregates import (
     top,
 )
 from moldau.streams.dsl.app import App
-from moldau.streams.dsl.expressions import Expr, col, header, lit, record_key, record_timestamp, when
 from moldau.streams.dsl.processors import Context
 from moldau.streams.dsl.stateless import StreamRecord
 from moldau.streams.dsl.stream import Cogrouped, Grouped, SourceTable, Stream, Table
 from moldau.streams.dsl.table_lookups import GlobalTable
+from moldau.streams.dsl.values.expressions import Expr, col, header, lit, record_key, record_timestamp, when
 from moldau.streams.dsl.windows import Tumbling, Window, calendar, hopping, session, sliding, tumbling
 from moldau.streams.errors import MissingExtra, StateMismatch, TableUnavailable, TaskFailed, require_streams_extra
 

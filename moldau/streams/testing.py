@@ -22,8 +22,8 @@ from moldau.streams.columnar.records import RecordColumns, from_lists
 from moldau.streams.columnar.serde import ValueSerde, schema_id, to_json
 from moldau.streams.columnar.struct_mirror import StructMirror
 from moldau.streams.dsl.app import App
-from moldau.streams.dsl.schema import value_type
 from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS
+from moldau.streams.dsl.values.schema import value_type
 from moldau.streams.dsl.windows import milliseconds
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.engine.error_handling import Headers, OffsetCallback

@@ -9,8 +9,8 @@ import msgspec
 import pytest
 
 from moldau.streams import App, count, hopping, sum, tumbling
-from moldau.streams.engine import table_partition
 from moldau.streams.engine.engine import StreamEngine
+from moldau.streams.engine.tables import table_partition
 from moldau.streams.testing import TestDriver
 
 START = 1_700_000_000_000

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from moldau.cli.platform.messages import PartKind
+from moldau.cli.platform.parts.messages import PartKind
 from moldau.client.config import from_java, split_address, with_hosts
 from moldau.client.declarative import native_format
 from moldau.client.declarative.documents import documents, text_of, texts

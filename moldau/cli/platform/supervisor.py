@@ -20,10 +20,10 @@ from moldau.cli.common.errors import CliError, Exit, describe_error
 from moldau.cli.common.readiness import SOURCES_STOPPED
 from moldau.cli.platform.drain import pending_nodes
 from moldau.cli.platform.hints import platform_hint
-from moldau.cli.platform.messages import CheckResult, PartKind, PartSpec
-from moldau.cli.platform.part_process import PartProcess
+from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec
+from moldau.cli.platform.parts.part_process import PartProcess
+from moldau.cli.platform.parts.supervised_part import PartState, SupervisedPart
 from moldau.cli.platform.state_dir import STATUS, StateDirectory
-from moldau.cli.platform.supervised_part import PartState, SupervisedPart
 from moldau.cli.platform.wiring import WiredPlatform
 from moldau.client.pipeline.model import NodeKind, PipelineGraph, node_id
 

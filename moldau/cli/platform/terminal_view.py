@@ -14,8 +14,8 @@ from rich.table import Table
 from rich.text import Text
 
 from moldau.cli.platform.log_output import without_greetings
-from moldau.cli.platform.messages import PartKind
-from moldau.cli.platform.supervised_part import PartState, SupervisedPart
+from moldau.cli.platform.parts.messages import PartKind
+from moldau.cli.platform.parts.supervised_part import PartState, SupervisedPart
 from moldau.cli.platform.supervisor import OWN_NAME, PlatformSupervisor
 from moldau.client.pipeline.model import NodeKind, PipelineGraph, PipelineNode
 

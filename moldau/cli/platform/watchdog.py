@@ -6,8 +6,8 @@ import asyncio
 import os
 
 from moldau.cli.common.errors import CliError
-from moldau.cli.platform.messages import PartKind
-from moldau.cli.platform.supervised_part import PartState
+from moldau.cli.platform.parts.messages import PartKind
+from moldau.cli.platform.parts.supervised_part import PartState
 from moldau.cli.platform.supervisor import PlatformSupervisor
 
 _POLL_S = 0.5

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from moldau.cli.platform.messages import PartKind, PartSpec
+from moldau.cli.platform.parts.messages import PartKind, PartSpec
 from moldau.cli.platform.platform_file import InvalidPlatform, PartSection, PlatformFile
 from moldau.cli.platform.ports import LOOPBACK, PortReservations, PortUnavailable, join_address, reachable_host
 from moldau.cli.platform.state_dir import STATUS

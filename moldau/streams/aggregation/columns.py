@@ -9,7 +9,7 @@ import polars as pl
 from moldau.streams.columnar.batch import ROW
 from moldau.streams.columnar.polars_expressions import checked_sum, to_polars
 from moldau.streams.dsl.aggregates import Aggregate
-from moldau.streams.dsl.schema import FieldType, FieldTypes
+from moldau.streams.dsl.values.schema import FieldType, FieldTypes
 
 COLUMNAR_KINDS = ("count", "sum", "min", "max", "mean", "reduce")
 

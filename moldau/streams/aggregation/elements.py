@@ -25,9 +25,9 @@ from moldau.streams.columnar.model_hooks import read_internal, write_internal
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import ValueSerde, to_json
 from moldau.streams.dsl.aggregates import Aggregate
-from moldau.streams.dsl.expressions import FieldExpr
-from moldau.streams.dsl.field_types import field_type
-from moldau.streams.dsl.schema import ValueType
+from moldau.streams.dsl.values.expressions import FieldExpr
+from moldau.streams.dsl.values.field_types import field_type
+from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.state.keyed_store import key_prefix
 
 GROUP = "\0group_number"

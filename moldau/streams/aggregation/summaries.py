@@ -33,8 +33,8 @@ from moldau.streams.aggregation.sketches import DDSketch, HyperLogLog
 from moldau.streams.columnar.polars_expressions import DTYPES
 from moldau.streams.columnar.serde import Broken, to_json
 from moldau.streams.dsl.aggregates import Aggregate, return_type
-from moldau.streams.dsl.field_annotations import is_plain, without_none
-from moldau.streams.dsl.schema import ValueType, value_type
+from moldau.streams.dsl.values.field_annotations import is_plain, without_none
+from moldau.streams.dsl.values.schema import ValueType, value_type
 from moldau.streams.errors import StateMismatch, TaskFailed
 
 STATE_BYTES_MAX = 1 << 19  # a state is part of one changelog record; this is half of Kafka's default limit

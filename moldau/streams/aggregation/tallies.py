@@ -44,7 +44,7 @@ from moldau.streams.aggregation.summaries import Accumulation, added, create_sum
 from moldau.streams.columnar.batch import TIME
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.regrouping import StoredAggregationNode
-from moldau.streams.dsl.schema import ValueType
+from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.state.keyed_store import KeyedStore, prefix_end
 
 FINAL_AT = "\0final_at"  # the watermark after which a row cannot be retracted; null if it cannot now

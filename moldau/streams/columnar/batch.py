@@ -17,8 +17,8 @@ import polars as pl
 
 from moldau.streams.columnar.columns import field_column
 from moldau.streams.columnar.headers import last_values
-from moldau.streams.dsl.field_types import RECORD_MARK, TYPE_MARK
-from moldau.streams.dsl.schema import ValueType
+from moldau.streams.dsl.values.field_types import RECORD_MARK, TYPE_MARK
+from moldau.streams.dsl.values.schema import ValueType
 
 KEY = "\0key"
 TIME = "\0time"

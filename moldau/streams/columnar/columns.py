@@ -14,9 +14,9 @@ import msgspec
 import polars as pl
 
 from moldau.serialization.schemas.values import EPOCH
-from moldau.streams.dsl.expression_types import EXACT_FLOAT_MAX
-from moldau.streams.dsl.field_types import DECIMAL_DIGITS, PRESENCE, FieldType
-from moldau.streams.dsl.schema import ValueType
+from moldau.streams.dsl.values.expression_types import EXACT_FLOAT_MAX
+from moldau.streams.dsl.values.field_types import DECIMAL_DIGITS, PRESENCE, FieldType
+from moldau.streams.dsl.values.schema import ValueType
 
 _EXACT = Context(prec=DECIMAL_DIGITS, traps=[Inexact, InvalidOperation])
 _MICROSECOND = timedelta(microseconds=1)

@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from moldau.streams.dsl.value_classes import is_model, restored_model
+from moldau.streams.dsl.values.value_classes import is_model, restored_model
 
 
 def read_external(cls: Any, value: Any) -> Any:

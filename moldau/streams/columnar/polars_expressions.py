@@ -13,7 +13,7 @@ from typing import Any
 import polars as pl
 
 from moldau.streams.columnar.columns import DTYPES, to_cell, to_column
-from moldau.streams.dsl.expression_types import (
+from moldau.streams.dsl.values.expression_types import (
     ARITHMETIC,
     COMPARISONS,
     argument,
@@ -21,8 +21,8 @@ from moldau.streams.dsl.expression_types import (
     is_null_literal,
     type_of,
 )
-from moldau.streams.dsl.expressions import Expr, FieldExpr, LiteralExpr, OperationExpr
-from moldau.streams.dsl.field_types import FieldType, FieldTypes
+from moldau.streams.dsl.values.expressions import Expr, FieldExpr, LiteralExpr, OperationExpr
+from moldau.streams.dsl.values.field_types import FieldType, FieldTypes
 
 __all__ = ["DTYPES", "checked_sum", "to_polars"]
 

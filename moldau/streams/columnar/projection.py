@@ -16,10 +16,10 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.columns import DTYPES
-from moldau.streams.dsl.field_annotations import without_none
-from moldau.streams.dsl.field_types import RECORD_MARK
-from moldau.streams.dsl.schema import FieldType, ValueType
 from moldau.streams.dsl.topology import SourceNode, Step, fields_read_after
+from moldau.streams.dsl.values.field_annotations import without_none
+from moldau.streams.dsl.values.field_types import RECORD_MARK
+from moldau.streams.dsl.values.schema import FieldType, ValueType
 
 _MAX_FIELDS = 60  # the fields seen are bits of one integer
 _LAST_ASCII = 127

@@ -20,9 +20,9 @@ import polars as pl
 from moldau.serialization.wire_format import BY_ID, ID_BYTES
 from moldau.streams.columnar.model_hooks import read_external, read_internal, write_external, write_internal
 from moldau.streams.columnar.records import RecordColumns
-from moldau.streams.dsl.field_types import trimmed
-from moldau.streams.dsl.schema import FieldType, ValueType
-from moldau.streams.dsl.value_classes import is_model
+from moldau.streams.dsl.values.field_types import trimmed
+from moldau.streams.dsl.values.schema import FieldType, ValueType
+from moldau.streams.dsl.values.value_classes import is_model
 
 _PLAIN: dict[Any, Callable[[bytes], Any]] = {str: lambda data: data.decode(), bytes: bytes}
 _CANONICAL = frozenset({int, str, bytes, float, bool, type(None)})

@@ -16,7 +16,7 @@ import msgspec
 
 from moldau.core.base.errors import ConfigError
 from moldau.streams.columnar.model_hooks import read_typed, write_typed
-from moldau.streams.dsl.value_classes import ValueField, fields_of_class, is_model
+from moldau.streams.dsl.values.value_classes import ValueField, fields_of_class, is_model
 
 _NATIVE = (bytes, datetime, date, time, UUID, Decimal)
 _to_builtins = partial(msgspec.to_builtins, builtin_types=_NATIVE, enc_hook=write_typed)

@@ -10,11 +10,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Protocol
 
-from moldau.streams.dsl.expression_types import inferred
-from moldau.streams.dsl.expressions import Expr, FieldExpr, as_expr, fields_of
-from moldau.streams.dsl.field_annotations import annotation_of, has_plain_fields, is_plain, is_stored_field
-from moldau.streams.dsl.field_types import PRESENCE
-from moldau.streams.dsl.schema import PYTHON_TYPES, FieldType, FieldTypes, ValueType, type_of
+from moldau.streams.dsl.values.expression_types import inferred
+from moldau.streams.dsl.values.expressions import Expr, FieldExpr, as_expr, fields_of
+from moldau.streams.dsl.values.field_annotations import annotation_of, has_plain_fields, is_plain, is_stored_field
+from moldau.streams.dsl.values.field_types import PRESENCE
+from moldau.streams.dsl.values.schema import PYTHON_TYPES, FieldType, FieldTypes, ValueType, type_of
 from moldau.worker.user_code import require_sync
 
 _PICKING = ("first", "last", "top", "bottom", "collect")  # their results are values of the input

@@ -10,11 +10,9 @@ from typing import TYPE_CHECKING, Any
 
 from moldau.streams.dsl.async_steps import Lifespan
 from moldau.streams.dsl.plan import ExecutionPlan
-from moldau.streams.dsl.schema import value_type
 from moldau.streams.dsl.stream import SourceTable, Stream
 from moldau.streams.dsl.table_lookups import GlobalTable, table_source
 from moldau.streams.dsl.tables import read_table
-from moldau.streams.dsl.timestamps import check_timestamp
 from moldau.streams.dsl.topology import (
     AHEAD,
     HISTORY,
@@ -26,14 +24,16 @@ from moldau.streams.dsl.topology import (
     checked_format,
     checked_name,
 )
+from moldau.streams.dsl.values.schema import value_type
+from moldau.streams.dsl.values.timestamps import check_timestamp
 from moldau.streams.dsl.windows import milliseconds
 from moldau.streams.errors import require_streams_extra
 from moldau.streams.faust_apps.changelog import FaustChangelog
 
 if TYPE_CHECKING:
     from moldau.streams.engine.engine import StreamEngine
-    from moldau.streams.runtime.peers import QueryPeers
-    from moldau.streams.runtime.table_views import TableView
+    from moldau.streams.runtime.queries.peers import QueryPeers
+    from moldau.streams.runtime.queries.table_views import TableView
 
 DEFAULT_SERVERS = "localhost:9092"
 ERRORS = ("stop", "skip")
@@ -212,7 +212,7 @@ class App:
         if table not in self._tables:
             raise ValueError(f"{self.name} has no table {table!r}; it has {', '.join(sorted(self._tables)) or 'none'}")
         require_streams_extra()
-        from moldau.streams.runtime.table_views import TableView, WholeTableView
+        from moldau.streams.runtime.queries.table_views import TableView, WholeTableView
 
         if whole:
             return WholeTableView(lambda: self._engine(), table, lambda: self._peers)

@@ -10,8 +10,8 @@ from datetime import timedelta
 from typing import Any, Literal, TypedDict
 
 from moldau.streams.dsl.merging import default_name, registered_name
-from moldau.streams.dsl.schema import ValueType
 from moldau.streams.dsl.topology import OperatorInput, OperatorNode, Step, add_operator, function_name
+from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.dsl.windows import milliseconds
 
 CONCURRENCY = 32

@@ -9,11 +9,11 @@ from functools import reduce
 from itertools import count
 
 from moldau.serialization.structs import shapes
-from moldau.streams.dsl.expression_types import inferred
-from moldau.streams.dsl.expressions import Expr, as_expr
-from moldau.streams.dsl.field_annotations import without_none
-from moldau.streams.dsl.schema import ValueType, struct_type, type_of
 from moldau.streams.dsl.topology import OperatorInput, OperatorNode, Step, add_operator, checked_name
+from moldau.streams.dsl.values.expression_types import inferred
+from moldau.streams.dsl.values.expressions import Expr, as_expr
+from moldau.streams.dsl.values.field_annotations import without_none
+from moldau.streams.dsl.values.schema import ValueType, struct_type, type_of
 from moldau.streams.dsl.windows import milliseconds
 
 

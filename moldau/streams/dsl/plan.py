@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from moldau.streams.dsl.async_steps import Lifespan
-from moldau.streams.dsl.schema import ValueType
 from moldau.streams.dsl.table_lookups import insert_memory
 from moldau.streams.dsl.topology import (
     REGISTRY_FORMATS,
@@ -19,6 +18,7 @@ from moldau.streams.dsl.topology import (
     Step,
     steps,
 )
+from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.dsl.windowing import check_early_results
 from moldau.streams.faust_apps.changelog import FaustChangelog
 

@@ -10,7 +10,6 @@ from typing import Any, Protocol, TypeVar
 
 import msgspec
 
-from moldau.streams.dsl.schema import FieldType, value_type
 from moldau.streams.dsl.topology import (
     Grouping,
     OperatorInput,
@@ -20,6 +19,7 @@ from moldau.streams.dsl.topology import (
     checked_name,
     function_name,
 )
+from moldau.streams.dsl.values.schema import FieldType, value_type
 from moldau.streams.dsl.windows import milliseconds
 from moldau.worker.user_code import require_sync
 

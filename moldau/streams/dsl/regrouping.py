@@ -7,8 +7,6 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from moldau.streams.dsl.field_annotations import annotation_of, without_none
-from moldau.streams.dsl.schema import ValueType, value_type
 from moldau.streams.dsl.topology import (
     TIMELESS,
     AggregationNode,
@@ -18,6 +16,8 @@ from moldau.streams.dsl.topology import (
     add_operator,
     is_awaited,
 )
+from moldau.streams.dsl.values.field_annotations import annotation_of, without_none
+from moldau.streams.dsl.values.schema import ValueType, value_type
 from moldau.streams.dsl.windows import DynamicWindow
 
 

@@ -7,11 +7,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar
 
-from moldau.streams.dsl.expression_types import inferred, type_of
-from moldau.streams.dsl.expressions import Expr, FieldExpr, as_expr, fields_of, lit
-from moldau.streams.dsl.field_annotations import is_stored_field
-from moldau.streams.dsl.field_types import RECORD_MARK, FieldSchema, FieldType, field_type
-from moldau.streams.dsl.schema import ValueType, column_name, struct_type, value_type
 from moldau.streams.dsl.topology import (
     JSON,
     REGISTRY_FORMATS,
@@ -22,7 +17,12 @@ from moldau.streams.dsl.topology import (
     checked_name,
     function_name,
 )
-from moldau.streams.dsl.value_classes import ValueField
+from moldau.streams.dsl.values.expression_types import inferred, type_of
+from moldau.streams.dsl.values.expressions import Expr, FieldExpr, as_expr, fields_of, lit
+from moldau.streams.dsl.values.field_annotations import is_stored_field
+from moldau.streams.dsl.values.field_types import RECORD_MARK, FieldSchema, FieldType, field_type
+from moldau.streams.dsl.values.schema import ValueType, column_name, struct_type, value_type
+from moldau.streams.dsl.values.value_classes import ValueField
 from moldau.worker.user_code import require_sync
 
 Selector = Expr | Callable[[Any], Any]

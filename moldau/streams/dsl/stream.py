@@ -18,19 +18,9 @@ import msgspec
 from moldau.serialization.structs import shapes
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.async_steps import AsyncOptions, StepKind, add_async_step, is_async
-from moldau.streams.dsl.expression_types import inferred
-from moldau.streams.dsl.expressions import Expr, as_expr, lit
 from moldau.streams.dsl.merging import add_deduplication, add_merge, registered_name
 from moldau.streams.dsl.processors import Context, add_processor
 from moldau.streams.dsl.regrouping import exploder
-from moldau.streams.dsl.schema import (
-    PYTHON_TYPES,
-    FieldType,
-    ValueType,
-    column_name,
-    type_of,
-    value_type,
-)
 from moldau.streams.dsl.stateless import (
     Selector,
     StreamRecord,
@@ -63,6 +53,9 @@ from moldau.streams.dsl.topology import (
     checked_name,
     function_name,
 )
+from moldau.streams.dsl.values.expression_types import inferred
+from moldau.streams.dsl.values.expressions import Expr, as_expr, lit
+from moldau.streams.dsl.values.schema import PYTHON_TYPES, FieldType, ValueType, column_name, type_of, value_type
 from moldau.streams.dsl.windowing import late_step, split_ttl, window_step, windowed, with_ttl
 from moldau.streams.dsl.windows import ON_CLOSE, Tumbling, Window
 from moldau.worker.user_code import require_sync

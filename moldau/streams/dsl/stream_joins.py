@@ -9,11 +9,11 @@ from enum import Enum
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
-from moldau.streams.dsl.expression_types import inferred
-from moldau.streams.dsl.expressions import Expr, as_expr
-from moldau.streams.dsl.field_types import DECLARABLE, RECORD_MARK
-from moldau.streams.dsl.schema import FieldType, ValueType, combined_type, type_of
 from moldau.streams.dsl.topology import TIMELESS, OperatorInput, OperatorNode, Step, add_operator, fields_read_after
+from moldau.streams.dsl.values.expression_types import inferred
+from moldau.streams.dsl.values.expressions import Expr, as_expr
+from moldau.streams.dsl.values.field_types import DECLARABLE, RECORD_MARK
+from moldau.streams.dsl.values.schema import FieldType, ValueType, combined_type, type_of
 from moldau.streams.dsl.windows import Tumbling, milliseconds
 
 LEFT, RIGHT = 0, 1

@@ -7,11 +7,8 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any
 
-from moldau.streams.dsl.expressions import Expr
 from moldau.streams.dsl.merging import registered_name
-from moldau.streams.dsl.schema import CombinedType, ValueType, combined_type
 from moldau.streams.dsl.stream_joins import JoinKey, join_key
-from moldau.streams.dsl.timestamps import TimestampSource, check_timestamp
 from moldau.streams.dsl.topology import (
     HISTORY,
     HISTORY_ROWS,
@@ -29,6 +26,9 @@ from moldau.streams.dsl.topology import (
     checked_name,
     needs_retractions,
 )
+from moldau.streams.dsl.values.expressions import Expr
+from moldau.streams.dsl.values.schema import CombinedType, ValueType, combined_type
+from moldau.streams.dsl.values.timestamps import TimestampSource, check_timestamp
 from moldau.streams.dsl.windows import milliseconds
 
 HistoryLimits = tuple[timedelta | None, int | None]

@@ -14,11 +14,11 @@ from typing import Any
 
 import msgspec
 
-from moldau.streams.dsl.expressions import Expr
 from moldau.streams.dsl.merging import registered_name
-from moldau.streams.dsl.schema import FieldType, ValueType, combined_type, value_type
 from moldau.streams.dsl.stream_joins import JoinKey, join_key
 from moldau.streams.dsl.topology import OperatorInput, OperatorNode, SourceNode, Step, add_operator
+from moldau.streams.dsl.values.expressions import Expr
+from moldau.streams.dsl.values.schema import FieldType, ValueType, combined_type, value_type
 
 _NAME_MAX = 130  # leaves room for a number and a suffix
 _OPTIONAL = {"inner": (False, False), "left": (False, True), "right": (True, False), "outer": (True, True)}

@@ -15,8 +15,8 @@ from itertools import count
 from typing import Any, NamedTuple
 
 from moldau.streams.dsl.aggregates import Aggregate
-from moldau.streams.dsl.expressions import Expr, fields_of
-from moldau.streams.dsl.schema import FieldType, ValueType
+from moldau.streams.dsl.values.expressions import Expr, fields_of
+from moldau.streams.dsl.values.schema import FieldType, ValueType
 from moldau.streams.dsl.windows import FixedWindow, Window, milliseconds
 
 KEY_FIELD = "key"

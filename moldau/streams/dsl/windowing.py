@@ -8,7 +8,6 @@ from datetime import timedelta
 
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.regrouping import StoredAggregationNode, needs_store, stored_aggregation
-from moldau.streams.dsl.schema import ValueType
 from moldau.streams.dsl.topology import (
     AggregationNode,
     Grouping,
@@ -19,6 +18,7 @@ from moldau.streams.dsl.topology import (
     add_operator,
     needs_retractions,
 )
+from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.dsl.windows import DynamicWindow, Session, Window, early_interval, milliseconds, timed
 
 

@@ -23,14 +23,14 @@ from moldau.streams.engine.error_handling import DroppedRecords, ErrorPolicy, Or
 from moldau.streams.engine.join_tables import JoinTables, TableCopier, table_shape
 from moldau.streams.engine.joins import StreamTableJoin
 from moldau.streams.engine.operator_task import OperatorTask
-from moldau.streams.engine.partial_aggregates import Aggregator
 from moldau.streams.engine.recent_drops import RecentDrops
 from moldau.streams.engine.repartition import AggregateRepartitioner, JoinRepartitioner
-from moldau.streams.engine.result_headers import early_writer
 from moldau.streams.engine.shuffle import ShuffleWriter
 from moldau.streams.engine.step_runner import result_batch
 from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, EngineClock, StreamTime, TimeProgress, combined_progress
-from moldau.streams.engine.table_partition import TablePartition
+from moldau.streams.engine.tables.partial_aggregates import Aggregator
+from moldau.streams.engine.tables.result_headers import early_writer
+from moldau.streams.engine.tables.table_partition import TablePartition
 from moldau.streams.engine.tasks import (
     JoinTask,
     MergeTask,

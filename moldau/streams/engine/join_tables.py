@@ -13,14 +13,14 @@ from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken, schema_id
 from moldau.streams.columnar.value_decoders import schema_ids
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan
-from moldau.streams.dsl.timestamps import event_times
 from moldau.streams.dsl.topology import REGISTRY_FORMATS, TableSource
+from moldau.streams.dsl.values.timestamps import event_times
 from moldau.streams.engine.error_handling import NULL_KEY, RecordWriter
 from moldau.streams.engine.stream_time import UNKNOWN
 from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.errors import TaskFailed, Unwritable
-from moldau.streams.state import table_copy_format as copy_format
 from moldau.streams.state.changelog import Changelog, Pair
+from moldau.streams.state.formats import table_copy_format as copy_format
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.row_history import RowHistory

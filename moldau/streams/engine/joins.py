@@ -11,8 +11,8 @@ from moldau.streams.columnar.batch import KEY, ORIGIN, ROW, TIME, ColumnBatch, i
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import Broken
-from moldau.streams.dsl.expressions import Expr, fields_of
 from moldau.streams.dsl.plan import JoinPlan
+from moldau.streams.dsl.values.expressions import Expr, fields_of
 from moldau.streams.engine.error_handling import NULL_KEY, UNMATCHED, DroppedRecords
 from moldau.streams.engine.join_tables import JoinTable
 from moldau.streams.engine.stream_time import TimeProgress

@@ -14,19 +14,19 @@ from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.plan import OperatorPlan
 from moldau.streams.dsl.topology import calls_functions
 from moldau.streams.engine.error_handling import BROKEN, DroppedRecords, ErrorPolicy, OriginalRecord, RecordWriter
-from moldau.streams.engine.partial_aggregates import OFFSET, PARTITION
 from moldau.streams.engine.shuffle import original_record
 from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, EngineClock, TimeProgress, combined_progress
+from moldau.streams.engine.tables.partial_aggregates import OFFSET, PARTITION
 from moldau.streams.engine.tasks import Subtopology
 from moldau.streams.errors import StateMismatch
 from moldau.streams.operators.factory import create_operator
 from moldau.streams.operators.operator import GROUP_KEY, TOPIC, VALUE, InputProgress, Sender
-from moldau.streams.state import shuffle_format
 from moldau.streams.state.changelog import Changelog
-from moldau.streams.state.internal_formats import SHAPE_KEY, TIMES_KEY
+from moldau.streams.state.formats import shuffle_format
+from moldau.streams.state.formats.internal_formats import SHAPE_KEY, TIMES_KEY
+from moldau.streams.state.formats.shuffle_format import CHECKPOINT_KEY, OperatorCheckpoint, ShuffleProgress
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.memory_budget import MemoryBudget
-from moldau.streams.state.shuffle_format import CHECKPOINT_KEY, OperatorCheckpoint, ShuffleProgress
 from moldau.streams.state.snapshot_file import PendingSnapshot
 
 _FIRST_PIECE = 4096  # rows

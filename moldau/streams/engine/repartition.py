@@ -16,11 +16,11 @@ from moldau.streams.dsl.plan import JoinPlan, TablePlan
 from moldau.streams.dsl.topology import Grouping, InputNode, steps
 from moldau.streams.engine.error_handling import NULL_KEY, DroppedRecords, RecordWriter
 from moldau.streams.engine.joins import join_keys
-from moldau.streams.engine.partial_aggregates import Aggregator
 from moldau.streams.engine.stream_time import TimeProgress
+from moldau.streams.engine.tables.partial_aggregates import Aggregator
 from moldau.streams.errors import Unwritable
-from moldau.streams.state import part_chunks
-from moldau.streams.state.internal_formats import (
+from moldau.streams.state.formats import part_chunks
+from moldau.streams.state.formats.internal_formats import (
     NO_KEY,
     JoinRecord,
     RepartitionFormat,

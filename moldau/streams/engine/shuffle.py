@@ -25,12 +25,12 @@ from moldau.streams.columnar.json_encoder import json_values
 from moldau.streams.columnar.keys import group_keys, partitions_of
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import ValueSerde, to_json
-from moldau.streams.dsl.expression_types import type_of
-from moldau.streams.dsl.expressions import Expr, fields_of
 from moldau.streams.dsl.plan import InputPlan
 from moldau.streams.dsl.regrouping import StoredAggregationNode
-from moldau.streams.dsl.schema import FieldType, FieldTypes
 from moldau.streams.dsl.topology import AggregationNode
+from moldau.streams.dsl.values.expression_types import type_of
+from moldau.streams.dsl.values.expressions import Expr, fields_of
+from moldau.streams.dsl.values.schema import FieldType, FieldTypes
 from moldau.streams.engine.error_handling import (
     BROKEN,
     NULL_KEY,
@@ -40,14 +40,14 @@ from moldau.streams.engine.error_handling import (
     Places,
     RecordWriter,
 )
-from moldau.streams.engine.partial_aggregates import OFFSET, PARTITION
 from moldau.streams.engine.repartition import IDLE_STEP_MS, REPEAT_MS
 from moldau.streams.engine.stream_time import FUTURE, ClockMode, EngineClock, TimeProgress
+from moldau.streams.engine.tables.partial_aggregates import OFFSET, PARTITION
 from moldau.streams.errors import Unwritable
 from moldau.streams.operators.operator import GROUP_KEY, TOPIC, VALUE
 from moldau.streams.operators.windows.fragments import combiner_of
-from moldau.streams.state import shuffle_format
-from moldau.streams.state.shuffle_format import ShuffleChunk, ShuffleProgress
+from moldau.streams.state.formats import shuffle_format
+from moldau.streams.state.formats.shuffle_format import ShuffleChunk, ShuffleProgress
 
 CHUNK_BYTES = 1 << 19  # half of Kafka's default limit for a record
 

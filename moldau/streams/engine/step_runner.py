@@ -49,9 +49,9 @@ from moldau.streams.dsl.topology import (
 )
 from moldau.streams.engine.error_handling import NULL_VALUE, DroppedRecords, RecordWriter
 from moldau.streams.engine.sink_writer import SinkWriter
+from moldau.streams.engine.tables.window_assignment import late_records
 from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.engine.transforms import Evaluator, mapped, mapped_records, peeked
-from moldau.streams.engine.window_assignment import late_records
 
 _TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}")
 

@@ -35,8 +35,8 @@ from moldau.streams.columnar.batch import (
 from moldau.streams.columnar.headers import headers_column
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken, ValueSerde
-from moldau.streams.dsl.timestamps import event_times
 from moldau.streams.dsl.topology import SinkNode, Step, steps
+from moldau.streams.dsl.values.timestamps import event_times
 from moldau.streams.engine.error_handling import (
     LATE,
     NULL_KEY,
@@ -49,16 +49,16 @@ from moldau.streams.engine.error_handling import (
 )
 from moldau.streams.engine.join_tables import TableCopier
 from moldau.streams.engine.joins import StreamTableJoin
-from moldau.streams.engine.partial_aggregates import OFFSET, PARTITION, RECORDS, Aggregator, PartialAggregates
 from moldau.streams.engine.repartition import AggregateRepartitioner, JoinRepartitioner
 from moldau.streams.engine.shuffle import ShuffleWriter
 from moldau.streams.engine.step_runner import StepRunner
 from moldau.streams.engine.stream_time import UNKNOWN, StreamTime, TimeProgress, Timestamps
-from moldau.streams.engine.table_partition import TablePartition
+from moldau.streams.engine.tables.partial_aggregates import OFFSET, PARTITION, RECORDS, Aggregator, PartialAggregates
+from moldau.streams.engine.tables.table_partition import TablePartition
 from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.errors import StateMismatch
 from moldau.streams.operators.operator import TOPIC
-from moldau.streams.state.internal_formats import NO_KEY, RepartitionFormat, SourceTimes, decode_join_record
+from moldau.streams.state.formats.internal_formats import NO_KEY, RepartitionFormat, SourceTimes, decode_join_record
 
 logger = logging.getLogger("moldau.streams")
 

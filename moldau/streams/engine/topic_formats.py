@@ -20,8 +20,8 @@ from moldau.streams.columnar.serde import ValueDecoder, ValueSerde, format_hint
 from moldau.streams.columnar.struct_mirror import StructMirror
 from moldau.streams.columnar.value_decoders import KERNEL_RECORDS, RecordDecoder, schema_ids
 from moldau.streams.dsl.plan import ExecutionPlan
-from moldau.streams.dsl.schema import ValueType
 from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS, SinkNode, SourceNode, Step
+from moldau.streams.dsl.values.schema import ValueType
 
 if TYPE_CHECKING:
     from moldau.serialization.structs.registry import StructRegistry

@@ -25,12 +25,12 @@ from moldau.streams.columnar.headers import pack_headers, unpack_headers
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import key_of
-from moldau.streams.dsl.expressions import Expr, fields_of
-from moldau.streams.dsl.field_types import RECORD_MARK
-from moldau.streams.dsl.schema import ValueType
 from moldau.streams.dsl.stateless import RecordMapNode, SelectNode, Selector, StreamRecord
-from moldau.streams.dsl.timestamps import to_milliseconds
 from moldau.streams.dsl.topology import MapNode
+from moldau.streams.dsl.values.expressions import Expr, fields_of
+from moldau.streams.dsl.values.field_types import RECORD_MARK
+from moldau.streams.dsl.values.schema import ValueType
+from moldau.streams.dsl.values.timestamps import to_milliseconds
 from moldau.streams.engine.error_handling import DroppedRecords
 
 FAILED = object()

@@ -17,7 +17,7 @@ from moldau.streams.columnar.batch import HEADERS, KEY, STREAM_TIME, TIME
 from moldau.streams.columnar.headers import Header, pack_headers, unpack_headers
 from moldau.streams.columnar.serde import Broken, ValueSerde, key_of
 from moldau.streams.dsl.processors import NewHeaders, ProcessNode
-from moldau.streams.dsl.schema import FieldType, ValueType
+from moldau.streams.dsl.values.schema import FieldType, ValueType
 from moldau.streams.state.processor_state import KeyState
 
 _LAST_MS = 1 << 61

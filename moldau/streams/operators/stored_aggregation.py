@@ -38,9 +38,9 @@ from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.topology import is_awaited
 from moldau.streams.dsl.windows import Hopping
 from moldau.streams.engine.error_handling import EXPIRED, LATE
-from moldau.streams.engine.result_headers import EARLY, revision_headers
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
-from moldau.streams.engine.window_assignment import assign_panes, pane_bounds
+from moldau.streams.engine.tables.result_headers import EARLY, revision_headers
+from moldau.streams.engine.tables.window_assignment import assign_panes, pane_bounds
 from moldau.streams.operators.changes import RowChanges
 from moldau.streams.operators.operator import AS_OF, GROUP_KEY, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.table_queries import CommittedStore

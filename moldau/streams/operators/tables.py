@@ -25,9 +25,9 @@ from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, ROW, TIME, Colum
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import Broken, ValueSerde
-from moldau.streams.dsl.expressions import fields_of
-from moldau.streams.dsl.schema import ValueType
 from moldau.streams.dsl.tables import ForeignKeyJoinNode, LatestRowsNode, Match, MatchNode, TableJoinNode
+from moldau.streams.dsl.values.expressions import fields_of
+from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.errors import StateMismatch
 from moldau.streams.operators.changes import RowChanges

@@ -17,10 +17,10 @@ from moldau.core.base.memory import keep_freed_memory, reduce_gc_frequency
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.runtime.config import split_settings
-from moldau.streams.runtime.interactive_queries import http_routes, stream_metrics
-from moldau.streams.runtime.peers import QueryPeers, advertised_address, with_https
 from moldau.streams.runtime.process_pool import ChildReport, ChildSpec, ParentLink, ProcessPool
-from moldau.streams.runtime.query_key import QueryKey
+from moldau.streams.runtime.queries.interactive_queries import http_routes, stream_metrics
+from moldau.streams.runtime.queries.peers import QueryPeers, advertised_address, with_https
+from moldau.streams.runtime.queries.query_key import QueryKey
 from moldau.streams.runtime.repartition_purger import RepartitionPurger
 from moldau.streams.runtime.status import ProgramStatus
 from moldau.streams.runtime.worker import StreamWorker, WorkerActivity

@@ -18,7 +18,6 @@ from moldau.client.pipeline.reports import (
 )
 from moldau.security.acl import AclOperation
 from moldau.streams.dsl.drawing import graph
-from moldau.streams.dsl.expressions import fields_of
 from moldau.streams.dsl.plan import ExecutionPlan, TablePlan
 from moldau.streams.dsl.topology import (
     REDUCED,
@@ -32,6 +31,7 @@ from moldau.streams.dsl.topology import (
     SourceNode,
     Step,
 )
+from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.runtime.process_pool import ProcessPool
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.access import any_user, require_group

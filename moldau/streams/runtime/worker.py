@@ -60,8 +60,8 @@ from moldau.streams.runtime.config import StreamsConfig, split_settings
 from moldau.streams.runtime.input_partitions import PartitionWatch, keyed_topics, more_partitions
 from moldau.streams.runtime.internal_topics import delete_retention_ms, prepare_topics, topic_ids
 from moldau.streams.runtime.offset_metadata import OffsetMetadataCodec
-from moldau.streams.runtime.peers import client_id_with_address
 from moldau.streams.runtime.process_identity import ProcessIdentity
+from moldau.streams.runtime.queries.peers import client_id_with_address
 from moldau.streams.runtime.registry_gate import RegistryGate
 from moldau.streams.runtime.rejected_records import PERMANENT, RejectedRecords, fingerprint
 from moldau.streams.runtime.route_targets import RouteTargets

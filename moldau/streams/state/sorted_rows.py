@@ -19,8 +19,8 @@ import numpy.typing as npt
 import polars as pl
 
 from moldau.streams.columnar.batch import TIME
+from moldau.streams.state.formats.shuffle_format import frame_from_bytes, frame_to_bytes
 from moldau.streams.state.keyed_store import KeyedStore, key_time, prefix_end, time_key
-from moldau.streams.state.shuffle_format import frame_from_bytes, frame_to_bytes
 
 Numbers = npt.NDArray[np.int64]
 

@@ -14,9 +14,9 @@ from typing import Any
 import msgspec
 import polars as pl
 
-from moldau.streams.engine.partial_aggregates import Aggregator
+from moldau.streams.engine.tables.partial_aggregates import Aggregator
 from moldau.streams.state.disk_store import DiskStore
-from moldau.streams.state.internal_formats import ChangelogFormat
+from moldau.streams.state.formats.internal_formats import ChangelogFormat
 from moldau.streams.state.keyed_store import key_prefix, key_time, prefix_end, time_key
 
 DELETED = "\0deleted"  # true in a row that hides older ones; only frames with such rows have the column

@@ -10,8 +10,8 @@ from rich.console import Console
 from moldau.cli.common import errors
 from moldau.cli.platform.drain import pending_nodes
 from moldau.cli.platform.hints import platform_hint
-from moldau.cli.platform.messages import CheckResult, PartKind, PartSpec
 from moldau.cli.platform.once import in_flow_order
+from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec
 from moldau.cli.platform.state_dir import StateDirectory
 from moldau.cli.platform.supervisor import name_conflicts
 from moldau.cli.platform.terminal_view import StatusRow, render

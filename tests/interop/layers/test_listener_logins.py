@@ -25,8 +25,8 @@ from moldau.client.groups.group_admin import CLASSIC, describe_group
 from moldau.client.model import MemberDescription
 from moldau.client.net.http_client import HttpClient, HttpFailure, basic_authorization, trusting
 from moldau.security import acl_text
-from moldau.streams.runtime.peers import QueryPeers, local_query_path
-from moldau.streams.runtime.query_key import QueryKey
+from moldau.streams.runtime.queries.peers import QueryPeers, local_query_path
+from moldau.streams.runtime.queries.query_key import QueryKey
 from moldau.worker.rest import RestError, RestRequest, route
 from moldau.worker.rest_server import RestServer
 from tests.support import requirements

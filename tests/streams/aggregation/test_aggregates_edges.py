@@ -11,7 +11,7 @@ import pytest
 
 from moldau import streams as s
 from moldau.streams import App, StateMismatch, TaskFailed, TestDriver, col
-from moldau.streams.runtime.interactive_queries import TableQuery
+from moldau.streams.runtime.queries.interactive_queries import TableQuery
 
 SECOND = timedelta(seconds=1)
 

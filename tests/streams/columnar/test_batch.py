@@ -7,7 +7,7 @@ import polars as pl
 import pytest
 
 from moldau.streams.columnar.batch import ROW, ColumnBatch
-from moldau.streams.dsl.schema import value_type
+from moldau.streams.dsl.values.schema import value_type
 
 
 class Row(msgspec.Struct):

@@ -11,8 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from moldau.streams.columnar.polars_expressions import to_polars
-from moldau.streams.dsl.expressions import Expr, col
-from moldau.streams.dsl.schema import FieldType
+from moldau.streams.dsl.values.expressions import Expr, col
+from moldau.streams.dsl.values.schema import FieldType
 
 SCHEMA = {"a": FieldType.INT, "b": FieldType.INT, "t": FieldType.STR}
 INT64 = st.integers(-(1 << 63), (1 << 63) - 1)

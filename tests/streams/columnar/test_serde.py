@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from moldau.streams.columnar.serde import Broken, ValueSerde, key_of
-from moldau.streams.dsl.schema import value_type
+from moldau.streams.dsl.values.schema import value_type
 
 
 class Row(msgspec.Struct):

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from moldau.streams.dsl import aggregates
-from moldau.streams.dsl.expressions import col
-from moldau.streams.dsl.schema import FieldType
+from moldau.streams.dsl.values.expressions import col
+from moldau.streams.dsl.values.schema import FieldType
 
 SCHEMA = {"name": FieldType.STR, "size": FieldType.INT}
 

@@ -9,7 +9,7 @@ from moldau.streams.dsl.topology import Grouping
 from moldau.streams.dsl.windows import tumbling
 from moldau.streams.engine.repartition import StreamTimeBroadcaster
 from moldau.streams.engine.stream_time import TimeProgress
-from moldau.streams.state.internal_formats import SourceTimes
+from moldau.streams.state.formats.internal_formats import SourceTimes
 
 SECONDS = Grouping({}, {}, tumbling(timedelta(seconds=1)), 500)
 

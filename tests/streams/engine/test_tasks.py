@@ -12,7 +12,7 @@ from moldau.streams.columnar.records import from_lists
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.engine.stream_time import UNKNOWN
 from moldau.streams.errors import WriteFailed
-from moldau.streams.state.internal_formats import SourceTimes
+from moldau.streams.state.formats.internal_formats import SourceTimes
 
 
 class Row(msgspec.Struct):

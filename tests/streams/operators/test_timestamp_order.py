@@ -11,7 +11,7 @@ from moldau.streams import App, TestDriver, tumbling
 from moldau.streams import count as count_rows
 from moldau.streams.engine.work_budget import WorkBudget
 from moldau.streams.operators.operator import VALUE
-from moldau.streams.state.shuffle_format import frame_from_bytes
+from moldau.streams.state.formats.shuffle_format import frame_from_bytes
 from tests.support.scale import amount
 
 SEEDS = range(amount("order_seeds", test=3, prove=300))

@@ -31,7 +31,7 @@ from moldau.streams.errors import WriteFailed
 from moldau.streams.runtime import worker
 from moldau.streams.runtime.state_restorer import pieces
 from moldau.streams.runtime.worker import StreamWorker
-from moldau.streams.state.table_copy_format import parse_offset_marker
+from moldau.streams.state.formats.table_copy_format import parse_offset_marker
 from moldau.worker.shutdown import ShutdownFlag
 from moldau.worker.tracing import Tracer
 from tests.support.brokers.in_process import InProcessBroker

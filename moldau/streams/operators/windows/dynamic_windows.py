@@ -29,16 +29,16 @@ from moldau.streams.columnar.batch import (
 )
 from moldau.streams.columnar.polars_expressions import DTYPES, to_polars
 from moldau.streams.columnar.serde import Broken, ValueSerde
-from moldau.streams.dsl.expressions import fields_of
-from moldau.streams.dsl.schema import FieldType
 from moldau.streams.dsl.topology import REDUCED, WINDOW_END, WINDOW_START
+from moldau.streams.dsl.values.expressions import fields_of
+from moldau.streams.dsl.values.schema import FieldType
 from moldau.streams.dsl.windowing import DynamicWindowNode
 from moldau.streams.dsl.windows import DynamicWindow
 from moldau.streams.engine.error_handling import BROKEN, EXPIRED, LATE
-from moldau.streams.engine.partial_aggregates import RECORDS
 from moldau.streams.engine.repartition import IDLE_STEP_MS
 from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, ClockMode, TimeProgress, Timestamps
-from moldau.streams.engine.window_assignment import Mask, late_records
+from moldau.streams.engine.tables.partial_aggregates import RECORDS
+from moldau.streams.engine.tables.window_assignment import Mask, late_records
 from moldau.streams.errors import SpillCorrupt, SpillFailed, StateMismatch
 from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.windows.fragments import LAST, KeyOrder, key_order

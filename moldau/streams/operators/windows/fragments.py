@@ -18,9 +18,9 @@ from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.dsl.topology import AggregationNode, TopologyNode
 from moldau.streams.dsl.windowing import SessionNode
 from moldau.streams.dsl.windows import Session
-from moldau.streams.engine.partial_aggregates import RECORDS
 from moldau.streams.engine.stream_time import FUTURE, Timestamps
-from moldau.streams.engine.window_assignment import Mask, late_records
+from moldau.streams.engine.tables.partial_aggregates import RECORDS
+from moldau.streams.engine.tables.window_assignment import Mask, late_records
 from moldau.streams.operators.windows.numbered_parts import ID, NumberedParts, Numbers
 
 LAST = "\0last"

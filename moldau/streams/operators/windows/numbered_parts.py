@@ -13,10 +13,10 @@ import polars as pl
 
 from moldau.streams.columnar.batch import ColumnBatch
 from moldau.streams.columnar.serde import Broken, stored_row
-from moldau.streams.dsl.expressions import FieldExpr
-from moldau.streams.dsl.schema import FieldType
 from moldau.streams.dsl.topology import AggregationNode, Grouping
-from moldau.streams.engine.partial_aggregates import WINDOW, Aggregator
+from moldau.streams.dsl.values.expressions import FieldExpr
+from moldau.streams.dsl.values.schema import FieldType
+from moldau.streams.engine.tables.partial_aggregates import WINDOW, Aggregator
 
 ID = "\0id"
 Numbers = npt.NDArray[np.int64]

@@ -16,9 +16,9 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.batch import ChangeKind
-from moldau.streams.engine.result_headers import EARLY, revision_headers
 from moldau.streams.engine.stream_time import Timestamps
-from moldau.streams.engine.window_assignment import Mask
+from moldau.streams.engine.tables.result_headers import EARLY, revision_headers
+from moldau.streams.engine.tables.window_assignment import Mask
 from moldau.streams.operators.windows.dynamic_windows import ENTRY_BYTES, DynamicWindows, SortedRecords, WindowResult
 from moldau.streams.operators.windows.fragments import LAST
 from moldau.streams.operators.windows.timelines import (

@@ -1,0 +1,1 @@
+"""A part's process: what runs in it, and how the supervisor controls it."""

@@ -1,0 +1,337 @@
+"""Checks a part's section and turns it into a call of the command that runs such a part. Runs in the part's process.
+
+A key that is a flag of the command, such as `certificate`, becomes that flag. Any other key is a setting.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+import signal
+import sys
+import tempfile
+import traceback
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from importlib import import_module
+from importlib.util import find_spec
+
+import click
+import msgspec
+
+from moldau.cli import main as command_line
+from moldau.cli.common.errors import describe_error
+from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest
+from moldau.core.base.errors import ConfigError
+from moldau.core.base.extras import install_command
+from moldau.worker.user_code import describe_user_error
+
+PartRunner = Callable[[StartRequest], int]
+
+# Flags that `up` sets itself, or that would repeat a one-time action at every restart.
+_RESERVED = frozenset({"help", "once", "listen", "http", "with-parent", "profile", "rebuild"})
+
+
+class _SectionProblems(Exception):
+    """Its arguments are the problems, each starting with its key."""
+
+
+def prepare(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
+    """Import what the part needs and check its section. Starts nothing."""
+    try:
+        with _blaming(spec.name):
+            return _PREPARERS[spec.kind](spec)
+    except _SectionProblems as error:
+        return CheckResult(problems=list(error.args), files=_files_in_traceback(error)), lambda _: 1
+
+
+def _files_in_traceback(error: BaseException | None) -> list[str]:
+    """A module whose import has failed is not among the imported ones, but `--watch` waits for it to be fixed."""
+    files = []
+    while error is not None:
+        files += [frame.f_code.co_filename for frame, _ in traceback.walk_tb(error.__traceback__)]
+        if isinstance(error, SyntaxError) and error.filename:
+            files.append(error.filename)
+        if isinstance(error, ModuleNotFoundError) and error.name:
+            files.append(f"{os.path.abspath(error.name.replace('.', os.sep))}.py")
+        error = error.__context__
+    return files
+
+
+@contextmanager
+def _blaming(key: str) -> Iterator[None]:
+    """Report any error as a problem of `key`."""
+    try:
+        yield
+    except _SectionProblems:
+        raise
+    except (Exception, SystemExit) as error:  # noqa: BLE001 - the user's modules may raise anything
+        known = describe_error(error)
+        text = describe_user_error(error) if known is None else known.message
+        raise _SectionProblems(*(f"{key}: {line}" for line in text.splitlines())) from None
+
+
+def _broker(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
+    from moldau.cli.broker.serve import DEVELOPMENT
+    from moldau.core.server.config.node_config import config_warnings, options, parse_node_config
+    from moldau.core.server.config.sources import RawSetting, load
+    from moldau.core.server.process import runner
+
+    values = dict(spec.values)
+    files = _split(values.pop("config", ""))
+    brokers = values.pop("brokers", "1")
+    if not brokers.isdecimal() or int(brokers) < 1:
+        raise _SectionProblems(f"broker.brokers: {brokers} is not a positive integer")
+    if "data" in values:
+        values["log.dirs"] = os.path.expanduser(values.pop("data"))
+    flags = {key: RawSetting(text, f"broker.{key}") for key, text in {**values, "listeners": spec.listener}.items()}
+    try:
+        settings = load(options(), flags=flags, environment=os.environ, files=files, mode=DEVELOPMENT)
+    except ConfigError as error:
+        lines = str(error).splitlines()
+        raise _SectionProblems(*(each if each.startswith("broker.") else f"broker: {each}" for each in lines)) from None
+    settings.values.setdefault("log.dirs", "data")  # relative: a comma in the absolute path would split it
+    # The section does not reach the process list, unlike the flags that it stands for.
+    warnings = [each for each in settings.warnings if "process list" not in each]
+    warnings += config_warnings(parse_node_config(settings.values))
+
+    @click.command()
+    def serve() -> int:
+        for warning in warnings:
+            click.echo(f"warning: {warning}", err=True)
+        count = int(brokers)
+        return runner.serve(settings.values) if count == 1 else runner.serve_multi_broker(settings.values, count)
+
+    is_alone = not any(key.startswith("controller.quorum.") for key in settings.values)
+    found = CheckResult(
+        files=[os.path.abspath(each) for each in files],
+        brokers=int(brokers) if is_alone else 0,
+        data_dirs=[os.path.abspath(each) for each in _split(settings.values["log.dirs"])],
+    )
+    return found, lambda _: command_line.run([], serve)
+
+
+def _registry(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
+    from moldau.cli.services.registry import registry
+
+    import_module("moldau.registry.server")
+    flags, settings = _flags(spec, registry, {"listener": [spec.listener]})
+    _check_client_settings(spec, settings)
+    return CheckResult(), _runner(registry, flags, spec, settings)
+
+
+def _console(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
+    from moldau.cli.services.console import console
+
+    flags, settings = _flags(spec, console, {"listen": [spec.listener], **spec.wiring})
+    _check_client_settings(spec, settings)
+    if not spec.once:
+        _require("console", "jinja2")
+        import_module("moldau.console.run")
+    if masking := spec.values.get("masking"):
+        from moldau.console.records.masking import read
+
+        with _blaming("console.masking"):
+            read(masking)
+    return CheckResult(files=[os.path.abspath(masking)] if masking else []), _runner(console, flags, spec, settings)
+
+
+def _connect(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
+    from moldau.cli.services.connect import run
+    from moldau.connect import BadSettings
+    from moldau.connect.runtime.config import SinkSettings, WorkerSettings, validate_config
+
+    import_module("moldau.connect.runtime.rest")
+    import_module("moldau.worker.rest_server")
+    sys.path.insert(0, os.getcwd())  # for the user's own connector classes
+    flags, own = _flags(spec, run, _login_flag(spec), free_keys=True, arguments=[os.devnull])
+    own["listeners"] = f"{spec.url.partition('://')[0]}://{spec.listener}"
+    try:
+        worker = WorkerSettings(own)
+    except BadSettings as bad:
+        raise _SectionProblems(*(f"connect.{key}: {why}" for key, why in bad.problems.items())) from None
+    problems: list[str] = []
+    found = CheckResult(inputs=[], outputs=[], sources=[], sinks=[])
+    for name, settings in spec.connectors.items():
+        try:
+            config = validate_config(settings, worker)
+        except BadSettings as bad:
+            problems += [f"connectors.{name}.{key}: {why}" for key, why in bad.problems.items()]
+            continue
+        if isinstance(config.common, SinkSettings):
+            found.sinks.append(name)
+            found.inputs.extend(config.common.topics)
+            found.outputs.extend(filter(None, [config.common.dead_letters]))
+        else:
+            found.sources.append(name)
+            found.outputs.extend(filter(None, [config.own.get("topic")]))
+    if problems:
+        raise _SectionProblems(*problems)
+
+    def start(request: StartRequest) -> int:
+        names = spec.connectors if request.connectors is None else request.connectors
+        with tempfile.TemporaryFile() as file:  # it has no name, so the secrets in it cannot outlive the process
+            file.write(msgspec.json.encode([own, *(spec.connectors[name] for name in names)]))
+            file.seek(0)
+            return _runner(run, [*flags, f"/dev/fd/{file.fileno()}"], spec, {})(request)
+
+    return found, start
+
+
+def _streams(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
+    from moldau.cli.services.faust_apps import check_faust, is_faust_app
+    from moldau.cli.services.streams import load, run
+    from moldau.client.config import Connection
+    from moldau.streams.errors import require_streams_extra
+    from moldau.streams.runtime.config import split_settings
+
+    program = spec.values["app"]
+    wiring = {"http": [spec.listener], **_login_flag(spec)}
+    flags, settings = _flags(spec, run, wiring, taken=["app"], arguments=[program])
+    with _blaming(f"{spec.name}.app"):
+        is_faust = is_faust_app(program)
+    if is_faust:
+        inputs, name = check_faust(program, settings, once=spec.once)
+        return CheckResult(inputs=inputs, application=name), _runner(run, [*flags, program], spec, settings)
+    require_streams_extra()
+    with _blaming(f"{spec.name}.app"):
+        app = load(program)
+        plan = app.plan()
+    import_module("moldau.streams.runtime.process")
+    if "state.dir" not in app.settings:
+        settings.setdefault("state.dir", os.path.join(spec.state, "streams"))
+    _check_client_settings(spec, split_settings(Connection("", settings))[1].settings)
+    outputs = [*plan.outputs, *plan.dead_letters]
+    inputs = [*plan.sources, *(join.what.table.topic for join in plan.joins.values())]
+    found = CheckResult(inputs=inputs, outputs=outputs, application=app.name)
+    return found, _runner(run, [*flags, program], spec, settings)
+
+
+def _projection(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
+    from moldau.cli.services.eventstore import project
+    from moldau.cli.services.user_objects import find_object
+
+    names = [spec.values["projection"], spec.values["store"]]
+    wiring = {"http": [spec.listener], **_login_flag(spec)}
+    flags, settings = _flags(spec, project, wiring, taken=["projection", "store"], arguments=names)
+    _check_client_settings(spec, settings)
+    _require("eventstore", "sqlalchemy")
+    from sqlalchemy import create_engine
+
+    from moldau.eventstore import Projection, Store
+
+    with _blaming(f"{spec.name}.projection"):
+        find_object(names[0], Projection)
+    with _blaming(f"{spec.name}.store"):
+        find_object(names[1], Store)
+    with _blaming(f"{spec.name}.database"):
+        create_engine(spec.values["database"]).dispose()  # parses the URL and imports the driver; does not connect
+    return CheckResult(), _runner(project, [*flags, *names], spec, settings)
+
+
+def _service(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
+    program, *arguments = spec.command
+    own = {"python": [sys.executable], "moldau": [sys.executable, "-m", "moldau"]}
+    command = [*own.get(program, [program]), *arguments]
+    if shutil.which(command[0]) is None:
+        raise _SectionProblems(f"{spec.name}.command: {program} was not found, or is not executable")
+    if program == "python" and arguments and arguments[0].endswith(".py") and not os.path.isfile(arguments[0]):
+        raise _SectionProblems(f"{spec.name}.command: there is no file {arguments[0]}")
+    code = [each for each in spec.command if each.endswith(".py") or (each == program and os.sep in each)]
+
+    def start(_: StartRequest) -> int:
+        signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # Python ignores it, which the command would inherit
+        try:
+            os.execvp(command[0], command)
+        except (OSError, ValueError) as error:
+            is_script = isinstance(error, OSError) and error.errno == errno.ENOEXEC
+            reason = "it is no program, and has no first line such as #!/bin/sh" if is_script else error
+            click.echo(f"error: cannot run {program}: {reason}", err=True)
+            return 1
+
+    return CheckResult(files=[os.path.abspath(each) for each in code if os.path.isfile(each)]), start
+
+
+_PREPARERS = {
+    PartKind.BROKER: _broker,
+    PartKind.REGISTRY: _registry,
+    PartKind.CONNECT: _connect,
+    PartKind.STREAMS: _streams,
+    PartKind.PROJECTIONS: _projection,
+    PartKind.CONSOLE: _console,
+    PartKind.SERVICES: _service,
+}
+
+
+def _flags(
+    spec: PartSpec,
+    command: click.Command,
+    wiring: Mapping[str, Sequence[str]],
+    *,
+    taken: Collection[str] = (),
+    arguments: Sequence[str] = (),
+    free_keys: bool = False,
+) -> tuple[list[str], dict[str, str]]:
+    """The section's flags, checked by `command`, and its settings.
+
+    `taken`: keys that the caller uses. `free_keys`: a setting need not contain a dot.
+    """
+    options = {name[2:]: each for each in command.params if isinstance(each, click.Option) for name in each.opts}
+    keys = [each for each in options if each not in _RESERVED and len(each) > 1]
+    given = {"bootstrap": [spec.bootstrap], **wiring, **({"once": ["true"]} if spec.once else {})}
+    settings = {}
+    for key, text in spec.values.items():
+        if key in keys:
+            given[key] = _split(text) if options[key].multiple else [text]
+        elif key not in taken and ("." in key or free_keys):
+            settings[key] = text
+        elif key not in taken:
+            from moldau.cli.platform.platform_file import unknown_key
+
+            raise _SectionProblems(f"{spec.name}.{key}: {unknown_key(key, sorted({'listener', *taken, *keys}))}")
+    flags = []
+    for key, text in ((key, text) for key, texts in given.items() if key in options for text in texts):
+        if not options[key].is_flag:
+            flags.append(f"--{key}={text}")
+        elif text not in ("true", "false"):
+            raise _SectionProblems(f"{spec.name}.{key}: must be true or false")
+        elif text == "true":
+            flags.append(f"--{key}")
+    try:
+        command.make_context(spec.name, [*flags, *arguments]).close()
+    except click.BadParameter as error:
+        key = "" if error.param is None else f".{error.param.opts[-1].lstrip('-')}"
+        raise _SectionProblems(f"{spec.name}{key}: {error.message}") from None
+    if certificate := spec.values.get("certificate"):
+        from moldau.worker.certificate import ReloadingCertificate
+
+        with _blaming(f"{spec.name}.certificate"):
+            ReloadingCertificate(certificate, spec.client.get("ssl.key.password", "")).context()
+    return flags, settings
+
+
+def _login_flag(spec: PartSpec) -> dict[str, list[str]]:
+    """Where the cluster requires a login, so do the parts, unless their section says `login = false`."""
+    return {"login": ["true"]} if spec.client.get("security.protocol", "").lower().startswith("sasl") else {}
+
+
+def _runner(command: click.Command, flags: Sequence[str], spec: PartSpec, settings: Mapping[str, str]) -> PartRunner:
+    overrides = [f"-X{key}={text}" for key, text in {**spec.client, **settings}.items()]
+    return lambda _: command_line.run([*overrides, *flags], command)
+
+
+def _check_client_settings(spec: PartSpec, settings: Mapping[str, str]) -> None:
+    from moldau.client.config import invalid_client_settings
+
+    if problems := invalid_client_settings(settings):
+        raise _SectionProblems(*(f"{spec.name}.{key}: {why}" for key, why in problems.items()))
+
+
+def _require(extra: str, package: str) -> None:
+    if find_spec(package) is None:
+        raise ConfigError(f"the package {package} is not installed: {install_command(extra)}")
+
+
+def _split(text: str) -> list[str]:
+    return [each.strip() for each in text.split(",") if each.strip()]

@@ -1,0 +1,250 @@
+"""One process of a part, as `moldau up` sees it: its check, its start, its output and its end.
+
+Each process runs in a process group of its own, so the terminal's Ctrl-C does not reach it. The group's leader is a
+shell that waits for the end of a pipe from `up` and then kills the group. So nothing that a part has started outlives
+it or `up`, even after kill -9, unless it has left the group.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import time
+from collections import deque
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from pathlib import Path
+
+import msgspec
+
+from moldau.cli.common.notify_socket import VARIABLE, NotifyListener
+from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest, encode
+
+LINE_BYTES_MAX = 1 << 16  # a longer line is split
+
+_GUARD = ("/bin/sh", "-c", 'trap "" HUP INT TERM; read line; kill -s KILL 0', "moldau-guard")
+# The file alone says how the parts reach the cluster.
+_NOT_INHERITED = ("MOLDAU_BOOTSTRAP", "MOLDAU_COMMAND_CONFIG", "MOLDAU_PROFILE", "MOLDAU_DATABASE", "MOLDAU_ONCE")
+_LAST_LINES = 20
+_READ_BYTES = 1 << 16
+_GROUP_POLL_S = 0.05
+
+
+class PartProcess:
+    """`on_lines` gets its output. It keeps the descriptor `lock` open. Create and use it on the event loop."""
+
+    def __init__(self, spec: PartSpec, on_lines: Callable[[list[str]], None], lock: int) -> None:
+        self.spec = spec
+        self.checked: CheckResult | None = None  # the latest
+        self.is_ready = False
+        self.exit_code: int | None = None  # negative after a signal
+        self.status = ""  # the last one that it has notified
+        self._on_lines = on_lines
+        self._last_lines: deque[str] = deque(maxlen=_LAST_LINES)
+        self._changed = asyncio.Event()
+        self._loop = asyncio.get_running_loop()
+        self._open = ExitStack()
+        self._notifications = self._open.enter_context(NotifyListener())
+        self._control, control = socket.socketpair()
+        self._open.callback(self._control.close)
+        self._output, output = os.pipe()
+        self._open.callback(os.close, self._output)
+        self._partial_line = self._partial_message = b""
+        self._waits_for_group = False  # a service's children are shutting down
+        self._reaping = threading.Lock()
+        try:
+            self._guard, self._process = self._spawn(control.fileno(), lock, output)
+        except OSError:
+            self._open.close()
+            raise
+        finally:
+            control.close()
+            os.close(output)
+        self._control.setblocking(False)
+        os.set_blocking(self._output, False)
+        self._watch(self._output, self._read_output)
+        self._watch(self._control.fileno(), self._read_message)
+        self._watch(self._notifications.fileno(), self._read_notification)
+        threading.Thread(target=self._reap, name=f"reap {spec.name}", daemon=True).start()
+
+    @property
+    def pid(self) -> int:
+        return self._process.pid
+
+    async def check(self) -> CheckResult:
+        """Send the spec and wait for the result. A process that ends meanwhile has that as its problem."""
+        await self._send(self.spec)
+        await self.until(lambda: self.checked is not None)
+        return self.checked or CheckResult(problems=[f"{self.spec.name}: {self.describe_exit()}"])
+
+    async def start(self, request: StartRequest) -> None:
+        await self._send(request)
+        if self.spec.kind is PartKind.SERVICES:  # the user's own command need not report readiness
+            self.is_ready = True
+
+    async def until(self, condition: Callable[[], bool] = lambda: False) -> None:
+        """Wait until `condition` holds or the process has ended."""
+        while self.exit_code is None and not condition():
+            self._changed.clear()
+            await self._changed.wait()
+
+    def send_signal(self, number: int) -> None:
+        if number == signal.SIGKILL:
+            self._waits_for_group = False
+        self._process.send_signal(number)
+
+    async def stop(self, timeout_s: float) -> bool:
+        """SIGTERM, and SIGKILL after the timeout. Returns whether SIGTERM sufficed."""
+        # A service is often a shell or a launcher that forwards no signals. Our own parts stop their children.
+        self._waits_for_group = self.spec.kind is PartKind.SERVICES
+        send = self._signal_group if self._waits_for_group else self.send_signal
+        send(signal.SIGTERM)
+        send(signal.SIGCONT)
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self.until(), timeout_s)
+            return True
+        await self.kill()
+        return False
+
+    async def kill(self) -> None:
+        self.send_signal(signal.SIGKILL)
+        await self.until()
+
+    def describe_exit(self) -> str:
+        """Why it has ended, in one line."""
+        code = self.exit_code or 0
+        if code < 0:
+            return f"killed by {_signal_name(-code)}"
+        errors = [line.removeprefix("error: ") for line in self._last_lines if line.startswith("error: ")]
+        if errors and code:
+            return errors[-1]
+        last = next((line for line in reversed(self._last_lines) if line.strip()), "")
+        return f"exited with {code}: {last.strip()}" if code and last else f"exited with {code}"
+
+    def _spawn(self, control: int, lock: int, output: int) -> tuple[subprocess.Popen[bytes], subprocess.Popen[bytes]]:
+        environment = {name: value for name, value in os.environ.items() if name not in _NOT_INHERITED}
+        environment |= {"PYTHONUNBUFFERED": "1", VARIABLE: self._notifications.address, **self.spec.environment}
+        silent = subprocess.DEVNULL
+        guard = subprocess.Popen(_GUARD, stdin=subprocess.PIPE, stdout=silent, stderr=silent, process_group=0)
+        # -P: a file of the user's, such as queue.py, must not replace a module that Moldau imports.
+        command = [
+            sys.executable,
+            "-P",
+            "-m",
+            "moldau.cli.platform.parts.part_main",
+            self.spec.name,
+            str(control),
+            str(lock),
+        ]
+        try:
+            return guard, subprocess.Popen(
+                command,
+                stdin=silent,
+                stdout=output,
+                stderr=output,
+                env=environment,
+                pass_fds=[control, lock],
+                process_group=guard.pid,
+            )
+        except OSError:
+            guard.communicate()
+            raise
+
+    def _watch(self, descriptor: int, read: Callable[[], object]) -> None:
+        self._loop.add_reader(descriptor, read)
+        self._open.callback(self._loop.remove_reader, descriptor)
+
+    async def _send(self, message: msgspec.Struct) -> None:
+        with suppress(OSError):  # it has ended, which the caller learns when it waits
+            await self._loop.sock_sendall(self._control, encode(message))
+
+    def _signal_group(self, number: int) -> None:
+        with self._reaping, suppress(OSError):
+            if self._guard.returncode is None:  # once the guard is reaped, its id may be another group's
+                os.killpg(self._guard.pid, number)
+
+    def _reap(self) -> None:
+        code = self._process.wait()
+        while self._waits_for_group and _has_followers(self._guard.pid):
+            time.sleep(_GROUP_POLL_S)
+        self._signal_group(signal.SIGKILL)
+        with self._reaping:
+            self._guard.communicate()
+        with suppress(RuntimeError):  # the loop is closed
+            self._loop.call_soon_threadsafe(self._ended, code)
+
+    def _ended(self, code: int) -> None:
+        for _ in range(_LAST_LINES):  # bounded: a process that has left the group may still write
+            if not self._read_output():
+                break
+        if self._partial_line:
+            self._emit([self._partial_line])
+        while self._read_message():
+            pass
+        self._read_notification()
+        self._open.close()
+        self.exit_code = code
+        self._changed.set()
+
+    def _read_output(self) -> bool:
+        data = self._read(self._output)
+        *lines, self._partial_line = (self._partial_line + data).split(b"\n")
+        if len(self._partial_line) >= LINE_BYTES_MAX:
+            lines.append(self._partial_line)
+            self._partial_line = b""
+        if lines:
+            self._emit(lines)
+        return bool(data)
+
+    def _emit(self, lines: list[bytes]) -> None:
+        texts = [line.decode(errors="replace").rstrip("\r") for line in lines]
+        self._last_lines += texts
+        self._on_lines(texts)
+
+    def _read_message(self) -> bool:
+        data = self._read(self._control.fileno())
+        *lines, self._partial_message = (self._partial_message + data).split(b"\n")
+        if lines:
+            self.checked = msgspec.json.decode(lines[-1], type=CheckResult)
+            self._changed.set()
+        return bool(data)
+
+    def _read(self, descriptor: int) -> bytes:
+        """What is there, without waiting."""
+        try:
+            data = os.read(descriptor, _READ_BYTES)
+        except BlockingIOError:
+            return b""
+        except ConnectionError:
+            data = b""
+        if not data:
+            self._loop.remove_reader(descriptor)
+        return data
+
+    def _read_notification(self) -> None:
+        while notified := self._notifications.receive(0.0):
+            self.is_ready |= "READY" in notified
+            self.status = f"STATUS={notified['STATUS']}" if "STATUS" in notified else self.status
+            self._changed.set()
+
+
+def _has_followers(leader: int) -> bool:
+    """Whether a process group has a live member besides its leader."""
+    for path in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError, ValueError):  # it has ended meanwhile
+            state, _, group, *_ = (path / "stat").read_bytes().rpartition(b")")[2].split()
+            if int(group) == leader != int(path.name) and state != b"Z":
+                return True
+    return False
+
+
+def _signal_name(number: int) -> str:
+    try:
+        return signal.Signals(number).name
+    except ValueError:
+        return f"signal {number}"

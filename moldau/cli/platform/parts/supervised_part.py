@@ -1,0 +1,144 @@
+"""A part that is kept running: it is restarted when its process ends, after a delay that grows with each failure."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from enum import StrEnum
+
+from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest
+from moldau.cli.platform.parts.part_process import PartProcess
+from moldau.cli.platform.platform_file import SupervisorConfig
+from moldau.worker.backoff import Backoff
+
+_STABLE_S = 10.0  # a process that has run this long did not fail for the same reason as the one before
+
+
+class PartState(StrEnum):
+    WAITING = "waiting"  # checked; the parts that it needs start first
+    STARTING = "starting"
+    RUNNING = "running"
+    RESTARTING = "restarting"
+    FINISHED = "finished"  # a service that exited with 0, or a stage of --once
+    STOPPING = "stopping"
+    STOPPED = "stopped"
+
+
+class SupervisedPart:
+    """`process` has passed its check. `spawn` creates the next one; `note` tells the user."""
+
+    def __init__(
+        self,
+        process: PartProcess,
+        config: SupervisorConfig,
+        spawn: Callable[[PartSpec], PartProcess],
+        note: Callable[[str], None],
+    ) -> None:
+        self.spec = process.spec
+        self.process = process
+        self.state = PartState.WAITING
+        self.restarts = 0
+        self.failures = 0  # processes that exited with an error, not by a signal
+        self.error = ""  # why its last process ended
+        self.first_attempt = asyncio.Event()  # it became ready, or failed
+        self.was_ready = asyncio.Event()
+        self._checked = process.checked or CheckResult()
+        self._config = config
+        self._spawn = spawn
+        self._note = note
+        self._keeper: asyncio.Task[None] | None = None
+
+    @property
+    def checked(self) -> CheckResult:
+        """The result of its latest successful check."""
+        latest = self.process.checked
+        if latest is not None and not latest.problems:
+            self._checked = latest
+        return self._checked
+
+    def start(self, may_restart: Callable[[], Awaitable[None]], *, is_vital: bool = False) -> None:
+        """`may_restart` returns when the parts that it needs are running.
+
+        `is_vital`: if its first start fails, it is not restarted, because the caller ends the platform.
+        """
+        self._keeper = asyncio.create_task(self._keep_running(may_restart, is_vital))
+
+    async def run_to_end(self, request: StartRequest) -> int:
+        """For --once: run it, without a restart, and return its exit code."""
+        if self.state is PartState.WAITING or await self._replace_process():
+            self.state = PartState.RUNNING
+            await self.process.start(request)
+            await self.process.until()
+            self.error = self.process.describe_exit() if self.process.exit_code else ""
+        self.state = PartState.STOPPED if self.error else PartState.FINISHED
+        return (self.process.exit_code or 1) if self.error else 0
+
+    async def stop(self) -> bool:
+        """Returns False if it had to be killed."""
+        if self._keeper is not None:
+            self._keeper.cancel()
+        self.state = PartState.STOPPING
+        is_orderly = await self.process.stop(self._config.stop_timeout_ms / 1000)
+        if not is_orderly:
+            self._note(f"{self.spec.name} did not stop within stop.timeout.ms and was killed")
+        self.state = PartState.STOPPED
+        return is_orderly
+
+    async def _keep_running(self, may_restart: Callable[[], Awaitable[None]], is_vital: bool) -> None:
+        backoff = Backoff(self._config.restart_delay_ms / 1000, self._config.restart_delay_max_ms / 1000)
+        is_checked = True
+        while True:
+            began_s = time.monotonic()
+            if is_checked:
+                await self._run()
+            if is_checked and self.spec.kind is PartKind.SERVICES and self.process.exit_code == 0:
+                self.state, self.error = PartState.FINISHED, ""
+                self._note(f"{self.spec.name} has finished")
+                return
+            if time.monotonic() - began_s > _STABLE_S:
+                backoff.succeeded()
+            self.state = PartState.RESTARTING
+            self.first_attempt.set()
+            if is_vital and not self.was_ready.is_set():
+                return
+            delay_s = backoff.failed()
+            self._note(f"{self.spec.name} has ended: {self.error}; restarting it in {delay_s:.1f} s")
+            await asyncio.sleep(delay_s)
+            await may_restart()
+            self.restarts += 1
+            is_checked = await self._replace_process()
+
+    async def _run(self) -> None:
+        process = self.process
+        self.state = PartState.STARTING
+        await process.start(StartRequest())
+        with suppress(TimeoutError):
+            await asyncio.wait_for(process.until(lambda: process.is_ready), self._config.start_timeout_ms / 1000)
+        if process.exit_code is None and not process.is_ready:
+            await process.kill()
+            self.error = "it did not start within start.timeout.ms"
+            return
+        if process.exit_code is None:
+            self.state = PartState.RUNNING
+            self._note(f"{self.spec.name} is running{f' at {self.spec.url}' if self.spec.url else ''}")
+        if process.is_ready:
+            self.was_ready.set()
+            self.first_attempt.set()
+        await process.until()
+        self.error = process.describe_exit()
+        self.failures += (process.exit_code or 0) > 0
+
+    async def _replace_process(self) -> bool:
+        """Whether the new process has passed its check: the user's code may have changed since the last."""
+        self._checked = self.checked
+        try:
+            self.process = self._spawn(self.spec)
+        except OSError as error:
+            self.error = f"cannot start a process: {error.strerror}"
+            return False
+        problems = (await self.process.check()).problems
+        if problems:
+            self.error = problems[0]
+        return not problems

@@ -1,0 +1,1 @@
+"""moldau/cli/platform/templates"""

@@ -1,0 +1,1 @@
+"""The types of values and their fields, and expressions over them."""

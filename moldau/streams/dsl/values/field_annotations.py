@@ -1,0 +1,48 @@
+"""The Python types of a value's fields, for steps that pass fields on unchanged."""
+
+from __future__ import annotations
+
+import types
+import typing
+from typing import Any, TypeGuard
+
+import msgspec
+
+from moldau.streams.dsl.values.expressions import Expr, FieldExpr
+from moldau.streams.dsl.values.schema import ValueType
+
+_PLAIN = (int, float, str, bool, bytes)
+
+
+def annotation_of(value: ValueType, field: str) -> Any:
+    """The type of a field, without `| None`."""
+    declared = [each.type for each in value.fields if each.name == field]
+    return without_none(declared[0] if declared else value.schema[field].python)
+
+
+def is_stored_field(expr: Expr, value: ValueType) -> TypeGuard[FieldExpr]:
+    """Whether an expression only names a field, so that its value can be passed on as it is."""
+    return type(expr) is FieldExpr and not value.schema.split(expr.name)[1]
+
+
+def without_none(annotation: Any) -> Any:
+    if typing.get_origin(annotation) not in (typing.Union, types.UnionType):
+        return annotation
+    return typing.Union[tuple(each for each in typing.get_args(annotation) if each is not type(None))]  # noqa: UP007
+
+
+def is_plain(annotation: Any) -> bool:
+    """Whether a column holds such values without any conversion."""
+    return annotation in _PLAIN
+
+
+def has_plain_fields(value: ValueType) -> bool:
+    """Whether values can be rebuilt from their columns."""
+    if is_plain(value.type):
+        return True
+    is_struct = isinstance(value.type, type) and issubclass(value.type, msgspec.Struct)
+    return (
+        is_struct
+        and not hasattr(value.type, "__post_init__")
+        and all(is_plain(without_none(each.type)) for each in msgspec.structs.fields(value.type))
+    )

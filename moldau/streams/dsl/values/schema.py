@@ -1,0 +1,212 @@
+"""`ValueType`: the type of a stream's values, whatever kind of class it is. Does not import polars."""
+
+from __future__ import annotations
+
+import copy
+import typing
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from operator import attrgetter
+from typing import Any
+
+import msgspec
+
+from moldau.serialization.structs import shapes
+from moldau.streams.dsl.values.expression_types import type_of
+from moldau.streams.dsl.values.field_types import PYTHON_TYPES, FieldSchema, FieldType, FieldTypes, field_type
+from moldau.streams.dsl.values.value_classes import ValueField, constructor, fields_of_class, is_typed_dict
+
+__all__ = [
+    "PYTHON_TYPES",
+    "TEXT_FIELD",
+    "CombinedType",
+    "FieldType",
+    "FieldTypes",
+    "ValueType",
+    "column_name",
+    "combined_type",
+    "struct_type",
+    "type_of",
+    "value_type",
+]
+
+TEXT_FIELD = "value"  # the field name of a plain string or number in expressions
+_PLAIN = (str, bytes, int, float, bool)
+
+
+@dataclass(frozen=True, slots=True)
+class ValueType:
+    """The type of a topic's values, and its fields."""
+
+    type: Any
+    schema: FieldSchema
+
+    @property
+    def is_struct(self) -> bool:
+        return isinstance(self.type, type) and issubclass(self.type, msgspec.Struct)
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether a value is a string, bytes or a number."""
+        return self.type in _PLAIN
+
+    @property
+    def is_dict(self) -> bool:
+        return self.schema.is_open or is_typed_dict(self.type)
+
+    @property
+    def is_nested(self) -> bool:
+        """Whether a field may hold something mutable, or anything else that a column does not restore exactly."""
+        return self.schema.is_open or not all(kind.is_exact for kind in self.schema.values())
+
+    @property
+    def fields(self) -> Sequence[ValueField]:
+        """The declared fields."""
+        if self.is_plain or self.schema.is_open:
+            return [ValueField(name, name, kind.python) for name, kind in self.schema.items()]
+        return fields_of_class(self.type) or ()
+
+    @property
+    def json_names(self) -> list[str]:
+        """The names of its fields in JSON, if their columns alone determine the JSON of a value; else empty."""
+        config = self.type.__struct_config__ if self.is_struct else None
+        if config is None or config.tag is not None or config.array_like or config.omit_defaults:
+            return []
+        if hasattr(self.type, "__post_init__") or self.is_nested or FieldType.BYTES in self.schema.values():
+            return []
+        return [each.encode_name for each in self.fields]
+
+    def is_datetime(self, name: str) -> bool:
+        return self.schema.get(name) is FieldType.DATETIME
+
+    def field_values(self, name: str, values: Sequence[Any]) -> Sequence[Any]:
+        """The field or dotted path `name` of each value; None where it is missing."""
+        if self.is_plain:
+            return values
+        if name in self.schema and not self.is_dict:
+            return list(map(attrgetter(name), values))
+        path, _ = self.schema.split(name)
+        whole = ".".join(path)
+        if self.schema.is_open and len(path) > 1:  # a key may contain dots
+            return [each[whole] if whole in each else _at(each, path) for each in values]
+        if self.is_dict and len(path) == 1:
+            return [each.get(whole) for each in values]
+        return [_at(each, path) for each in values]
+
+    def from_fields(self, fields: Sequence[Sequence[Any]]) -> list[Any]:
+        """The values, given a list for each declared field."""
+        if self.is_plain:
+            return list(fields[0])
+        if self.schema.is_open:
+            return [dict(zip(self.schema, row, strict=True)) for row in zip(*fields, strict=True)]
+        return list(map(constructor(self.type), *fields))
+
+    def from_columns(self, columns: Any) -> list[Any]:
+        """The values in a data frame that has a column for each field. A column of objects has them as they are."""
+        pairs = [(columns[name], kind) for name, kind in self.schema.items()]
+        return self.from_fields(
+            [each.to_list() if each.dtype.is_object() else kind.from_cells(each.to_list()) for each, kind in pairs]
+        )
+
+    def as_tuple(self) -> Callable[[Any], tuple[Any, ...]]:
+        """A function that returns the declared fields of a value. It raises TypeError for a value of another type."""
+        if self.is_struct:
+            return msgspec.structs.astuple
+
+        def read(value: Any) -> tuple[Any, ...]:
+            if not isinstance(value, dict if self.is_dict else self.type):
+                raise TypeError(f"expected {self.type.__name__}, not {type(value).__name__}")
+            return (value,) if self.is_plain else tuple(_at(value, (name,)) for name in self.schema)
+
+        return read
+
+    def as_dict(self, value: Any) -> dict[str, Any]:
+        return dict(value) if self.is_dict else dict(zip(self.schema, self.as_tuple()(value), strict=True))
+
+    def copies(self, values: Sequence[Any]) -> list[Any]:
+        """Values that share nothing mutable with the given ones."""
+        return list(map(copy.deepcopy if self.is_nested else copy.copy, values))
+
+
+def _at(value: Any, path: Sequence[str]) -> Any:
+    for name in path:
+        if value is None:
+            return None
+        if isinstance(value, dict):
+            value = value.get(name)
+        elif isinstance(value, (*_PLAIN, list)):
+            raise TypeError(f"the field {'.'.join(path)!r} cannot be read: a {type(value).__name__} has no {name!r}")
+        else:
+            value = getattr(value, name)
+    return None if value is msgspec.UNSET else value
+
+
+def value_type(kind: Any) -> ValueType:
+    """`str`, `int`, `float`, `bool` and `bytes` have the one field "value". Raises TypeError."""
+    if kind is dict or typing.get_origin(kind) is dict:
+        return ValueType(kind, FieldSchema({}, is_open=True))
+    if kind in _PLAIN:
+        return ValueType(kind, FieldSchema({TEXT_FIELD: field_type(kind)}))
+    fields = fields_of_class(kind) if isinstance(kind, type) else None
+    if fields is None:
+        raise TypeError(
+            "the value type must be a msgspec.Struct, a dataclass, a pydantic model, a TypedDict, "
+            f"dict, str, bytes, int, float or bool, not {kind!r}"
+        )
+    return ValueType(kind, FieldSchema({each.name: field_type(each.type, (kind,)) for each in fields}))
+
+
+def column_name(field: str, value: ValueType) -> str:
+    """The name of a field in a result: "b" for the nested field "a.b"."""
+    return value.schema.split(field)[0][-1]
+
+
+def struct_type(name: str, fields: Sequence[ValueField], **options: Any) -> ValueType:
+    """A generated Struct. Its defaults only go into derived schemas, so that a new field is a compatible change."""
+    stated = {shapes.SCHEMA_DEFAULTS: {each.name: each.default for each in fields}}
+    names = {each.name: each.encode_name for each in fields}
+    columns = [(each.name, each.type) for each in fields]
+    return value_type(msgspec.defstruct(name, columns, rename=names, namespace=stated, **options))
+
+
+class CombinedType(typing.NamedTuple):
+    """The result of a join. `combine(left, right)` takes None for a missing side, and raises TypeError."""
+
+    value: ValueType
+    combine: Callable[[Any, Any], Any]
+
+
+def combined_type(
+    left: ValueType, right: ValueType, prefix: str, *, left_optional: bool = False, right_optional: bool = False
+) -> CombinedType:
+    """The fields of both sides, those of `right` after `prefix`: a Struct, or a dict if one side is a plain dict."""
+    ours = [each._replace(type=each.type | None, default=None) if left_optional else each for each in left.fields]
+    theirs = [each._replace(type=each.type | None, default=None) if right_optional else each for each in right.fields]
+    theirs = [each._replace(name=prefix + each.name, encode_name=prefix + each.encode_name) for each in theirs]
+    for verb, part in (("have", attrgetter("name")), ("write", attrgetter("encode_name"))):
+        if both := set(map(part, ours)) & set(map(part, theirs)):
+            names = ", ".join(sorted(both))
+            raise ValueError(f"both sides {verb} a field {names}: set prefix= to rename the table's")
+    if left.schema.is_open or right.schema.is_open:
+        known = {**left.schema, **{prefix + name: kind for name, kind in right.schema.items()}}
+        return CombinedType(ValueType(dict, FieldSchema(known, is_open=True)), _dict_combiner(left, right, prefix))
+    value = struct_type(f"{left.type.__name__}Joined", [*ours, *theirs])
+    create, first, second = value.type, left.as_tuple(), right.as_tuple()
+    no_left, no_right = (None,) * len(ours), (None,) * len(theirs)
+    return CombinedType(
+        value, lambda a, b: create(*(no_left if a is None else first(a)), *(no_right if b is None else second(b)))
+    )
+
+
+def _dict_combiner(left: ValueType, right: ValueType, prefix: str) -> Callable[[Any, Any], Any]:
+    def combine(a: Any, b: Any) -> dict[str, Any]:
+        found = dict.fromkeys(left.schema) if a is None else left.as_dict(a)
+        for name, value in (dict.fromkeys(right.schema) if b is None else right.as_dict(b)).items():
+            ours = found.get(prefix + name)
+            if ours is None:
+                found[prefix + name] = value
+            elif b is not None and ours != value:
+                raise TypeError(f"both sides have a field {prefix}{name}, with different values: set prefix=")
+        return found
+
+    return combine

@@ -1,0 +1,59 @@
+"""The event time of a value, as `timestamp=` describes it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from datetime import datetime
+from typing import Any
+
+from moldau.serialization.structs.shapes import epoch_milliseconds
+from moldau.streams.dsl.values.schema import FieldType, ValueType
+from moldau.worker.user_code import require_sync
+
+TimestampSource = str | Callable[[Any], Any]
+
+
+def check_timestamp(source: TimestampSource, value: ValueType) -> None:
+    if callable(source):
+        require_sync(source, "the function of timestamp")
+        return
+    if not isinstance(source, str):
+        raise TypeError(f"timestamp must be the name of a field or a function, not {source!r}")
+    problem = f"timestamp={source!r} must be an int field of {value.type.__name__}, or a datetime or ISO 8601 str field"
+    try:
+        kind = value.schema[source]
+    except ValueError as error:
+        raise ValueError(f"{problem}: {error}") from None
+    if value.is_plain or kind not in (FieldType.INT, FieldType.DATETIME, FieldType.STR, FieldType.ANY):
+        raise ValueError(problem)
+
+
+def event_times(source: TimestampSource, value: ValueType) -> Callable[[Sequence[Any]], Sequence[Any]]:
+    """A function that returns the milliseconds of each value, or None where they are missing. It raises ValueError."""
+    if isinstance(source, str) and not value.is_dict and value.schema.get(source) is FieldType.INT:
+        return lambda values: value.field_values(source, values)
+
+    def times(values: Sequence[Any]) -> list[int | None]:
+        try:
+            found = value.field_values(source, values) if isinstance(source, str) else list(map(source, values))
+        except Exception as error:
+            raise ValueError(f"the timestamp cannot be read: {type(error).__name__}: {error}") from error
+        return [each if type(each) is int else to_milliseconds(each) for each in found]
+
+    return times
+
+
+def to_milliseconds(time: object) -> int | None:
+    """Raises ValueError."""
+    if time is None or type(time) is int:
+        return time
+    if isinstance(time, str):
+        try:
+            time = datetime.fromisoformat(time)
+        except ValueError:
+            raise ValueError(f"the timestamp {time!r:.60} is not in ISO 8601 format") from None
+    if not isinstance(time, datetime):
+        raise ValueError(f"the timestamp is {time!r:.60}, not an int of milliseconds, a datetime or ISO 8601 text")
+    if time.utcoffset() is None:
+        raise ValueError(f"the timestamp {time} has no time zone")
+    return epoch_milliseconds(time)

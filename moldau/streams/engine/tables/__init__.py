@@ -1,0 +1,1 @@
+"""Aggregations of append-only input: partial aggregates, windows and results."""

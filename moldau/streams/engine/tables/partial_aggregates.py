@@ -1,0 +1,238 @@
+"""Partial aggregates ("parts"): computed per batch, merged, and finished into results.
+
+    rows -> partial -> merge, merge, ... -> finish
+
+The result does not depend on order or batching, except for the rounding of float sums.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import reduce
+from typing import Any, NamedTuple
+
+import numpy as np
+import numpy.typing as npt
+import polars as pl
+
+from moldau.streams.aggregation.columns import (
+    COLUMNAR_KINDS,
+    PartialColumn,
+    finished_column,
+    merged_column,
+    partial_columns,
+)
+from moldau.streams.aggregation.elements import GROUP, SIGN, GroupedRows
+from moldau.streams.aggregation.summaries import create_summary, result_column, stored_values
+from moldau.streams.columnar.batch import KEY, ORIGIN, ROW, STREAM_TIME, TIME, ColumnBatch
+from moldau.streams.columnar.polars_expressions import DTYPES, to_polars
+from moldau.streams.columnar.serde import ValueSerde
+from moldau.streams.dsl.topology import KEY_FIELD, WINDOW_END, WINDOW_START, AggregationNode
+from moldau.streams.dsl.values.expressions import FieldExpr
+from moldau.streams.dsl.values.schema import FieldType
+from moldau.streams.engine.stream_time import FUTURE
+from moldau.streams.engine.tables.window_assignment import assign_panes, window_end
+
+WINDOW = "\0window"
+NO_WINDOW = 0
+UPDATED = "\0updated"  # the last part of a table with a time to live; the table sets it
+# Until they are merged into the state, parts carry their record count and the location of their first record.
+RECORDS = "\0records"
+PARTITION = "\0partition"
+OFFSET = "\0offset"
+PROVENANCE = (RECORDS, PARTITION, OFFSET)
+
+RecordPlaces = tuple[npt.NDArray[np.int64], npt.NDArray[np.int64]]  # partitions and offsets, by origin
+
+_SINGLE = "\0single"
+_HUGE_SUM = 1 << 56  # 128 of them overflow
+_NOTHING = np.empty(0, np.uint32)
+
+
+class PartialAggregates(NamedTuple):
+    """The parts of one batch, a row per group and window with RECORDS and ORIGIN, and the dropped records' origins."""
+
+    frame: pl.DataFrame
+    late: npt.NDArray[np.uint32]
+    future: npt.NDArray[np.uint32]
+    without_key: npt.NDArray[np.uint32]
+
+
+class Aggregator:
+    """Computes, merges and finishes the parts of one aggregation."""
+
+    def __init__(self, what: AggregationNode) -> None:
+        self.what = what
+        self.group = list(what.group.kinds)
+        self.keys = [*self.group, WINDOW]
+        aggregates = what.aggregates.items()
+        self.parts = [part for name, each in aggregates for part in partial_columns(name, each, what.of.schema)]
+        if what.group.ttl_ms is not None:
+            self.parts.append(PartialColumn(UPDATED, FieldType.INT, pl.lit(0, pl.Int64), "max"))
+        self._summaries = {
+            name: create_summary(each, what.of) for name, each in aggregates if each.kind not in COLUMNAR_KINDS
+        }
+        self.kinds = [*what.group.kinds.values(), FieldType.INT, *(part.kind for part in self.parts)]
+        self.columns = [*self.keys, *(part.name for part in self.parts)]
+        self.schema = {name: DTYPES[kind] for name, kind in zip(self.columns, self.kinds, strict=True)}
+        self.repartition_schema = self.schema | dict.fromkeys(PROVENANCE, pl.Int64)
+        self._format = ValueSerde(what.of)
+        sums = [name for name, each in what.aggregates.items() if each.kind == "sum"]
+        self._integer_sums = [name for name in sums if self.schema[name] == pl.Int64]
+        self._fields = what.columns
+        self._calls_functions = what.calls_functions
+        # Group columns get a prefix, because a group's name may equal a field that an aggregate reads.
+        self._by = {f"\0by_{name}": expr for name, expr in what.group.by.items()}
+        self._computed = [
+            to_polars(expr, what.of.schema).alias(name)
+            for name, expr in self._by.items()
+            if not isinstance(expr, FieldExpr)
+        ]
+
+    @property
+    def shape(self) -> str:
+        """The state schema. It is stored, and state with another schema cannot be restored."""
+        what = self.what
+        groups = ", ".join(f"{name}: {kind.value}" for name, kind in what.group.kinds.items())
+        window = f" in {what.group.window!r}" if what.group.window is not None else ""
+        window += "" if what.group.ttl_ms is None else " with a time to live"
+        if what.reduces:
+            return f"a reduced {what.of.type.__name__} by ({groups}){window}"
+        aggregates = ", ".join(f"{name}={each!r}" for name, each in what.aggregates.items())
+        # Stored Decimals would be rounded to a smaller scale.
+        scales = "".join(f", {part.name} as {part.kind.value}" for part in self.parts if part.kind.family == "decimal")
+        return f"{aggregates} by ({groups}){window}{scales}"
+
+    @property
+    def grouping(self) -> str:
+        """How the groups are computed."""
+        return ", ".join(f"{name}={expr!r}" for name, expr in self.what.group.by.items()) or "key"
+
+    def check(self, parts: pl.DataFrame) -> None:
+        """Raises Broken if a stored value of a reduce does not have the program's type."""
+        if self.what.reduces:
+            for values in parts.select(self.parts[0].name).iter_slices():
+                self._format.decode(values.to_series().to_list())
+
+    @property
+    def columns_shape(self) -> str:
+        """The state schema with its column types, which a snapshot also depends on."""
+        return f"{self.shape} as ({', '.join(kind.value for kind in self.kinds)})"
+
+    def partial(
+        self, batch: ColumnBatch, *, separate: bool = False, places: RecordPlaces | None = None
+    ) -> PartialAggregates:
+        """The parts of a batch. Raises pl.exceptions.InvalidOperationError where an integer overflows.
+
+        `separate`: one part for each record, so that a merge that fails can name the record. `places` break ties
+        between equal timestamps, unless the batch has the columns PARTITION and OFFSET.
+        """
+        # A polars call costs as much as a thousand rows, so unnecessary calls are avoided.
+        if self._calls_functions and self.what.fields is None:
+            batch = batch.copied()  # the function may change its arguments
+        given = batch.with_fields(self._fields)
+        groups = self._groups(given)
+        frame = given.hstack(groups)
+        late = future = without_key = _NOTHING
+        if any(column.null_count() for column in groups):
+            has_null = frame.select(pl.any_horizontal(column.is_null() for column in groups)).to_series()
+            without_key, frame = frame[ORIGIN].filter(has_null).to_numpy(), frame.filter(~has_null)
+        starts = np.full(frame.height, NO_WINDOW)
+        group = self.what.group
+        if group.window is not None and not group.window.by_clock:  # the table applies its own clock
+            times = frame[STREAM_TIME].to_numpy()
+            starts, in_time = assign_panes(group.fixed_window, group.grace_ms, frame[TIME].to_numpy(), times)
+            if not in_time.all():
+                origins = frame[ORIGIN].to_numpy()
+                late, future = origins[~in_time & (times != FUTURE)], origins[times == FUTURE]
+                starts, frame = starts[in_time], frame.filter(pl.Series(in_time))
+        frame = frame.hstack([pl.Series(WINDOW, starts)])
+        by: list[str | pl.Expr] = [*(column.name for column in groups), WINDOW]
+        if separate:
+            by.append(pl.col(ROW).alias(_SINGLE))
+        computed = [part.compute.alias(part.name) for part in self.parts]
+        if self._summaries:
+            frame = _numbered(frame, by, places)
+            computed.append(pl.first(GROUP))
+        parts = frame.group_by(by, maintain_order=separate).agg(*computed, pl.len().alias(RECORDS), pl.first(ORIGIN))
+        if self._summaries:
+            parts = self._summarized(parts, GroupedRows(frame, batch))
+        if separate:
+            parts = parts.drop(_SINGLE)
+        parts.columns = [*self.columns, RECORDS, ORIGIN]
+        if self.what.reduces:
+            parts = self._reduced(parts, lambda rows: [batch.rows[index] for index in rows])
+        return PartialAggregates(parts, late, future, without_key)
+
+    def _summarized(self, parts: pl.DataFrame, rows: GroupedRows) -> pl.DataFrame:
+        groups = parts.drop_in_place(GROUP).to_list()
+        return parts.with_columns(
+            pl.Series(name, list(map(summary.partial(rows).get, groups)), pl.Binary)
+            for name, summary in self._summaries.items()
+        )
+
+    def has_huge_sum(self, parts: pl.DataFrame) -> bool:
+        """Whether a part is likely to overflow the state. Its records then stay separate, so that they fail alone."""
+        sums = (parts[name].to_numpy() for name in self._integer_sums)
+        return any(each.max(initial=0) > _HUGE_SUM or each.min(initial=0) < -_HUGE_SUM for each in sums)
+
+    def _groups(self, frame: pl.DataFrame) -> list[pl.Series]:
+        if not self._by:
+            return [frame[KEY].cast(pl.String).alias(f"\0by_{KEY_FIELD}")]
+        computed = frame.with_columns(self._computed) if self._computed else frame  # a constant fills every row
+        return [
+            frame[expr.name].alias(name) if isinstance(expr, FieldExpr) else computed[name]
+            for name, expr in self._by.items()
+        ]
+
+    def merge(self, frames: Sequence[pl.DataFrame]) -> pl.DataFrame:
+        """One row per group and window of several frames of parts."""
+        if len(frames) == 1:
+            return frames[0]
+        columns = list(map(merged_column, self.parts))
+        if OFFSET in frames[0].columns:
+            columns += [pl.sum(RECORDS), pl.first(PARTITION), pl.first(OFFSET)]
+        merged = pl.concat(frames).group_by(self.keys, maintain_order=self.what.reduces).agg(columns)
+        if self.what.reduces:
+            merged = self._reduced(merged, lambda values: self._format.decode(values))
+        for name, summary in self._summaries.items():
+            collected = merged[name].list.drop_nulls().to_list()
+            states = [summary.merge(each) if len(each) > 1 else each[0] if each else None for each in collected]
+            merged = merged.with_columns(pl.Series(name, states, pl.Binary))
+        return merged
+
+    def finish(self, parts: pl.DataFrame) -> pl.DataFrame:
+        """The result rows, in a deterministic order."""
+        what = self.what
+        ends: list[pl.Expr] = []
+        if what.group.window is not None:
+            ends = [
+                pl.col(WINDOW).alias(WINDOW_START),
+                window_end(what.group.fixed_window, pl.col(WINDOW), parts[WINDOW]).alias(WINDOW_END),
+            ]
+        results = [finished_column(name, each) for name, each in what.aggregates.items()]
+        finished = (parts.sort([WINDOW, *self.group]) if parts.height > 1 else parts).select(
+            *self.group, *ends, *results
+        )
+        for name, summary in self._summaries.items():
+            with stored_values(what.name):
+                values = list(map(summary.result, finished[name].to_list()))
+            finished = finished.with_columns(result_column(name, what.aggregates[name].annotation(what.of), values))
+        return finished
+
+    def _reduced(self, parts: pl.DataFrame, rows: Callable[[list[Any]], list[Any]]) -> pl.DataFrame:
+        """Fold the lists that a user's function has to reduce."""
+        part = self.parts[0]
+        function = self.what.aggregates[part.name].function
+        assert function is not None
+        folded = [self._format.encode(reduce(function, rows(each))) for each in parts[part.name].to_list()]
+        return parts.with_columns(pl.Series(part.name, folded, dtype=pl.Binary))
+
+
+def _numbered(frame: pl.DataFrame, by: Sequence[str | pl.Expr], places: RecordPlaces | None) -> pl.DataFrame:
+    """With the columns that summaries need."""
+    if OFFSET not in frame.columns:
+        origins = frame[ORIGIN].to_numpy()
+        partitions, offsets = (np.full(len(origins), -1),) * 2 if places is None else (each[origins] for each in places)
+        frame = frame.hstack([pl.Series(PARTITION, partitions), pl.Series(OFFSET, offsets)])
+    return frame.with_row_index(GROUP).with_columns(pl.first(GROUP).over(by), pl.lit(1, pl.Int64).alias(SIGN))

@@ -1,0 +1,227 @@
+"""A table's state by window. The store holds panes (see `window_assignment`); a window is the merge of its panes.
+
+Methods that return rows set WINDOW to the window's start. Where several panes contribute, a group has several rows,
+which `combine` merges. That is a separate step because it may run a user's function.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import numpy as np
+import polars as pl
+
+from moldau.streams.dsl.windows import Hopping
+from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, Timestamps
+from moldau.streams.engine.tables.partial_aggregates import WINDOW, Aggregator
+from moldau.streams.engine.tables.window_assignment import first_pane, pane_bounds, pane_windows
+from moldau.streams.state.aggregate_store import AggregateStore, AggregateView
+from moldau.streams.state.closed_windows import ClosedWindows
+
+_ROWS_AT_ONCE = 1 << 18
+_RANGE_ROWS = 1 << 15
+
+
+class WindowView:
+    """For tables whose panes are their windows, and for those without windows."""
+
+    def __init__(self, store: AggregateView, aggregator: Aggregator, closings: ClosedWindows) -> None:
+        self._store = store
+        self._aggregator = aggregator
+        self._closings = closings
+        self._empty = pl.DataFrame(schema=aggregator.schema)
+
+    def starts(self, since: int = UNKNOWN, before: int = FUTURE) -> list[int]:
+        """The windows that have records, in order."""
+        return self._stored(since, before)
+
+    def _stored(self, since: int, before: int) -> list[int]:
+        """A range of the panes. Tens of thousands may be kept for corrections."""
+        panes = self._store.windows()
+        return panes[bisect_left(panes, since) : bisect_left(panes, before)]
+
+    def window(self, start: int) -> pl.DataFrame:
+        """One row per group."""
+        return self._store.window(start)
+
+    def slices(self, start: int) -> Iterator[pl.DataFrame]:
+        """The same rows in at least one frame, without loading all that are on disk."""
+        return self._store.slices(start)
+
+    def find(self, start: int, group: Sequence[Any]) -> pl.DataFrame:
+        """The row of one group, if any."""
+        return self._store.find(start, group)
+
+    def between(self, start: int, low: Sequence[Any], high: Sequence[Any], most: int) -> pl.DataFrame:
+        """The first rows with `low <= group < high`; see `AggregateView.range`."""
+        return self._store.range(start, low, high, most)
+
+    def rows(self, starts: Sequence[int]) -> Iterator[pl.DataFrame]:
+        """The rows of windows, in as few frames as their size allows."""
+        frames, count = [], 0
+        for window in self._each(starts):
+            frames.append(window)
+            count += window.height
+            if count >= _ROWS_AT_ONCE:
+                yield pl.concat(frames)
+                frames, count = [], 0
+        if count:
+            yield pl.concat(frames)
+
+    def _each(self, starts: Sequence[int]) -> Iterator[pl.DataFrame]:
+        for start in starts:
+            yield from self.slices(start) if self._store.is_spilled(start) else [self.window(start)]
+
+    def touched(self, keys: pl.DataFrame, starts: Sequence[int]) -> pl.DataFrame:
+        """The rows, in the windows `starts`, of the groups and panes in `keys`."""
+        return self._store.get(keys.filter(pl.col(WINDOW).is_in(starts)))
+
+    def windows_of(self, panes: pl.Series) -> set[int]:
+        return set(panes.unique().to_list())
+
+    def combine(self, rows: pl.DataFrame) -> pl.DataFrame:
+        return rows
+
+    def size(self, start: int) -> int:
+        """The bytes that `evict` frees, estimated."""
+        return self._store.size(start)
+
+    def evict(self, start: int) -> pl.DataFrame:
+        """Remove the state of a window that has expired. Returns the removed rows of the store."""
+        return self._remove(start)
+
+    def _remove(self, pane: int) -> pl.DataFrame:
+        assert isinstance(self._store, AggregateStore)
+        return self._store.remove(pane)
+
+    def is_gone(self, pane: int) -> bool:
+        """Whether none of a pane's windows can get another result."""
+        return pane < self._closings.final_before or (self._closings.is_expired(pane) and pane not in self._store)
+
+
+class HoppingView(WindowView):
+    def __init__(self, store: AggregateView, aggregator: Aggregator, closings: ClosedWindows) -> None:
+        super().__init__(store, aggregator, closings)
+        assert isinstance(aggregator.what.group.window, Hopping)
+        self._window = aggregator.what.group.window
+        self._keep_ms = aggregator.what.group.keep_ms
+
+    def starts(self, since: int = UNKNOWN, before: int = FUTURE) -> list[int]:
+        every = self._window.every_ms
+        following = -(-max(since, self._closings.final_before - self._keep_ms) // every) * every
+        first, last = pane_bounds(self._window, self._reaching(following, before))
+        is_wanted = first < before
+        found: list[int] = []
+        for low, high in sorted(zip(first[is_wanted].tolist(), last[is_wanted].tolist(), strict=True)):
+            found += range(max(low, following), min(high + 1, before), every)
+            following = max(following, high + every)
+        return [start for start in found if self._is_whole(start)]
+
+    def _reaching(self, since: int, before: int) -> Timestamps:
+        """The panes that may belong to a window that starts in a range of time."""
+        bounds = (first_pane(self._window, time) for time in (since, before + self._window.size_ms))
+        return np.asarray(self._stored(*bounds), np.int64)
+
+    def _is_whole(self, start: int) -> bool:
+        """Whether a window still has all its panes. They outlive it if later windows need them."""
+        closings = self._closings
+        is_expired = closings.is_expired(start) and start not in closings.revisable
+        return not is_expired and start >= closings.final_before - self._keep_ms
+
+    def _panes(self, start: int) -> list[int]:
+        if start % self._window.every_ms or not self._is_whole(start):
+            return []
+        panes = self._reaching(start, start + 1)
+        first, last = pane_bounds(self._window, panes)
+        is_wanted = (first <= start) & (start <= last)
+        # In the order of time, which a reduce may depend on: of two panes with one last window, the wider is older.
+        return [
+            pane
+            for _, _, pane in sorted(zip(*(each[is_wanted].tolist() for each in (last, first, panes)), strict=True))
+        ]
+
+    def window(self, start: int) -> pl.DataFrame:
+        return self.combine(self._as(start, [self._store.window(pane) for pane in self._panes(start)]))
+
+    def slices(self, start: int) -> Iterator[pl.DataFrame]:
+        """In ranges of groups, because a group's panes must be merged."""
+        if not any(map(self._store.is_spilled, self._panes(start))):
+            yield self.window(start)
+            return
+        yield from map(self.combine, self._ranges(start))
+
+    def _ranges(self, start: int) -> Iterator[pl.DataFrame]:
+        group = self._aggregator.group
+        low: Sequence[Any] = ()
+        while True:
+            rows = self._as(start, [self._store.range(pane, low, (), _RANGE_ROWS + 1) for pane in self._panes(start)])
+            groups = rows.select(group).unique().sort(group)
+            if groups.height <= _RANGE_ROWS:
+                yield rows
+                return
+            yield rows.join(groups.head(_RANGE_ROWS), on=group, how="semi", maintain_order="left")
+            low = groups.row(_RANGE_ROWS)
+
+    def find(self, start: int, group: Sequence[Any]) -> pl.DataFrame:
+        return self.combine(self._as(start, [self._store.find(pane, group) for pane in self._panes(start)]))
+
+    def between(self, start: int, low: Sequence[Any], high: Sequence[Any], most: int) -> pl.DataFrame:
+        panes = [self._store.range(pane, low, high, most) for pane in self._panes(start)]
+        return self.combine(self._as(start, panes)).sort(self._aggregator.group).head(most)
+
+    def _each(self, starts: Sequence[int]) -> Iterator[pl.DataFrame]:
+        loaded: dict[int, pl.DataFrame] = {}
+        for start in starts:
+            panes = self._panes(start)
+            if any(map(self._store.is_spilled, panes)):
+                yield from self._ranges(start)
+                continue
+            loaded = {pane: loaded[pane] if pane in loaded else self._store.window(pane) for pane in panes}
+            yield self._as(start, list(loaded.values()))
+
+    def _as(self, start: int, panes: list[pl.DataFrame]) -> pl.DataFrame:
+        return pl.concat([self._empty, *panes]).with_columns(pl.lit(start, pl.Int64).alias(WINDOW))
+
+    def touched(self, keys: pl.DataFrame, starts: Sequence[int]) -> pl.DataFrame:
+        group, frames = self._aggregator.group, [self._empty]
+        first, last = pane_bounds(self._window, keys[WINDOW].to_numpy())
+        groups = keys.select(group).unique()
+        loaded: dict[int, pl.DataFrame] = {}
+        for start in starts:
+            panes = self._panes(start)
+            for pane in set(panes).difference(loaded):
+                loaded[pane] = self._store.get(groups.with_columns(pl.lit(pane, pl.Int64).alias(WINDOW)))
+            own = keys.filter(pl.Series((first <= start) & (start <= last)))
+            rows = self._as(start, [loaded[pane] for pane in panes])
+            frames.append(rows.join(own, on=group, how="semi", maintain_order="left"))
+        return pl.concat(frames)
+
+    def windows_of(self, panes: pl.Series) -> set[int]:
+        found = {start for pane in panes.unique().to_list() for start in pane_windows(self._window, pane)}
+        return set(filter(self._is_whole, found))
+
+    def combine(self, rows: pl.DataFrame) -> pl.DataFrame:
+        return self._aggregator.merge([self._empty, rows]) if rows.height else rows
+
+    def size(self, start: int) -> int:
+        own = self._stored(first_pane(self._window, start), first_pane(self._window, start + 1))
+        return sum(map(self._store.size, own))
+
+    def evict(self, start: int) -> pl.DataFrame:
+        frames = [self._empty]
+        for pane in self._reaching(start, start + 1).tolist():
+            windows = pane_windows(self._window, pane)
+            if start in windows and not any(map(self._is_whole, reversed(windows))):
+                frames.append(self._remove(pane))
+        return pl.concat(frames)
+
+    def is_gone(self, pane: int) -> bool:
+        final = self._closings.final_before
+        return not any(start >= final and self._is_whole(start) for start in reversed(pane_windows(self._window, pane)))
+
+
+def window_view(store: AggregateView, aggregator: Aggregator, closings: ClosedWindows) -> WindowView:
+    view = HoppingView if isinstance(aggregator.what.group.window, Hopping) else WindowView
+    return view(store, aggregator, closings)

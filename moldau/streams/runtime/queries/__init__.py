@@ -1,0 +1,1 @@
+"""Queries of a running program's tables, over HTTP and from Python."""

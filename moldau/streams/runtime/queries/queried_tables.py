@@ -1,0 +1,302 @@
+"""The tables that can be queried, and how one partition of each kind is read, as of its last commit."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from copy import copy
+from dataclasses import dataclass
+from datetime import date, datetime
+from decimal import Decimal
+from enum import Enum
+from itertools import islice
+from typing import Any, NamedTuple, Protocol, cast
+from uuid import UUID
+
+import msgspec
+import polars as pl
+
+from moldau.streams.columnar.serde import key_of
+from moldau.streams.dsl.plan import ExecutionPlan, OperatorPlan
+from moldau.streams.dsl.processors import ProcessNode
+from moldau.streams.dsl.regrouping import StoredAggregationNode
+from moldau.streams.dsl.tables import LatestRowsNode, TableJoinNode
+from moldau.streams.dsl.topology import REDUCED, WINDOW_END, WINDOW_START
+from moldau.streams.dsl.values.schema import FieldType
+from moldau.streams.dsl.windowing import DynamicWindowNode
+from moldau.streams.engine.engine import StreamEngine
+from moldau.streams.engine.operator_task import OperatorTask
+from moldau.streams.engine.tables.table_partition import TablePartition
+from moldau.streams.operators.factory import create_operator
+from moldau.streams.operators.processor import ProcessOperator
+from moldau.streams.operators.processor_context import key_decoder
+from moldau.streams.operators.table_queries import CommittedStore, QueryableOperator
+from moldau.streams.operators.windows.dynamic_windows import DynamicWindows
+from moldau.streams.state.keyed_store import KeyedStore
+
+Row = dict[str, Any]
+KEY_COLUMN = "_key"  # of a table whose rows do not contain their key
+
+_PAGE_ROWS = 10_000
+_TEXT_IN_JSON = (datetime, date, Decimal, bytes)
+
+
+class Windowing(Enum):
+    NONE = 0
+    FIXED = 1  # all keys have the same windows
+    DYNAMIC = 2  # sessions and sliding windows
+
+
+@dataclass(frozen=True, slots=True)
+class RowQuery:
+    """The `first` rows of one `key`, or of the keys with `start <= key < stop`; ordered by column `by`, or else by key.
+
+    `window` selects the window with that start. `since` and `until` select those with `since <= start < until`; of
+    sessions and sliding windows, those that overlap that time.
+    """
+
+    key: Sequence[Any] = ()
+    start: Sequence[Any] = ()
+    stop: Sequence[Any] = ()
+    window: int | None = None
+    since: int | None = None
+    until: int | None = None
+    by: str = ""
+    first: int = 100
+    ascending: bool = False
+
+    @property
+    def has_times(self) -> bool:
+        return self.since is not None or self.until is not None
+
+    def selects(self, start: int, last: int) -> bool:
+        """Whether it selects a window. `last` is its last time that counts."""
+        is_between = (self.since is None or last >= self.since) and (self.until is None or start < self.until)
+        return is_between and self.window in (None, start)
+
+
+class QueriedTable(NamedTuple):
+    """`topic` has the table's partitions; with `is_by_key` a key's partition follows from it. `keys`: their types.
+
+    `key_columns` is empty if the key is in KEY_COLUMN.
+    """
+
+    name: str
+    changelog: str
+    topic: str
+    is_by_key: bool
+    keys: list[FieldType]
+    key_columns: list[str]
+    columns: Mapping[str, FieldType]
+    windowing: Windowing = Windowing.NONE
+
+    def key_order(self, values: Sequence[Any]) -> tuple[Any, ...]:
+        """A key, or its first fields, in a form that can be compared."""
+        return tuple(map(comparable, values, self.keys))
+
+    def key_in(self, row: Row) -> tuple[Any, ...]:
+        if self.key_columns:
+            return self.key_order([row[name] for name in self.key_columns])
+        return self.key_order(row[KEY_COLUMN] if len(self.keys) > 1 else [row[KEY_COLUMN]])
+
+
+def typed(value: Any, kind: FieldType | None) -> Any:
+    """A value that may have come from another process as JSON text."""
+    if isinstance(value, str) and kind is not None and kind.stored in _TEXT_IN_JSON:
+        with suppress(msgspec.ValidationError):
+            return msgspec.convert(value, kind.stored)
+    return value
+
+
+def comparable(value: Any, kind: FieldType | None) -> Any:
+    return msgspec.to_builtins(value) if isinstance(value, Enum | UUID) else typed(value, kind)
+
+
+def queried_tables(plan: ExecutionPlan) -> dict[str, QueriedTable]:
+    found = {}
+    for name, table in plan.tables.items():
+        kinds, topic = table.what.group.kinds, table.repartition or table.source
+        windowing = Windowing.NONE if table.what.group.window is None else Windowing.FIXED
+        keys = list(kinds.values()), list(kinds), {**table.step.value.schema, **kinds}
+        found[name] = QueriedTable(name, table.changelog, topic, bool(table.repartition), *keys, windowing)
+    return found | {each.name: each for each in map(_operator_table, plan.operators.values()) if each is not None}
+
+
+def _operator_table(plan: OperatorPlan) -> QueriedTable | None:
+    what, columns = plan.what, dict(plan.step.value.schema)
+    place = what.name, plan.changelog, plan.repartition, True
+    if isinstance(what, StoredAggregationNode | DynamicWindowNode):
+        group = what.aggregation.group
+        fixed = Windowing.NONE if group.window is None else Windowing.FIXED
+        windowing = Windowing.DYNAMIC if isinstance(what, DynamicWindowNode) else fixed
+        return QueriedTable(
+            *place, list(group.kinds.values()), list(group.kinds), {**columns, **group.kinds}, windowing
+        )
+    if isinstance(what, LatestRowsNode | TableJoinNode):
+        return QueriedTable(*place, [FieldType.STR], [], columns)
+    return QueriedTable(*place, list(what.kinds), [], {}) if isinstance(what, ProcessNode) else None
+
+
+class QueriedPartition(Protocol):
+    partition: int
+
+    def windows(self) -> list[int]:
+        """The starts of its fixed windows."""
+
+    def closed_before(self) -> int | None:
+        """The windows that start earlier have a result. None if it keeps no window open."""
+
+    def pages(self, query: RowQuery, window: int) -> Iterator[list[Row]]:
+        """Rows of a fixed window, or of 0, among which are the first that the query selects."""
+
+
+def queried_partitions(engine: StreamEngine, table: QueriedTable) -> list[QueriedPartition]:
+    """The partitions of this process, without those that are being restored."""
+    found: list[QueriedPartition] = [
+        _AggregatePartition(each) for (name, _), each in list(engine.tables.items()) if name == table.name
+    ]
+    for (name, _), task in list(engine.operators.items()):
+        if name == table.name and table.windowing is Windowing.DYNAMIC:
+            found.append(_DynamicWindowPartition(task, table))
+        elif name == table.name:
+            kind = _ProcessorPartition if isinstance(task.operator, ProcessOperator) else _OperatorPartition
+            found.append(kind(task, table))
+    return [each for each in found if engine.is_open(table.topic, each.partition)]
+
+
+class _AggregatePartition:
+    def __init__(self, table: TablePartition) -> None:
+        self.partition = table.partition
+        self._table = table
+
+    def windows(self) -> list[int]:
+        return self._table.queried.starts()
+
+    def closed_before(self) -> int | None:
+        return None if self._table.is_idle else self._table.queried_before
+
+    def pages(self, query: RowQuery, window: int) -> Iterator[list[Row]]:
+        aggregator, by = self._table.aggregator, query.by
+        kinds = list(zip(aggregator.columns, aggregator.kinds, strict=True))
+        for parts in self._parts(query, window):
+            frame = aggregator.finish(parts)
+            # A table may have millions of rows: convert only the first.
+            if by in frame.columns and not frame[by].dtype.is_object():
+                frame = frame.sort(by, descending=not query.ascending, nulls_last=True, maintain_order=True)
+                frame = frame.head(query.first)
+            yield [_readable(row, kinds) for row in frame.to_dicts()]
+
+    def _parts(self, query: RowQuery, window: int) -> Iterator[pl.DataFrame]:
+        view, start = self._table.queried, query.start
+        if query.key:
+            yield view.find(window, query.key)
+        elif not query.by:
+            yield view.between(window, start, query.stop, query.first)
+        elif not start and not query.stop:
+            yield from view.slices(window)
+        else:
+            while (rows := view.between(window, start, query.stop, _PAGE_ROWS + 1)).height > _PAGE_ROWS:
+                rows = rows.sort(self._table.aggregator.group)
+                yield rows[:-1]
+                start = rows.select(self._table.aggregator.group).row(-1)
+            yield rows
+
+
+def _readable(row: Row, kinds: Sequence[tuple[str, FieldType]]) -> Row:
+    for name, kind in kinds:
+        if kind.family == "decimal" and name in row:
+            (row[name],) = kind.from_cells([row[name]])
+    if REDUCED in row:
+        row["value"] = msgspec.json.decode(row.pop(REDUCED))
+    return row
+
+
+class _OperatorPartition:
+    """A store is ordered by the bytes of its keys. That is their order only for strings; other ranges read all rows."""
+
+    def __init__(self, task: OperatorTask, table: QueriedTable) -> None:
+        self.partition = task.partition
+        self._task = task
+        self._table = table
+
+    def windows(self) -> list[int]:
+        return operator.windows() if isinstance(operator := self._task.operator, QueryableOperator) else []
+
+    def closed_before(self) -> int | None:
+        return operator.closed_before() if isinstance(operator := self._task.operator, QueryableOperator) else None
+
+    def pages(self, query: RowQuery, window: int) -> Iterator[list[Row]]:
+        table = self._table
+        if query.key:
+            with self._task.store.view.lock:  # a row may have several entries, which must be of one commit
+                found = self._of_key(key_of(query.key), query, window)
+            yield found
+            return
+        if table.keys == [FieldType.STR]:
+            start, stop = (key_of(each) if each else None for each in (query.start, query.stop))
+            rows = self._between(start or b"", stop, query, window)
+            rows = rows if query.by else islice(rows, query.first)
+        else:
+            low, high = table.key_order(query.start), table.key_order(query.stop)
+            rows = self._between(b"", None, query, window)
+            if low or high:
+                rows = (row for row in rows if low <= (key := table.key_in(row)) and (not high or key < high))
+        while page := list(islice(rows, _PAGE_ROWS)):
+            yield page
+
+    def _of_key(self, key: bytes, _query: RowQuery, window: int) -> list[Row]:
+        row = cast(QueryableOperator, self._task.operator).get(key, window)
+        return [] if row is None else [self._as_row(key, row)]
+
+    def _between(self, start: bytes, stop: bytes | None, _query: RowQuery, window: int) -> Iterator[Row]:
+        rows = cast(QueryableOperator, self._task.operator).rows(window, start, stop)
+        return (self._as_row(key, row) for key, row in rows)
+
+    def _as_row(self, key: bytes, row: Any) -> Row:
+        fields = self._task.plan.step.value.as_dict(row)
+        return fields if self._table.key_columns else {KEY_COLUMN: key.decode(errors="replace"), **fields}
+
+
+class _ProcessorPartition(_OperatorPartition):
+    def __init__(self, task: OperatorTask, table: QueriedTable) -> None:
+        super().__init__(task, table)
+        self._states = cast(ProcessOperator, task.operator).states.reading(_committed(task))
+        self._decode_key = key_decoder(table.keys)
+
+    def _of_key(self, key: bytes, _query: RowQuery, _window: int) -> list[Row]:
+        state = self._states.get(key)
+        return [] if state is None else [self._as_row(key, state)]
+
+    def _between(self, start: bytes, stop: bytes | None, _query: RowQuery, _window: int) -> Iterator[Row]:
+        return (self._as_row(key, state) for key, state in self._states.items(start, stop))
+
+    def _as_row(self, key: bytes, row: Any) -> Row:
+        return {KEY_COLUMN: self._decode_key(key), "state": row}
+
+
+class _DynamicWindowPartition(_OperatorPartition):
+    """Reads through a second operator, whose store is the committed one."""
+
+    def __init__(self, task: OperatorTask, table: QueriedTable) -> None:
+        super().__init__(task, table)
+        context = copy(task)
+        context.store = _committed(task)
+        self._reader = cast(DynamicWindows, create_operator(task.plan.what, context))
+
+    def _of_key(self, key: bytes, query: RowQuery, _window: int) -> list[Row]:
+        with self._task.store.view.lock:
+            frame = self._reader.windows(key) if query.since is None else self._reader.windows(key, query.since)
+        kinds = list(self._table.columns.items())
+        rows = frame.sort(WINDOW_START).to_dicts()
+        return [
+            _readable(row, kinds)
+            for row in rows
+            if query.selects(row[WINDOW_START], self._reader.last_time(row[WINDOW_END]))
+        ]
+
+    def _between(self, start: bytes, stop: bytes | None, query: RowQuery, window: int) -> Iterator[Row]:
+        return (row for key in self._reader.keys(start, stop) for row in self._of_key(key, query, window))
+
+
+def _committed(task: OperatorTask) -> KeyedStore:
+    return cast(KeyedStore, CommittedStore(task.store.view))  # queries call only `get` and `range`

@@ -1,0 +1,91 @@
+"""A query as the parameters of a URL, both from users and between processes. Parsing raises RestError with 400."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import date, datetime
+from decimal import Decimal
+from typing import Annotated, Any
+
+import msgspec
+
+from moldau.streams.columnar.serde import key_of, stored_row, to_json
+from moldau.streams.dsl.values.schema import FieldType
+from moldau.streams.runtime.queries.queried_tables import QueriedTable, RowQuery
+from moldau.worker.rest import RestError
+
+MAX_ROWS = 10_000
+
+_Milliseconds = Annotated[int, msgspec.Meta(ge=-(1 << 61), le=1 << 61)]
+_TEXTUAL = (str, datetime, date, Decimal)
+
+
+def parse_query(given: Mapping[str, str], table: QueriedTable) -> RowQuery:
+    """`window` must be a time, or absent."""
+    first, order = given.get("first", "100"), given.get("order", "desc")
+    if not first.isdecimal() or len(first) > 9 or int(first) > MAX_ROWS:
+        raise RestError(400, f"first must be a number up to {MAX_ROWS}, not {first!r}")
+    if order not in ("asc", "desc"):
+        raise RestError(400, f"order must be asc or desc, not {order!r}")
+    key = _key(given["key"], table.keys) if "key" in given else ()
+    start, stop = (_bound(given[name], table.keys) if name in given else () for name in ("start", "stop"))
+    window, since, until = (
+        _time(given[name], name) if name in given else None for name in ("window", "since", "until")
+    )
+    return RowQuery(key, start, stop, window, since, until, given.get("by", ""), int(first), order == "asc")
+
+
+def parameters_of(query: RowQuery, table: QueriedTable) -> dict[str, str]:
+    keys = {"key": query.key, "start": query.start, "stop": query.stop}
+    times = {"window": query.window, "since": query.since, "until": query.until}
+    return {
+        **{name: _key_text(values, table.keys) for name, values in keys.items() if values},
+        **{name: str(time) for name, time in times.items() if time is not None},
+        "by": query.by,
+        "first": str(query.first),
+        "order": "asc" if query.ascending else "desc",
+    }
+
+
+def _time(text: str, name: str) -> int:
+    try:
+        return msgspec.json.decode(text, type=_Milliseconds)
+    except msgspec.DecodeError:
+        allowed = "latest, closed or a time in ms" if name == "window" else "a time in ms"
+        raise RestError(400, f"{name} must be {allowed}, not {text!r}") from None
+
+
+def _key_text(values: Sequence[Any], kinds: Sequence[FieldType]) -> str:
+    if len(kinds) > 1:
+        return to_json(list(values)).decode()
+    return (key_of(values) if kinds[0].stored in _TEXTUAL else to_json(values[0])).decode()
+
+
+def _key(text: str, kinds: Sequence[FieldType]) -> tuple[Any, ...]:
+    """Parse a key in its record format: a string unchanged, anything else as JSON."""
+    if list(kinds) == [FieldType.STR]:
+        return (text,)
+    if len(kinds) == 1 and kinds[0].stored in _TEXTUAL:
+        text = msgspec.json.encode(text).decode()
+    return _fields(text if len(kinds) > 1 else f"[{text}]", kinds, text)
+
+
+def _bound(text: str, kinds: Sequence[FieldType]) -> tuple[Any, ...]:
+    """A key, or the first fields of one."""
+    if len(kinds) == 1:
+        return _key(text, kinds)
+    try:
+        count = len(msgspec.json.decode(text, type=list[msgspec.Raw]))
+    except (msgspec.DecodeError, RecursionError):
+        count = len(kinds)
+    return _fields(text, kinds[: count or 1], text)
+
+
+def _fields(array: str, kinds: Sequence[FieldType], given: str) -> tuple[Any, ...]:
+    try:
+        found: tuple[Any, ...] = msgspec.json.decode(array, type=stored_row(kinds))
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise RestError(
+            400, f"{given!r} is not a valid key: write it as JSON, and several fields as an array ({error})"
+        ) from None
+    return found

@@ -1,0 +1,230 @@
+"""Queries from Python: of one process's partitions, and of a whole table across processes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from datetime import date, datetime
+from decimal import Decimal
+from typing import Any
+
+import msgspec
+
+from moldau.core.protocol.partitioner import partition_of
+from moldau.streams.columnar.model_hooks import write_external
+from moldau.streams.columnar.serde import key_of
+from moldau.streams.dsl.topology import WINDOW_END, WINDOW_START
+from moldau.streams.engine.engine import StreamEngine
+from moldau.streams.errors import TableUnavailable
+from moldau.streams.runtime.queries.peers import QueryPeers, QueryResponse, local_query_path
+from moldau.streams.runtime.queries.queried_tables import (
+    QueriedPartition,
+    QueriedTable,
+    Row,
+    RowQuery,
+    Windowing,
+    comparable,
+    queried_partitions,
+    queried_tables,
+    typed,
+)
+from moldau.streams.runtime.queries.query_parameters import MAX_ROWS, parameters_of
+from moldau.worker.rest import RestError
+
+_NEVER = 1 << 62  # after every window
+
+
+class TableView:
+    """The partitions of a table that this process has. `engine` returns the running engine, or None.
+
+    Methods raise ValueError for a query that does not fit the table. Times are in milliseconds.
+    """
+
+    def __init__(self, engine: Callable[[], StreamEngine | None], name: str) -> None:
+        self._engine = engine
+        self._name = name
+
+    def windows(self) -> list[int]:
+        """The start times of the queryable windows. Sessions and sliding windows differ by key, and are not listed."""
+        return sorted({window for each in self._partitions() for window in each.windows()})
+
+    def closed(self) -> int | None:
+        """The start of the last closed window, or None."""
+        before = self.closed_before()
+        return next((window for window in reversed(self.windows()) if window < before), None)
+
+    def closed_before(self) -> int:
+        """The results of windows that begin earlier are final."""
+        times = (each.closed_before() for each in self._partitions())
+        return min((time for time in times if time is not None), default=_NEVER)
+
+    def partitions(self) -> list[int]:
+        """The partitions assigned to this process."""
+        return sorted(each.partition for each in self._partitions())
+
+    def get(self, *group: Any, window: int | None = None) -> Row | None:
+        """The row of a group, or None. `window` is a window's start; by default the latest window or session."""
+        table = self._table()
+        by = WINDOW_END if table is not None and table.windowing is Windowing.DYNAMIC else ""
+        return next(iter(self.select(RowQuery(self._key(group), window=window, by=by, first=1))), None)
+
+    def history(self, *group: Any, since: int = 0, until: int | None = None, first: int = 100) -> list[Row]:
+        """The rows of a group in the windows from `since` to before `until`, oldest first."""
+        return self.select(RowQuery(self._key(group), since=since, until=until, first=first))
+
+    def rows(
+        self,
+        window: int | None = None,
+        *,
+        by: str = "",
+        first: int = 100,
+        ascending: bool = False,
+        start: Any = None,
+        stop: Any = None,
+        since: int | None = None,
+        until: int | None = None,
+    ) -> list[Row]:
+        """The `first` rows in descending order of column `by`, or else in the order of their keys. Nulls come last.
+
+        `start <= key < stop`; for a key of several fields, a bound is a tuple of the first ones. `since` and `until`
+        select a range of windows instead of one `window`.
+        """
+        low, high = (() if each is None else each if isinstance(each, tuple) else (each,) for each in (start, stop))
+        return self.select(RowQuery((), low, high, window, since, until, by, first, ascending))
+
+    def select(self, query: RowQuery) -> list[Row]:
+        table = self._table()
+        if table is None:
+            return []
+        query, found = self.resolved(table, query), list[Row]()
+        for partition in self._partitions():
+            windows = [query.window or 0]
+            if table.windowing is Windowing.FIXED and query.has_times:
+                windows = [each for each in partition.windows() if query.selects(each, each)]
+            for window in windows:
+                for page in partition.pages(query, window):
+                    found = _first_rows(table, query, found + page)
+        return found
+
+    def resolved(self, table: QueriedTable, query: RowQuery) -> RowQuery:
+        """Check a query, and choose the latest window if it needs one."""
+        if query.has_times and table.windowing is Windowing.NONE:
+            raise ValueError(f"{table.name} has no windows, so since and until do not apply")
+        if query.has_times and query.window is not None:
+            raise ValueError("give either window, or since and until")
+        if max(len(query.start), len(query.stop)) > len(table.keys):
+            raise ValueError(f"a bound has more fields than a key of {table.name}")
+        if table.windowing is Windowing.FIXED and query.window is None and not query.has_times:
+            return replace(query, window=max(self.windows(), default=0))
+        return query
+
+    def _key(self, group: Sequence[Any]) -> Sequence[Any]:
+        if (table := self._table()) is not None and len(group) != len(table.keys):
+            raise ValueError(f"a key needs a value for each of {', '.join(table.key_columns) or 'its fields'}")
+        return group
+
+    def _table(self) -> QueriedTable | None:
+        engine = self._engine()
+        if engine is None:
+            return None
+        tables = queried_tables(engine.plan)
+        if self._name not in tables:
+            raise ValueError(f"{self._name} has no rows to query; the tables are {', '.join(tables) or 'none'}")
+        return tables[self._name]
+
+    def _partitions(self) -> list[QueriedPartition]:
+        engine, table = self._engine(), self._table()
+        return [] if engine is None or table is None else queried_partitions(engine, table)
+
+
+class WholeTableView(TableView):
+    """All partitions. Methods raise TableUnavailable unless each has exactly one owner that responds."""
+
+    def __init__(
+        self, engine: Callable[[], StreamEngine | None], name: str, peers: Callable[[], QueryPeers | None]
+    ) -> None:
+        super().__init__(engine, name)
+        self._local = TableView(engine, name)
+        self._peers = peers
+
+    def windows(self) -> list[int]:
+        return sorted({window for share in self.shares(RowQuery(window=0, first=0)) for window in share.windows})
+
+    def closed_before(self) -> int:
+        return min(share.closed_before for share in self.shares(RowQuery(window=0, first=0)))
+
+    def select(self, query: RowQuery) -> list[Row]:
+        return self.merged(query, self.shares(query))
+
+    def merged(self, query: RowQuery, shares: Sequence[QueryResponse]) -> list[Row]:
+        table = self._running()[1]
+        rows = (row for share in shares for row in share.rows)
+        return _first_rows(table, query, [_with_types(row, table.columns) for row in rows])
+
+    def share(self, query: RowQuery) -> QueryResponse:
+        """This process's part of the response."""
+        view, peers = self._local, self._peers()
+        before = view.partitions()
+        rows = [_plain(row) for row in view.select(query)] if query.first else []
+        # A lookup by key does not pay for the list of windows.
+        windows, closed_before = ([], 0) if query.key else (view.windows(), view.closed_before())
+        if view.partitions() != before:
+            raise TableUnavailable(f"partitions of {self._name} are being rebalanced; retry in a moment")
+        return QueryResponse("" if peers is None else peers.own(), before, windows, closed_before, rows)
+
+    def shares(self, query: RowQuery) -> list[QueryResponse]:
+        """The responses of the owners of the key's partition, or of all."""
+        if not 0 <= query.first <= MAX_ROWS:
+            raise ValueError(f"first must be a number up to {MAX_ROWS}, not {query.first}")
+        (engine, table), peers = self._running(), self._peers()
+        query, count = self.resolved(table, query), engine.partitions[table.topic]
+        # Other values may be written in several ways.
+        is_exact = table.is_by_key and query.key and all(isinstance(each, str | int) for each in query.key)
+        key = key_of(query.key) if is_exact else b""
+        wanted = {partition_of(key, count)} if key else set(range(count))
+        shares = [self.share(query)]
+        if (missing := wanted.difference(shares[0].partitions)) and peers is not None:
+            try:
+                shares += peers.shares(table.topic, missing, local_query_path(table.name, parameters_of(query, table)))
+            except RestError as error:
+                raise (ValueError if error.status == 400 else TableUnavailable)(str(error)) from None
+        found = sorted(each for share in shares for each in share.partitions if each in wanted)
+        if found != sorted(wanted):
+            moving = sorted(each for each in wanted if found.count(each) != 1)
+            raise TableUnavailable(f"partitions {moving} of {table.name} are being rebalanced; retry in a moment")
+        return sorted(shares, key=lambda share: share.partitions)
+
+    def _running(self) -> tuple[StreamEngine, QueriedTable]:
+        engine, table = self._engine(), self._table()
+        if engine is None or table is None:
+            raise TableUnavailable("the program is not running in this process")
+        return engine, table
+
+
+def _first_rows(table: QueriedTable, query: RowQuery, rows: list[Row]) -> list[Row]:
+    by, kind = query.by, table.columns.get(query.by)
+    if not by:
+        with suppress(TypeError):  # a key may be a struct
+            rows = sorted(rows, key=lambda row: (table.key_in(row), row.get(WINDOW_START) if table.key_columns else 0))
+        return rows[: query.first]
+    if rows and by not in rows[0]:
+        raise ValueError(f"{table.name} has no column {by!r}; it has {', '.join(rows[0])}")
+    try:
+        rows.sort(
+            key=lambda row: ((row.get(by) is None) == query.ascending, comparable(row.get(by), kind)),
+            reverse=not query.ascending,
+        )
+    except TypeError:
+        raise ValueError(f"the values of column {by!r} have no order") from None
+    return rows[: query.first]
+
+
+def _with_types(row: Row, columns: Mapping[str, Any]) -> Row:
+    return {name: typed(value, columns.get(name)) for name, value in row.items()}
+
+
+def _plain(row: Row) -> Row:
+    """With the records in it, such as those of `top`, as dicts."""
+    found: Row = msgspec.to_builtins(row, builtin_types=(bytes, datetime, date, Decimal), enc_hook=write_external)
+    return found

@@ -1,0 +1,218 @@
+"""The record formats of changelog and repartition topics, in msgpack.
+
+    changelog    key    [window, group...]            value  [part...], or null once the window is dropped
+                 key    "times"                       value  a `TableCheckpoint`
+                 key    "closed:WINDOW"               value  a `ClosedWindow`, or null: the window cannot be corrected
+                 key    "shape"                       value  the state schema, as text
+    repartition  key    the group's record key        value  [3, window, group..., part..., records, partition, offset]
+                 key    null                          value  [4, source partition, their count, shown, closing, idle]
+                 key    "chunk"                       value  many such parts; see `part_chunks`
+    of a join    key    the table's key               value  a `JoinRecord`
+                 key    null                          value  [4, source partition, their count, shown, closing, idle]
+
+`window` is the window's start in ms, 0 without windows, and the id of a pane for hopping windows. These earlier formats
+are still read; their times count as `shown`, and null is a partition without records:
+
+    "times"      [partition count, {source partition: time or null}]
+    repartition  [1, window, group..., part...] and [2, source partition, their count, time or null]
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import groupby
+from typing import Any
+
+import msgspec
+import polars as pl
+
+from moldau.streams.columnar.serde import key_of, stored_row
+from moldau.streams.dsl.values.schema import FieldType
+from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress, combined_progress
+from moldau.streams.engine.tables.partial_aggregates import Aggregator
+from moldau.streams.state.closed_windows import ClosedWindow
+from moldau.streams.state.formats.part_chunks import CHUNK_TAG, decode_chunk
+
+TIMES_KEY = msgspec.msgpack.encode("times")
+SHAPE_KEY = msgspec.msgpack.encode("shape")
+NO_KEY = b"\0moldau.null"  # for a left join's record without a key: null keys mark stream time records
+
+_EARLIER_PARTS = 1
+_PARTS = 3
+_TIME = 4
+_ARRAY_16 = 0xDC  # msgpack: two bytes of length follow
+_CLOSED = "closed:"
+
+
+class TableCheckpoint(msgspec.Struct):
+    """What a table's partition stores besides its rows. None: an earlier version did not store it."""
+
+    expected: int = 0  # source partitions
+    shown: dict[int, int] = {}
+    final_before: int | None = None
+    expired: list[tuple[int, int]] = []
+    grouping: str | None = None
+    inputs: dict[str, str] = {}  # topic ids by name
+    revisable: dict[int, ClosedWindow] = {}  # in snapshots only: a changelog has a record for each
+
+
+class JoinRecord(msgspec.Struct, array_like=True):
+    """A repartitioned record for a join, with its source location. Earlier versions wrote the first two fields."""
+
+    stream_time: int
+    value: bytes
+    timestamp: int | None = None
+    partition: int = -1
+    offset: int = -1
+    headers: bytes | None = None  # as in a Kafka record
+    change: int = 1  # a `ChangeKind`
+
+
+_encode = msgspec.msgpack.encode
+_checkpoint = msgspec.msgpack.Decoder(TableCheckpoint | tuple[int, dict[int, int | None]])
+_closing = msgspec.msgpack.Decoder(ClosedWindow)
+_carried = msgspec.msgpack.Decoder(JoinRecord)
+
+
+class ChangelogFormat:
+    """The records of one aggregation's changelog."""
+
+    def __init__(self, aggregator: Aggregator) -> None:
+        self._aggregator = aggregator
+        groups = len(aggregator.group)
+        kinds = aggregator.kinds
+        self._key = msgspec.msgpack.Decoder(stored_row([FieldType.INT, *kinds[:groups]]))
+        self._value = msgspec.msgpack.Decoder(stored_row(kinds[groups + 1 :]))
+        self._groups = groups
+
+    def rows(self, state: pl.DataFrame) -> Iterator[tuple[bytes, bytes]]:
+        """The changelog records for `state`."""
+        values = zip(*(column.to_list() for column in state.get_columns()[self._groups + 1 :]), strict=True)
+        return zip(self.closed(state), map(_encode, values), strict=True)
+
+    def closed(self, state: pl.DataFrame) -> Iterator[bytes]:
+        """The changelog keys of the groups in `state`, for tombstones."""
+        *group, window = (state[name].to_list() for name in self._aggregator.keys)
+        return map(_encode, zip(window, *group, strict=True))
+
+    def decode_rows(self, records: Iterable[tuple[bytes, bytes]]) -> pl.DataFrame:
+        rows = []
+        for key, value in records:
+            window, *group = self._key.decode(key)
+            rows.append((*group, window, *self._value.decode(value)))
+        return pl.DataFrame(rows, schema=self._aggregator.schema, orient="row")
+
+    def decode_changes(self, records: Mapping[bytes, bytes | None]) -> tuple[pl.DataFrame, pl.DataFrame]:
+        """The rows that changelog records put, and the keys that they delete."""
+        own = [each for each in records.items() if not is_metadata(each[0])]
+        gone = [(*key[1:], key[0]) for key in (self._key.decode(key) for key, value in own if value is None)]
+        keys = {name: self._aggregator.schema[name] for name in self._aggregator.keys}
+        rows = self.decode_rows((key, value) for key, value in own if value is not None)
+        return rows, pl.DataFrame(gone, schema=keys, orient="row")
+
+
+def is_metadata(key: bytes) -> bool:
+    """Whether a key is a short msgpack string. The keys of rows are arrays."""
+    return key[0] >> 5 == 0b101
+
+
+def closing_record(window: int, closing: ClosedWindow | None) -> tuple[bytes, bytes | None]:
+    return _encode(f"{_CLOSED}{window}"), None if closing is None else _encode(closing)
+
+
+def restored_checkpoint(records: Mapping[bytes, bytes | None], saved: bytes) -> TableCheckpoint:
+    """The checkpoint of a snapshot, updated by the changelog's records after it."""
+    revisable = _decode_checkpoint(saved).revisable
+    for key, value in records.items():
+        if is_metadata(key) and key not in (TIMES_KEY, SHAPE_KEY):
+            window = int(msgspec.msgpack.decode(key).removeprefix(_CLOSED))
+            if value is None:
+                revisable.pop(window, None)
+            else:
+                revisable[window] = _closing.decode(value)
+    return msgspec.structs.replace(_decode_checkpoint(records.get(TIMES_KEY) or saved), revisable=revisable)
+
+
+def _decode_checkpoint(value: bytes) -> TableCheckpoint:
+    found = _checkpoint.decode(value) if value else TableCheckpoint()
+    if isinstance(found, TableCheckpoint):
+        return found
+    # A partition without records held no window open, so the results up to the others' time were written.
+    expected, times = found
+    least = min((time for time in times.values() if time is not None), default=UNKNOWN)
+    return TableCheckpoint(expected, {partition: least if time is None else time for partition, time in times.items()})
+
+
+class SourceTimes:
+    """The progress of each source partition of a repartition topic. Idleness is not restored: sources repeat it."""
+
+    __slots__ = ("_sources", "expected")
+
+    def __init__(self, expected: int = 0, shown: Mapping[int, int] | None = None) -> None:
+        self.expected = expected
+        self._sources = {partition: TimeProgress(time, time) for partition, time in (shown or {}).items()}
+
+    def take(self, value: bytes) -> None:
+        """Apply a value from `encode_time`."""
+        kind, partition, partitions, *told = msgspec.msgpack.decode(value)
+        self.expected = max(self.expected, partitions)  # a source may not have seen added partitions yet
+        if kind != _TIME:
+            told = [UNKNOWN, UNKNOWN, True] if told[0] is None else [told[0], told[0]]
+        self._sources[partition] = TimeProgress(*told)
+
+    def progress(self) -> TimeProgress:
+        """Unknown until every source partition has reported."""
+        if not self.expected or len(self._sources) < self.expected:
+            return TimeProgress()
+        return combined_progress(self._sources.values())
+
+    def shown(self) -> dict[int, int]:
+        return {partition: each.shown for partition, each in self._sources.items()}
+
+
+class RepartitionFormat:
+    """The records of a repartition topic."""
+
+    def __init__(self, aggregator: Aggregator) -> None:
+        self._aggregator = aggregator
+        groups = len(aggregator.group)
+        kinds = [FieldType.INT, FieldType.INT, *aggregator.kinds[:groups], *aggregator.kinds[groups + 1 :]]
+        self._earlier = msgspec.msgpack.Decoder(stored_row(kinds))
+        self._row = msgspec.msgpack.Decoder(stored_row([*kinds, FieldType.INT, FieldType.INT, FieldType.INT]))
+        self._groups = groups
+
+    def encode(self, parts: pl.DataFrame) -> Iterator[tuple[bytes, bytes]]:
+        groups = self._groups
+        for row in parts.iter_rows():
+            yield key_of(row[:groups]), _encode((_PARTS, row[groups], *row[:groups], *row[groups + 1 :]))
+
+    def decode(self, values: Iterable[bytes]) -> pl.DataFrame:
+        schema, frames = self._aggregator.repartition_schema, []
+        for is_chunk, group in groupby(values, lambda value: value[0] != _ARRAY_16 and value[1] == CHUNK_TAG):
+            run = list(group)
+            frames += [decode_chunk(value, schema) for value in run] if is_chunk else [self._decode_rows(run)]
+        return pl.concat(frames) if frames else pl.DataFrame(schema=schema)
+
+    def _decode_rows(self, values: Iterable[bytes]) -> pl.DataFrame:
+        groups = self._groups
+        rows: list[tuple[Any, ...]] = []
+        for value in values:
+            if value[3 if value[0] == _ARRAY_16 else 1] == _EARLIER_PARTS:
+                _, window, *rest = self._earlier.decode(value)
+                rest += [1, -1, -1]
+            else:
+                _, window, *rest = self._row.decode(value)
+            rows.append((*rest[:groups], window, *rest[groups:]))
+        return pl.DataFrame(rows, schema=self._aggregator.repartition_schema, orient="row")
+
+
+def encode_time(partition: int, partitions: int, progress: TimeProgress) -> bytes:
+    return _encode((_TIME, partition, partitions, *progress[:3]))
+
+
+def encode_join_record(record: JoinRecord) -> bytes:
+    return _encode(record if record.headers or record.change != 1 else msgspec.structs.astuple(record)[:-2])
+
+
+def decode_join_record(value: bytes) -> JoinRecord:
+    return _carried.decode(value)

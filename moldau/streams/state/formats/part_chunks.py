@@ -1,0 +1,51 @@
+"""Many partial aggregates in one record of a table's repartition topic.
+
+    key    "chunk"    value    msgpack [5, Arrow IPC stream with the columns of `Aggregator.repartition_schema`]
+
+A record costs more than a row of a chunk, and a chunk more than a few records, so small commits still write records.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import msgspec
+import numpy as np
+import polars as pl
+
+from moldau.streams.columnar.keys import group_keys, partitions_of
+from moldau.streams.state.formats.shuffle_format import frame_from_bytes, frame_to_bytes
+
+CHUNK_KEY = b"chunk"
+ROWS_MIN = 64  # for each target partition
+CHUNK_TAG = 5
+
+_CHUNK_BYTES = 1 << 18
+_decode = msgspec.msgpack.Decoder(tuple[int, bytes]).decode
+
+
+def by_partition(parts: pl.DataFrame, group: Sequence[str], partitions: int) -> Iterator[tuple[int, pl.DataFrame]]:
+    """Slices for chunks. Partition -1 has the parts with an empty key, which are left to the producer's partitioner."""
+    keys = group_keys(parts.select(group))
+    targets = np.where((keys.bin.size() == 0).to_numpy(), -1, partitions_of(keys, partitions))
+    counts = np.bincount(targets + 1)
+    ordered = parts if counts.max() == parts.height else parts[np.argsort(targets.astype(np.int32), kind="stable")]
+    rows = max(1, _CHUNK_BYTES * parts.height // max(1, int(parts.estimated_size())))
+    for target, (end, count) in enumerate(zip(np.cumsum(counts).tolist(), counts.tolist(), strict=True), -1):
+        for start in range(end - count, end, rows):
+            yield target, ordered[start : min(start + rows, end)]
+
+
+def encode_chunk(parts: pl.DataFrame) -> bytes | None:
+    """None if a few large rows make it too large."""
+    data = frame_to_bytes(parts)
+    return msgspec.msgpack.encode((CHUNK_TAG, data)) if len(data) <= 2 * _CHUNK_BYTES else None
+
+
+def decode_chunk(value: bytes, schema: dict[str, pl.DataType]) -> pl.DataFrame:
+    """Raises msgspec.ValidationError if the columns have other types."""
+    parts = frame_from_bytes(_decode(value)[1])
+    if parts.dtypes != list(schema.values()):
+        raise msgspec.ValidationError(f"expected the columns {list(schema.values())}, got {parts.dtypes}")
+    parts.columns = list(schema)
+    return parts

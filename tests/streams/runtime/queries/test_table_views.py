@@ -1,0 +1,123 @@
+"""Queries by key, range and window, for every kind of table."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from typing import Any
+
+import msgspec
+import pytest
+
+from moldau.streams import App, Context, TestDriver, count, count_distinct, session, sliding, tumbling
+from moldau.streams.runtime.queries.interactive_queries import TableQuery
+from moldau.streams.runtime.queries.queried_tables import RowQuery, queried_tables
+from moldau.streams.runtime.queries.query_parameters import parameters_of, parse_query
+from moldau.worker.rest import RestError
+
+SECOND, DAY = timedelta(seconds=1), timedelta(days=1)
+
+
+class Bid(msgspec.Struct):
+    name: str
+    item: int
+
+
+def tally(_bid: Bid, ctx: Context[int]) -> None:
+    ctx.state = (ctx.state or 0) + 1
+
+
+@pytest.fixture(scope="module")
+def program() -> tuple[App, TestDriver]:
+    app = App("test")
+    bids = app.stream("bids", value=Bid)
+    for by in ("name", "item"):
+        groups = bids.group_by(by)
+        groups.aggregate(f"partial-{by}", n=count())
+        groups.aggregate(f"stored-{by}", n=count(), names=count_distinct("name"))
+        groups.process(f"state-{by}", tally, state=int)
+        groups.window(session(SECOND), keep=DAY).aggregate(f"sessions-{by}", n=count())
+    bids.group_by("name", "item").aggregate("pairs", n=count())
+    seconds = bids.group_by("name").window(tumbling(SECOND), keep=DAY)
+    seconds.aggregate("seconds", n=count())
+    seconds.aggregate("stored-seconds", n=count_distinct("item"))
+    bids.group_by("name").window(sliding(SECOND), keep=DAY).aggregate("sliding", n=count())
+    app.table("people", value=Bid, name="people")
+    driver = TestDriver(app, partitions=2)
+    for time in (0, 5000):
+        for name, item in (("c", 10), ("a", 2), ("d", 100), ("b", 9)):
+            driver.put("bids", Bid(name, item), key=name, at=time, partition=0)
+            driver.put("people", Bid(name, item), key=name, at=time)
+    driver.run()
+    driver.advance(timedelta(minutes=1))
+    return app, driver
+
+
+def keys(rows: list[dict[str, Any]]) -> list[Any]:
+    return list(dict.fromkeys(next(iter(row.values())) for row in rows))
+
+
+@pytest.mark.parametrize("kind", ["partial", "stored", "state", "sessions"])
+def test_a_range_is_in_the_order_of_the_keys(program: tuple[App, TestDriver], kind: str) -> None:
+    names, items = (program[0].view(f"{kind}-{by}", whole=True) for by in ("name", "item"))
+    assert keys(names.rows(start="b", stop="d")) == ["b", "c"]
+    assert keys(names.rows(first=1)) == ["a"]
+    assert keys(items.rows(start=9, stop=100)) == [9, 10]
+    assert keys(items.rows(start=3, first=1)) == [9]
+    assert keys([items.get(10)]) == [10]
+    assert items.get(11) is None
+
+
+def test_other_ranges(program: tuple[App, TestDriver]) -> None:
+    app, _ = program
+    assert keys(app.view("people").rows(start="b", stop="d", by="item")) == ["c", "b"]
+    assert keys(app.view("partial-item").rows(start=3, stop=100, by="item")) == [10, 9]
+    assert keys(app.view("pairs").rows(start="b", stop=("c", 11))) == ["b", "c"]
+    assert app.view("state-name").get("a") == {"_key": "a", "state": 2}
+
+
+@pytest.mark.parametrize("name", ["seconds", "stored-seconds", "sessions-name"])
+def test_a_range_of_windows(program: tuple[App, TestDriver], name: str) -> None:
+    view = program[0].view(name, whole=True)
+    assert [row["window_start"] for row in view.history("a")] == [0, 5000]
+    assert [row["window_start"] for row in view.history("a", since=1000)] == [5000]
+    assert [row["window_start"] for row in view.rows(until=5000)] == [0] * 4
+    assert (view.get("a")["window_start"], view.get("a", window=0)["window_start"]) == (5000, 0)
+    rows = TableQuery(program[1]._engine, name, None).rows({"since": "0", "start": "d"})["rows"]
+    assert [(row["name"], row["window_start"]) for row in rows] == [("d", 0), ("d", 5000)]
+
+
+def test_sliding_windows(program: tuple[App, TestDriver]) -> None:
+    assert [row["window_end"] for row in program[0].view("sliding").history("a", since=1)] == [5000]
+
+
+def test_another_process_reads_the_same_query(program: tuple[App, TestDriver]) -> None:
+    table = queried_tables(program[0].plan())["pairs"]
+    query = RowQuery(("ü&", 1), ("a",), ("b", 2), None, 0, 5, "n", 3, ascending=True)
+    assert parse_query(parameters_of(query, table), table) == query
+
+
+@pytest.mark.parametrize(
+    ("name", "given", "said"),
+    [
+        ("pairs", {"since": "0"}, "has no windows"),
+        ("pairs", {"start": '["a",1,2]'}, "is not a valid key"),
+        ("seconds", {"since": "0", "window": "0"}, "either window, or since and until"),
+        ("seconds", {"until": "now"}, "until must be a time in ms"),
+        ("sessions-name", {"window": "closed"}, "use since and until"),
+    ],
+)
+def test_queries_that_do_not_fit(program: tuple[App, TestDriver], name: str, given: dict[str, str], said: str) -> None:
+    with pytest.raises(RestError, match=said):
+        TableQuery(program[1]._engine, name, None).rows(given)
+
+
+def test_uncommitted_state_is_not_shown() -> None:
+    app = App("test")
+    groups = app.stream("bids", value=Bid).group_by("name")
+    groups.process("state", tally, state=int)
+    groups.window(session(SECOND)).aggregate("visits", n=count())
+    driver = TestDriver(app, partitions=1)
+    driver.send("bids", Bid("a", 1), at=0)
+    for task in driver._engine.operators.values():
+        task.store.delete_range(b"")
+    assert (app.view("state").get("a")["state"], app.view("visits").get("a")["n"]) == (1, 1)
