@@ -1,1 +1,0 @@
-"""moldau/cli/platform/templates"""
