@@ -574,11 +574,12 @@ class WorkerSession:
         if not self._in_transaction:
             self._producer.begin_transaction()
             self._in_transaction = True
+        # Also of the paused partitions, whose tasks still write: the offsets fence this member, and delay the next one.
         positions = [
             TopicPartition(
                 topic, partition, position, metadata=self._ids.metadata(topic, self._engine.times(topic, partition))
             )
-            for (topic, partition), position in reached.items()
+            for (topic, partition), position in (self._waiting | reached).items()
             if (topic, partition) in self._open
         ]
         self._add_offsets(positions)
@@ -648,7 +649,7 @@ class WorkerSession:
 
     def _assign(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
         (consumer.incremental_assign if self._is_cooperative else consumer.assign)(partitions)
-        self._joined_as = self.member
+        joined_before, self._joined_as = self._joined_as, self.member
         self._identity.joined(self._joined_as)
         consumer.pause(partitions)  # the bulk reader fetches them
         assigned = [(each.topic, each.partition) for each in partitions]
@@ -660,7 +661,8 @@ class WorkerSession:
             return
         self._assigned, self._is_revoked = assigned, False
         # Now, not later: the next assignment may return a partition after another member has advanced it.
-        self._release(self._open.difference(self._assigned))
+        # A member that expired after it had revoked its partitions is not told that it lost them, but has a new id.
+        self._release(self._open.difference(assigned if self._joined_as == joined_before else ()))
 
     def _revoke(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
         if self._owns_partitions:

@@ -15,6 +15,7 @@ from confluent_kafka import Producer
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.streams import App, count
+from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.errors import KeysMoved
 from moldau.streams.runtime import worker
 from moldau.streams.runtime.worker import StreamWorker, WorkerSession
@@ -91,9 +92,8 @@ def test_tasks_that_stay_continue_even_if_a_commit_meets_a_new_generation(
             assert session is not None
             stale = [] if strategy == "range" else [session._consumer.consumer_group_metadata()]
             with running(connection) as second:
-                until(lambda: len(second.tasks) == 4)
+                until(lambda: len(first.tasks) == len(second.tasks) == 4)
                 kept = first.tasks
-                assert len(kept) == 4
 
                 def send_offsets(positions: Any) -> None:
                     if stale:
@@ -109,6 +109,49 @@ def test_tasks_that_stay_continue_even_if_a_commit_meets_a_new_generation(
             assert (stale, first.failures, second.failures) == ([], [], [])
             assert first.worker.session is session
             assert all(first.tasks[place] is before[place] for place in kept)
+
+
+@pytest.mark.slow
+def test_a_member_that_expired_during_a_rebalance_keeps_no_task(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    revoke = WorkerSession._revoke
+
+    def revoke_and_expire(session: WorkerSession, *arguments: Any) -> None:
+        revoke(session, *arguments)
+        session._joined_as = "expired"
+
+    monkeypatch.setattr(WorkerSession, "_revoke", revoke_and_expire)
+    with InProcessBroker(tmp_path) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        connection = Connection.build(address, "")
+        make_topic(address, "words", 2)
+        with running(connection) as first:
+            until(lambda: len(first.tasks) == 4)
+            before = first.tasks
+            with running(connection) as second:
+                until(lambda: len(first.tasks) == len(second.tasks) == 2)
+                assert not any(task is before[place] for place, task in first.tasks.items())
+
+
+@pytest.mark.slow
+def test_a_commit_has_the_offsets_of_paused_partitions(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    sent: list[set[str]] = []
+    send_offsets = WorkerSession._send_offsets
+
+    def observed(session: WorkerSession, positions: Any) -> None:
+        sent.append({each.topic for each in positions})
+        send_offsets(session, positions)
+
+    monkeypatch.setattr(WorkerSession, "_send_offsets", observed)
+    monkeypatch.setattr(StreamEngine, "_has_backlog", lambda _, place: place[0] != "words")
+    with InProcessBroker(tmp_path) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        make_topic(address, "words", 1)
+        produce(address)
+        with running(Connection.build(address, "")):
+            until(lambda: sent)
+    assert sent[0] == {"words", "test-counts-repartition"}
 
 
 @pytest.mark.slow
