@@ -20,7 +20,7 @@ from moldau.client.pipeline.parts import PartClient, PartRejected, PartUnreachab
 from moldau.client.pipeline.reports import ProgramReport, TableReport
 from moldau.console.errors import PageError
 from moldau.console.page import PageContext
-from moldau.console.records.masking import TopicMask, mask_fields
+from moldau.console.records.masking import FieldMask, TopicMask, mask_fields
 from moldau.console.rendering.filters import NONE, moment, number
 from moldau.console.services import TIMEOUT_S
 
@@ -130,14 +130,18 @@ def _masked(row: dict[str, Any], table: TableReport, masks: Sequence[TopicMask])
         for rule in mask.value:
             row = dict.fromkeys(row, rule.text) if rule.whole else mask_fields(row, rule.fields, rule.text)
             for column in row.keys() & table.fields.keys():
-                if any(
-                    mask_fields({field: None}, rule.fields, rule.text)[field] is not None
-                    for field in table.fields[column]
-                ):
+                if any(_touches(rule, field) for field in table.fields[column]):
                     row[column] = rule.text
             if "value" in row:  # the result of a reduce is a whole value
                 row["value"] = mask_fields(row["value"], rule.fields, rule.text)
     return row
+
+
+def _touches(rule: FieldMask, field: str) -> bool:
+    """Whether the rule hides the field, a part of it, or an object that contains it."""
+    steps = tuple(field.split("."))
+    is_nested = any(path[: len(steps)] == steps[: len(path)] for path in rule.fields)
+    return is_nested or mask_fields({field: None}, rule.fields, rule.text)[field] is not None
 
 
 def _cell(value: Any, is_time: bool, is_key: bool) -> TableCell:

@@ -32,6 +32,7 @@ from moldau.streams.dsl.topology import (
     Step,
 )
 from moldau.streams.dsl.values.expressions import fields_of
+from moldau.streams.dsl.values.field_types import TYPE_MARK
 from moldau.streams.runtime.process_pool import ProcessPool
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.access import any_user, require_group
@@ -177,5 +178,8 @@ def _table(plan: ExecutionPlan, table: TablePlan) -> TableReport:
         list(group.kinds),
         times,
         None if group.window is None else group.fixed_window.size_ms,
-        {name: sorted(set(fields_of(expr))) for name, expr in {**group.by, **computed}.items()},
+        {
+            name: sorted({field.rsplit(TYPE_MARK, 1)[0] for field in fields_of(expr)})  # as masking rules name them
+            for name, expr in {**group.by, **computed}.items()
+        },
     )

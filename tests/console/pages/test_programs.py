@@ -10,12 +10,15 @@ from typing import NamedTuple
 import pytest
 from playwright.sync_api import expect
 
+from moldau import streams
 from moldau.client.pipeline.parts import PartAddress
-from moldau.client.pipeline.reports import TopologyStep
+from moldau.client.pipeline.reports import TableReport, TopologyStep
+from moldau.console.monitoring.program_tables import _masked
 from moldau.console.pages.programs import StepChain, chains
 from moldau.console.records import masking
 from moldau.console.site import ConsoleOptions
 from moldau.eventstore import Store
+from moldau.streams.runtime.status import _table
 from tests.support.apps.accounts import EVENTS, Deposited
 from tests.support.apps.shop_processes import HOSTILE, START_MS, ShopProcess, fill_shop
 from tests.support.clients.group_members import wait_until
@@ -59,7 +62,7 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
         with sales.running(), deposits.running() as failing, Web({"here": team.admin}, found.options()) as web:
             assert failing.wait(100) == 1
             log_in(web, "alice", "secret")
-            wait_until("the rows", lambda: "Brno" in web.get(BY_CITY).text and "ann@" in web.get(BY_CUSTOMER).text)
+            wait_until("the rows", lambda: HOSTILE in web.get(BY_CITY).text and "ann@" in web.get(BY_CUSTOMER).text)
             wait_until("the join", lambda: "unmatched" in web.get("/programs/show?program=sales").text)
             yield found
 
@@ -83,6 +86,21 @@ def test_a_topology_is_split_into_chains_where_it_branches() -> None:
         StepChain([read, kept], [StepChain([one], []), StepChain([other], [])]),
         StepChain([second], []),
     ]
+
+
+def test_a_column_that_is_computed_from_a_partly_masked_field_is_masked() -> None:
+    rule = masking.FieldMask(fields=(("address", "street"),))
+    table = TableReport(fields={"home": ["address"], "total": ["amount"]})
+    row = _masked({"home": {"street": "Main"}, "total": 3}, table, [masking.TopicMask(value=[rule])])
+    assert row == {"home": masking.HIDDEN, "total": 3}
+
+
+def test_a_field_with_a_declared_type_is_reported_by_its_name() -> None:
+    app = streams.App("pay")
+    by_id = app.stream("staff").group_by("id")
+    by_id.aggregate("top", most=streams.max(streams.col("salary", int)))
+    plan = app.plan()
+    assert _table(plan, plan.tables["top"]).fields == {"id": ["id"], "most": ["salary"]}
 
 
 def test_a_cluster_without_programs(web: Web) -> None:
