@@ -33,7 +33,8 @@ def test_lines_move_on_a_quiet_machine_and_all_are_counted(tmp_path: Path) -> No
     data, log = tmp_path / "data", tmp_path / "odd.log"
     log.write_bytes(ODD_LINES)
     files = f"--set=connectors.log-files.file={tmp_path}/missing,{log},{data}/logs"
-    with running([*COMMAND, "300", *PORTS, files], ROOT, data, {"PLATFORM_DATA": str(data)}) as addresses:
+    drain = "--set=up.drain.timeout.ms=60000"  # the counts below need a complete drain
+    with running([*COMMAND, "300", *PORTS, files, drain], ROOT, data, {"PLATFORM_DATA": str(data)}) as addresses:
         wait_until_records_move(addresses, NODES)
         with urlopen(addresses["console"], timeout=60) as page:
             assert b"log-counts" in page.read()

@@ -200,8 +200,10 @@ def test_the_record_that_stops_a_program_is_reported_until_it_is_passed(connecti
         node = node_when(monitor, NodeKind.PROGRAM, "strict", lambda _: True)
         assert (node.state, node.errors[0].record) == (NodeState.FAILED, RecordPosition("numbers", 0, 1))
         with strict.running(SHOP_IS_FIXED="1"):
-            node = node_when(monitor, NodeKind.PROGRAM, "strict", lambda node: node.state is not NodeState.FAILED)
-    assert (node.records, [error.fatal for error in node.errors]) == (3, [False])
+            # One report can have the counters from before a commit and the state from after it.
+            node = node_when(monitor, NodeKind.PROGRAM, "strict", lambda node: node.records == 3)
+    assert node.state is not NodeState.FAILED
+    assert [error.fatal for error in node.errors] == [False]
     assert list(Path(strict.status_dir).iterdir()) == []
 
 
@@ -224,7 +226,7 @@ def test_the_event_that_stops_a_projection_is_reported_until_it_is_passed(
         assert (node.state, node.lag, node.errors[0].record) == (NodeState.FAILED, 3, record)
         assert "ValueError: a deposit of -1" in node.errors[0].message
         with deposits.running(SHOP_IS_FIXED="1"):
-            node = node_when(monitor, NodeKind.PROJECTION, "deposits", lambda node: not node.errors)
+            node = node_when(monitor, NodeKind.PROJECTION, "deposits", lambda node: node.records and not node.errors)
             with urlopen(f"{deposits.url}/metrics", timeout=30) as response:
                 metrics = response.read().decode()
     assert (node.state, node.lag, node.records) == (NodeState.RUNNING, 0, 3)

@@ -67,13 +67,13 @@ def test_no_response_has_a_secret(
         client.validate(config),
         caplog.text,
     ]
-    for provided in ("S-provided", "S-", "0098765"):
+    for provided in ("S-provided", "S-", "00314159265"):  # too long to occur in a timestamp by chance
         monkeypatch.setenv("SIZE", provided)
         said.append(client.validate({**config, "size": "${env:SIZE}"}))
         with pytest.raises(ConnectRejected, match=r"size: Invalid value \[hidden\]: ") as rejected:
             client.change("out", {**config, "size": "${env:SIZE}"})
         said.append(str(rejected.value))
-    assert [each for each in map(str, said) if "S-" in each or "98765" in each] == []
+    assert [each for each in map(str, said) if "S-" in each or "314159265" in each] == []
     found = client.connector("out")
     assert "https://u:[hidden]@service rejected '[hidden]', [hidden] and [hidden]" in found.tasks[0].trace
     assert (found.config["pin"], found.config["note"]) == ("[hidden]", "${env:NOTE}")

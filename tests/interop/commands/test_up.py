@@ -113,8 +113,10 @@ def test_once_fails_with_the_error_of_its_stage(tmp_path):
 
 
 def test_ctrl_c_stops_the_sources_and_drains_the_rest(tmp_path):
-    slow = PROGRAM.replace('.to("errors")', '.filter(lambda _: not time.sleep(0.002)).to("errors")')
-    project = Project(tmp_path, f'{BROKER}[up]\n"drain.timeout.ms" = 80000\n{PIPELINE}', jobs=f"import time\n{slow}")
+    # Until the file exists, the program is too slow to finish before the sink has started.
+    sleep = 'time.sleep(0.002 if os.path.exists("faster") else 0.05)'
+    slow = "import os, time\n" + PROGRAM.replace('.to("errors")', f'.filter(lambda _: not {sleep}).to("errors")')
+    project = Project(tmp_path, f'{BROKER}[up]\n"drain.timeout.ms" = 80000\n{PIPELINE}', jobs=slow)
     project.append(1500)  # read in one transaction
     with project.cleaned_up():
         project.start()
@@ -124,6 +126,7 @@ def test_ctrl_c_stops_the_sources_and_drains_the_rest(tmp_path):
         os.kill(project.pid_of("streams.errors"), signal.SIGSTOP)
         assert f"as process {project.process.pid}" in second.communicate()[1].decode()
         assert len(project.stored()) < 1500
+        (tmp_path / "faster").touch()
         os.kill(project.pid_of("streams.errors"), signal.SIGCONT)
         assert project.stop() == 0, project.output
     assert project.stored() == list(range(1500))
