@@ -23,6 +23,9 @@ def pending_nodes(before: PipelineGraph, now: PipelineGraph, own: Collection[str
     }
     while more := {edge.target for edge in now.edges if edge.source in fed} - fed:
         fed |= more
-    return [
-        node for node in now.nodes if node.id in own and node.id not in fed and node.state in _CONSUMING and node.lag
-    ]
+    return [node for node in now.nodes if node.id in own and node.id not in fed and _is_behind(node)]
+
+
+def _is_behind(node: PipelineNode) -> bool:
+    """A process that is too busy to respond has an unknown lag."""
+    return node.state is NodeState.UNREACHABLE or (node.state in _CONSUMING and bool(node.lag))

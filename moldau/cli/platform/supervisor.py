@@ -96,7 +96,7 @@ class PlatformSupervisor:
         `kept` are the running parts that the new ones will join.
         """
         processes = [self._spawn(spec) for spec in specs]
-        checks = asyncio.gather(*(each.check() for each in processes))
+        checks = asyncio.gather(*(each.check(self.platform.file.config.start_timeout_ms / 1000) for each in processes))
         if self.platform.file.resources.items:
             await asyncio.to_thread(import_module, "moldau.cli.platform.resources")  # while there is nothing to do
         results = list(zip((each.spec for each in processes), await checks, strict=True))

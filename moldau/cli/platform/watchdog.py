@@ -7,7 +7,6 @@ import os
 
 from moldau.cli.common.errors import CliError
 from moldau.cli.platform.parts.messages import PartKind
-from moldau.cli.platform.parts.supervised_part import PartState
 from moldau.cli.platform.supervisor import PlatformSupervisor
 
 _POLL_S = 0.5
@@ -30,7 +29,7 @@ def _check_data(supervisor: PlatformSupervisor) -> None:
     for part in supervisor.of_kind(PartKind.BROKER):
         directories = part.checked.data_dirs
         # With several directories, the broker survives the loss of one.
-        if part.state is PartState.RUNNING and directories and all(map(_is_deleted, directories)):
+        if part.was_ready.is_set() and directories and all(map(_is_deleted, directories)):
             raise CliError(
                 f"the broker's data in {', '.join(directories)} was deleted or moved while it was running",
                 hint="the platform has stopped, because new records would be lost; `moldau up` starts it again",

@@ -328,6 +328,8 @@ class WorkerSession:
         self._tracer = tracer
         self._span: Span | None = None  # covers the work of the next commit
         self.committed: dict[Partition, int] = {}  # the offsets of the last commit
+        self._committed_ms = 0  # when the last transaction was committed
+        self._stored_offsets: dict[Partition, int] = {}  # the group's offsets, as this session has found or left them
         self.once = False  # end when nothing is left to do
         self.ends_itself = True
         self.activity = WorkerActivity(time.monotonic())
@@ -468,6 +470,7 @@ class WorkerSession:
                 if self._owns_partitions and (time.monotonic() >= due or self._is_full()):
                     is_busy = self._commit() or self._waiting or self._parts or self._reader.drained() < self._open
                     is_busy = is_busy or engine.has_more_work or self._barrier.positions
+                    is_busy = is_busy or (self.once and not self._has_read_own_writes())
                     self._pause(engine.backlogged())
                     committed()
                     self._adopt_timeout()
@@ -484,6 +487,12 @@ class WorkerSession:
             clean = True
         finally:
             self._end(clean=clean)
+
+    def _has_read_own_writes(self) -> bool:
+        """Whether a fetch after the last commit found each internal topic read to its end. A broker may stall."""
+        internal = set(self._engine.plan.internal_topics)
+        places = (place for place in self._reader.positions if place[0] in internal)
+        return all(self._reader.empty_at_ms.get(place, -1) >= self._committed_ms for place in places)
 
     def _is_full(self) -> bool:
         """Whether to commit early, because the changes of a transaction cannot spill."""
@@ -584,6 +593,8 @@ class WorkerSession:
         ]
         self._add_offsets(positions)
         self._producer.commit_transaction(_REQUEST_TIMEOUT_S)
+        self._committed_ms = time.time_ns() // 1_000_000
+        self._stored_offsets |= {(each.topic, each.partition): each.offset for each in positions}
         self._writes = []
         self._engine.committed()
         self._timeout.committed()
@@ -710,6 +721,8 @@ class WorkerSession:
     def _begin(self) -> None:
         """Initialize newly assigned partitions. Those that this process had already continue with their state."""
         new, self._assigned = sorted(set(self._assigned or ()) - self._open), None
+        if self._open and not self._owns_partitions and not self._is_cooperative:
+            self._check_kept()
         if not new:
             self._owns_partitions = True
             return
@@ -740,6 +753,12 @@ class WorkerSession:
         self._owns_partitions = True
         logger.info("assigned %d partitions of %d topics", len(self._open), len({topic for topic, _ in self._open}))
 
+    def _check_kept(self) -> None:
+        """A member can miss a whole generation, in which another one has advanced the partitions that it kept."""
+        for each in self._consumer.committed([TopicPartition(*place) for place in self._open], _REQUEST_TIMEOUT_S):
+            if each.offset != self._stored_offsets[each.topic, each.partition]:
+                raise KafkaError(ErrorCode.ILLEGAL_GENERATION, f"another member has read {each.topic} meanwhile")
+
     def _check_keyed_topics(self) -> None:
         """Raises KeysMoved, also if this process has only new partitions, which have no committed offsets."""
         if firsts := [TopicPartition(topic, 0) for topic in self._ids.keyed]:
@@ -758,6 +777,7 @@ class WorkerSession:
             self._waiting[place] = first[place] if offset == OFFSET_INVALID else offset
             if self._engine.is_replayed(place[0]):
                 self._waiting[place] = state[place].end
+            self._stored_offsets[place] = offset
             self._open.add(place)
 
     def _poll_while_restoring(self) -> None:

@@ -47,6 +47,7 @@ def test_a_drain_waits_only_for_own_parts_that_can_catch_up():
 
     assert pending(chain(10, 1), chain(10, 2)) == ["filter", "database"]
     assert pending(chain(10, 1), chain(10, 1, NodeState.FAILED)) == ["database"]
+    assert pending(chain(10, 1), chain(10, 1, NodeState.UNREACHABLE)) == ["filter", "database"]
     assert pending(chain(10, 1), chain(11, 1)) == [], "another producer keeps writing"
 
 

@@ -112,14 +112,18 @@ def test_tasks_that_stay_continue_even_if_a_commit_meets_a_new_generation(
 
 
 @pytest.mark.slow
-def test_a_member_that_expired_during_a_rebalance_keeps_no_task(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("missed", ["its expiry", "a generation"])
+def test_a_member_that_missed_something_during_a_rebalance_keeps_no_task(
+    missed: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     revoke = WorkerSession._revoke
 
     def revoke_and_expire(session: WorkerSession, *arguments: Any) -> None:
         revoke(session, *arguments)
-        session._joined_as = "expired"
+        if missed == "its expiry":
+            session._joined_as = "expired"
+        else:  # as if another member had committed meanwhile
+            session._stored_offsets = dict.fromkeys(session._stored_offsets, 1 << 40)
 
     monkeypatch.setattr(WorkerSession, "_revoke", revoke_and_expire)
     with InProcessBroker(tmp_path) as broker:
@@ -131,7 +135,8 @@ def test_a_member_that_expired_during_a_rebalance_keeps_no_task(
             before = first.tasks
             with running(connection) as second:
                 until(lambda: len(first.tasks) == len(second.tasks) == 2)
-                assert not any(task is before[place] for place, task in first.tasks.items())
+                # With a new session, the old engine is visible for a moment.
+                until(lambda: (tasks := first.tasks) and not any(task is before[at] for at, task in tasks.items()))
 
 
 @pytest.mark.slow

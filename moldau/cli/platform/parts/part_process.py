@@ -76,10 +76,14 @@ class PartProcess:
     def pid(self) -> int:
         return self._process.pid
 
-    async def check(self) -> CheckResult:
+    async def check(self, timeout_s: float) -> CheckResult:
         """Send the spec and wait for the result. A process that ends meanwhile has that as its problem."""
         await self._send(self.spec)
-        await self.until(lambda: self.checked is not None)
+        try:
+            await asyncio.wait_for(self.until(lambda: self.checked is not None), timeout_s)
+        except TimeoutError:
+            await self.kill()
+            return CheckResult(problems=[f"{self.spec.name}: its code was not imported within start.timeout.ms"])
         return self.checked or CheckResult(problems=[f"{self.spec.name}: {self.describe_exit()}"])
 
     async def start(self, request: StartRequest) -> None:

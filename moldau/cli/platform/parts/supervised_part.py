@@ -76,13 +76,17 @@ class SupervisedPart:
         return (self.process.exit_code or 1) if self.error else 0
 
     async def stop(self) -> bool:
-        """Returns False if it had to be killed."""
+        """Returns False if it had to be killed, or if it is the broker and failed."""
         if self._keeper is not None:
             self._keeper.cancel()
         self.state = PartState.STOPPING
+        was_running = self.process.exit_code is None
         is_orderly = await self.process.stop(self._config.stop_timeout_ms / 1000)
         if not is_orderly:
             self._note(f"{self.spec.name} did not stop within stop.timeout.ms and was killed")
+        elif was_running and self.spec.kind is PartKind.BROKER and (self.process.exit_code or 0) > 0:
+            is_orderly = False  # it could not flush its logs
+            self._note(f"{self.spec.name} did not stop cleanly: {self.process.describe_exit()}")
         self.state = PartState.STOPPED
         return is_orderly
 
@@ -138,7 +142,7 @@ class SupervisedPart:
         except OSError as error:
             self.error = f"cannot start a process: {error.strerror}"
             return False
-        problems = (await self.process.check()).problems
+        problems = (await self.process.check(self._config.start_timeout_ms / 1000)).problems
         if problems:
             self.error = problems[0]
         return not problems
