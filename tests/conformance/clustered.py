@@ -8,7 +8,6 @@ from __future__ import annotations
 import socket
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
-from zlib import crc32
 
 from moldau.core.protocol.messages.alter_partition import (
     AlteredPartition,
@@ -107,7 +106,8 @@ class ClusterAsk(Ask):
         self.place = place
         super().__init__(Broker(first.host, first.port, place.begun_ms), scenario_name)
         self._wires: dict[tuple[int, bool], Wire] = {}
-        self._strangers = 1000 + 10 * (crc32(scenario_name.encode()) % 900)
+        # Scenarios run at the same time, so each has broker ids of its own.
+        self._strangers = 1000 + 10 * sorted({*CLUSTER_SCENARIOS, scenario_name}).index(scenario_name)
 
     def node(self, id: int, *, controller: bool = False) -> Wire:
         """A connection to a node, which is kept."""
