@@ -8,6 +8,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
+from zlib import crc32
 
 from moldau.core.protocol.messages.alter_partition import (
     AlteredPartition,
@@ -98,6 +99,13 @@ class Place(NamedTuple):
     begun_ms: int
 
 
+def _first_broker_id(scenario: str) -> int:
+    """Scenarios run at the same time, so each needs ids of its own. They are stable for deviations.json."""
+    slots = {name: crc32(name.encode()) % 900 for name in (*CLUSTER_SCENARIOS, scenario)}
+    earlier = sum(slot == slots[scenario] and name < scenario for name, slot in slots.items())
+    return 1000 + 10 * slots[scenario] + 9000 * earlier
+
+
 class ClusterAsk(Ask):
     """Asks a cluster on behalf of one scenario; node 1, unless another is named."""
 
@@ -106,8 +114,7 @@ class ClusterAsk(Ask):
         self.place = place
         super().__init__(Broker(first.host, first.port, place.begun_ms), scenario_name)
         self._wires: dict[tuple[int, bool], Wire] = {}
-        # Scenarios run at the same time, so each has broker ids of its own.
-        self._strangers = 1000 + 10 * sorted({*CLUSTER_SCENARIOS, scenario_name}).index(scenario_name)
+        self._strangers = _first_broker_id(scenario_name)
 
     def node(self, id: int, *, controller: bool = False) -> Wire:
         """A connection to a node, which is kept."""
