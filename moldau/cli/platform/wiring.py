@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from moldau.cli.platform.parts.messages import PartKind, PartSpec
+from moldau.cli.platform.parts.messages import PartKind, PartSpec, split_list
 from moldau.cli.platform.platform_file import InvalidPlatform, PartSection, PlatformFile
 from moldau.cli.platform.ports import LOOPBACK, PortReservations, PortUnavailable, join_address, reachable_host
 from moldau.cli.platform.state_dir import STATUS
@@ -115,12 +115,12 @@ class _Wiring:
             for index, text in enumerate(given.split(","))
         ]
         found = [each._replace(scheme=each.scheme.upper() or "PLAINTEXT") for each in found]
-        controllers = _split(settings.get("controller.listener.names", "").upper())
+        controllers = split_list(settings.get("controller.listener.names", "").upper())
         first = next((each for each in found if each.scheme not in controllers), found[0])
         own = join_address(reachable_host(first.host), first.port)
         self._bootstrap = self._client.pop("bootstrap.servers", own)
         protocols = dict(
-            each.partition(":")[::2] for each in _split(settings.get("listener.security.protocol.map", ""))
+            each.partition(":")[::2] for each in split_list(settings.get("listener.security.protocol.map", ""))
         )
         protocol = protocols.get(first.scheme, first.scheme)
         if protocol in _PROTOCOLS[1:]:
@@ -138,7 +138,7 @@ class _Wiring:
         from moldau.core.server.config.sources import read_file
 
         try:
-            return {key: text for path in _split(values["config"]) for key, text in read_file(path).items()}
+            return {key: text for path in split_list(values["config"]) for key, text in read_file(path).items()}
         except ConfigError as error:
             raise InvalidPlatform(self._file.name, "broker.config", str(error)) from None
 
@@ -155,7 +155,7 @@ class _Wiring:
             raise InvalidPlatform(self._file.name, key, "https needs the key certificate, a PEM file")
         is_tls = "certificate" in values
         # A certificate is issued for a name, and `name` is the one under which clients know this listener.
-        name = next(iter(_split(values.get("name", ""))), "") if is_tls else ""
+        name = next(iter(split_list(values.get("name", ""))), "") if is_tls else ""
         url = f"{'https' if is_tls else 'http'}://{join_address(name or reachable_host(host), port)}"
         return join_address(host, port), url
 
@@ -195,7 +195,3 @@ def _console_flags(specs: Mapping[str, PartSpec]) -> dict[str, list[str]]:
         "program": named(PartKind.STREAMS),
         "projection": named(PartKind.PROJECTIONS),
     }
-
-
-def _split(text: str) -> list[str]:
-    return [each.strip() for each in text.split(",") if each.strip()]

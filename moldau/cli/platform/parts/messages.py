@@ -72,3 +72,8 @@ class StartRequest(msgspec.Struct, frozen=True):
 
 def encode(message: msgspec.Struct) -> bytes:
     return msgspec.json.encode(message) + b"\n"
+
+
+def split_list(text: str) -> list[str]:
+    """The items of a list in `PartSpec.values`, where it is separated by commas."""
+    return [each.strip() for each in text.split(",") if each.strip()]

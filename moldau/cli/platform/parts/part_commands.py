@@ -22,7 +22,7 @@ import msgspec
 
 from moldau.cli import main as command_line
 from moldau.cli.common.errors import describe_error
-from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest
+from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest, split_list
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.extras import install_command
 from moldau.worker.user_code import describe_user_error
@@ -79,7 +79,7 @@ def _broker(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     from moldau.core.server.process import runner
 
     values = dict(spec.values)
-    files = _split(values.pop("config", ""))
+    files = split_list(values.pop("config", ""))
     brokers = values.pop("brokers", "1")
     if not brokers.isdecimal() or int(brokers) < 1:
         raise _SectionProblems(f"broker.brokers: {brokers} is not a positive integer")
@@ -107,7 +107,7 @@ def _broker(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     found = CheckResult(
         files=[os.path.abspath(each) for each in files],
         brokers=int(brokers) if is_alone else 0,
-        data_dirs=[os.path.abspath(each) for each in _split(settings.values["log.dirs"])],
+        data_dirs=[os.path.abspath(each) for each in split_list(settings.values["log.dirs"])],
     )
     return found, lambda _: command_line.run([], serve)
 
@@ -283,7 +283,7 @@ def _flags(
     settings = {}
     for key, text in spec.values.items():
         if key in keys:
-            given[key] = _split(text) if options[key].multiple else [text]
+            given[key] = split_list(text) if options[key].multiple else [text]
         elif key not in taken and ("." in key or free_keys):
             settings[key] = text
         elif key not in taken:
@@ -331,7 +331,3 @@ def _check_client_settings(spec: PartSpec, settings: Mapping[str, str]) -> None:
 def _require(extra: str, package: str) -> None:
     if find_spec(package) is None:
         raise ConfigError(f"the package {package} is not installed: {install_command(extra)}")
-
-
-def _split(text: str) -> list[str]:
-    return [each.strip() for each in text.split(",") if each.strip()]

@@ -24,7 +24,6 @@ from moldau.streams.dsl.values.field_types import (
 COMPARISONS = ("==", "!=", "<", "<=", ">", ">=")
 ARITHMETIC = ("+", "-", "*", "/", "//", "%")
 DATE_PARTS = ("year", "month", "day", "weekday")
-TIME_PARTS = ("hour", "minute", "second")
 EXACT_FLOAT_MAX = 1 << 53
 
 _PLACES_MAX = 28  # leaves ten digits before the point
