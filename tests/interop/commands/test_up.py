@@ -89,6 +89,14 @@ def test_every_mistake_is_reported_and_nothing_starts(tmp_path):
     assert project.processes() == {}
 
 
+def test_a_module_whose_import_blocks_is_reported(tmp_path):
+    platform = 'bootstrap = "127.0.0.1:1"\n[up]\n"start.timeout.ms" = 200\n[streams.stuck]\napp = "stuck:app"'
+    project = Project(tmp_path, platform, stuck="import time\ntime.sleep(1000)")
+    assert project.run() == 2
+    assert "streams.stuck: its code was not imported within start.timeout.ms" in project.output
+    assert project.processes() == {}
+
+
 def test_once_runs_all_stages_in_the_order_of_the_flow(tmp_path):
     # The last program is the first in the file, and reads a topic that it writes itself.
     relay = PROGRAM.replace('App("errors")', 'App("relay")').replace('"logs"', '"found"').replace('"errors"', '"again"')

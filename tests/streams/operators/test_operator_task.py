@@ -95,6 +95,24 @@ def test_the_watermark_of_all_inputs_passes_through_to_a_window_across_restarts(
     assert driver.dropped["null-key"] == 6
 
 
+@pytest.mark.parametrize(("ahead", "behind"), [("a", "b"), ("b", "a")])
+def test_the_watermark_waits_for_the_slowest_input(ahead, behind):
+    app = App("app")
+    held(app).to("out")
+    driver = TestDriver(app, partitions=3)
+
+    def advance(topic, at):
+        for partition in range(3):
+            driver.put(topic, Event(None, at), partition=partition)
+        driver.run()
+        return [each.json()["at"] for each in driver.read("out")]
+
+    driver.send(ahead, Event(1, 50))
+    assert advance(behind, 10) == []
+    assert advance(ahead, 100) == []
+    assert advance(behind, 100) == [50]
+
+
 def test_large_batches_are_split_into_records_that_a_broker_accepts():
     app = App("app")
     held(app).to("out")
