@@ -90,7 +90,7 @@ system_packages() {
     missing=
     for pair in cc:gcc ip:iproute2 kcat:kcat java:openjdk-17-jre-headless javac:openjdk-17-jdk-headless mvn:maven \
         strace:strace logrotate:logrotate pgbouncer:pgbouncer chromium:chromium promtool:prometheus \
-        amtool:prometheus-alertmanager; do
+        amtool:prometheus-alertmanager mariadb-install-db:mariadb-server-core my_print_defaults:mariadb-client-core; do
         command -v "${pair%%:*}" >/dev/null 2>&1 || missing="$missing ${pair##*:}"
     done
     # Debian keeps the server's programs off the PATH.

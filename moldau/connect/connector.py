@@ -9,11 +9,14 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from moldau.connect.records import Offsets, Positions, SinkRecord, SourceBatch, TopicPartition
 from moldau.connect.settings import BadSettings, declared, parse_settings
 from moldau.worker.user_code import require_sync
+
+if TYPE_CHECKING:
+    from moldau.connect.converters.base import Converter
 
 
 class BadRecords(Exception):
@@ -43,6 +46,7 @@ class Connector:
         self.name = name
         self.settings: Mapping[str, Any] = parse_settings(declared(type(self)), settings, type(self).__name__)
         self.counts: Counter[str] = Counter()  # exported as metrics: self.counts["unparsed_lines"] += 1
+        self.gauges: dict[str, float] = {}  # metrics that also fall: self.gauges["slot_lag_bytes"] = lag
         self.check()
 
     def check(self) -> None:
@@ -64,6 +68,20 @@ class SourceConnector(Connector, ABC):
     gives_same_keys = False  # all batches are `SameKeyRecords`, which enables the worker's fast path
     fixed_schemas = False  # set by the worker: a registry checks schemas, so they must not depend on the values
     record_bytes: int | None = None  # set by the worker: room for a key and a value in `split_topic`, if it is small
+    share: Mapping[str, str] = {}  # set by the worker: this task's element of what `divide` returned
+    divide_interval_s: float | None = None  # how often the worker calls `divide` again; None: never
+    # Set by the worker if no transform is configured: the key and value converters. A source that can write their
+    # bytes faster by itself returns `EncodedRecords`.
+    converters: tuple[Converter, Converter] | None = None
+
+    def divide(self, tasks_max: int) -> Sequence[Mapping[str, str]]:
+        """Divide the work into 1 to `tasks_max` shares, one per task. No source partition may be in two of them.
+
+        Called between `__init__` and `stop` of an instance that is not started, and may query the source. When the
+        result changes, the worker fences all tasks and starts new ones.
+        """
+        del tasks_max
+        return [{}]
 
     @property
     def split_topic(self) -> str | None:
@@ -148,7 +166,7 @@ def _nothing_pending() -> None:
 
 
 _METHODS = (
-    *("check", "start", "stop", "interrupt", "poll", "committed"),
+    *("check", "start", "stop", "interrupt", "divide", "poll", "committed"),
     *("open", "change_offsets", "put", "begin_put", "flush", "close"),
 )
 

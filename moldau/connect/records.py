@@ -117,6 +117,10 @@ class SameKeyRecords(Sequence[SourceRecord]):
         return SourceRecord(self.topic, self.values[index], self.key)
 
 
+class EncodedRecords(list[SourceRecord]):
+    """Records whose keys and values are already the bytes that `SourceConnector.converters` would write."""
+
+
 class SourceBatch(msgspec.Struct, frozen=True):
     """Records, and the position after them in their source partition.
 
@@ -141,6 +145,12 @@ class SinkRecord(msgspec.Struct, frozen=True, gc=False):
     headers: Sequence[tuple[str, bytes | None]] = ()
     value_schema: Schema | None = None
     key_schema: Schema | None = None
+    original_topic: str | None = None  # the topic that it was read from, if a transform changed `topic`
+
+    @property
+    def origin(self) -> TopicPartition:
+        """The partition that it was read from. Offsets belong to it, wherever a transform routed the record."""
+        return TopicPartition(self.original_topic or self.topic, self.partition)
 
 
 class TopicPartition(NamedTuple):

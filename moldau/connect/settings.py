@@ -178,3 +178,8 @@ def parse_settings(known: Mapping[str, Setting[Any]], given: Mapping[str, str], 
     if problems:
         raise BadSettings(problems)
     return values
+
+
+def under(given: Mapping[str, str], start: str) -> dict[str, str]:
+    """The settings that begin with `start`, without it."""
+    return {name.removeprefix(start): value for name, value in given.items() if name.startswith(start)}

@@ -24,10 +24,10 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.diagnostics.connectivity import FailureWatch
 from moldau.connect.files.source import source_offset
-from moldau.connect.runtime.config import WorkerSettings
 from moldau.connect.runtime.offset_admin import list_offsets
 from moldau.connect.runtime.tasks import TaskFenced, TaskState, WorkerTask
 from moldau.connect.runtime.worker import ConnectWorker
+from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.files import OsFiles
 

@@ -23,8 +23,8 @@ from moldau.worker.user_code import describe_user_error
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
-    from moldau.connect.runtime.config import WorkerSettings
     from moldau.connect.runtime.worker import ConnectWorker
+    from moldau.connect.runtime.worker_settings import WorkerSettings
     from moldau.worker.listener import ListenerSecurity
     from moldau.worker.rest_server import RestServer
 
@@ -52,8 +52,8 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
     sys.path.insert(0, os.getcwd())  # for the user's own connector classes
     from moldau.cli.common.readiness import notify_ready
     from moldau.connect.runtime import config_files
-    from moldau.connect.runtime.config import WorkerSettings
     from moldau.connect.runtime.worker import ConnectWorker
+    from moldau.connect.runtime.worker_settings import WorkerSettings
     from moldau.core.base.file_descriptors import raise_open_files_limit
     from moldau.core.base.memory import keep_freed_memory, reduce_gc_frequency
     from moldau.worker.shutdown import ShutdownFlag, shutdown_on_signals

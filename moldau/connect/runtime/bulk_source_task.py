@@ -19,10 +19,11 @@ from moldau.client.config import Connection
 from moldau.client.producer.bulk_producer import BulkProducer, supports_settings
 from moldau.connect.connector import SourceConnector
 from moldau.connect.records import SameKeyRecords, SourceRecord
-from moldau.connect.runtime.config import ConnectorConfig, WorkerSettings
-from moldau.connect.runtime.source_task import TRANSACTION_TIMEOUT_MS, SourceTask, transactional_id
+from moldau.connect.runtime.config import ConnectorConfig
+from moldau.connect.runtime.source_task import TRANSACTION_TIMEOUT_MS, SourceTask
 from moldau.connect.runtime.tasks import WorkerTask
 from moldau.connect.runtime.topic_size_limit import TopicSizeLimit
+from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.worker.tracing import Tracer
 
@@ -90,7 +91,7 @@ class BulkSourceTask(SourceTask):
     _bulk: BulkProducer
 
     def _connect(self, connection: Connection) -> None:
-        self._bulk = BulkProducer(connection, transactional_id(self._worker, self._config.name), TRANSACTION_TIMEOUT_MS)
+        self._bulk = BulkProducer(connection, self._transactional_id, TRANSACTION_TIMEOUT_MS)
         with self._producing():
             self._bulk.open()
 

@@ -6,6 +6,8 @@ Add new built-in connectors to BUILT_IN. Their modules are imported on first use
 from __future__ import annotations
 
 import importlib
+from collections.abc import Iterator
+from contextlib import suppress
 from typing import NamedTuple
 
 from moldau.connect.connector import Connector, SinkConnector, SourceConnector
@@ -30,13 +32,33 @@ BUILT_IN: tuple[Plugin, ...] = (
     ),
     Plugin(
         "JdbcSource",
-        "moldau.connect.sql.source:SqlSource",
+        "moldau.connect.sql.source.connector:SqlSource",
         ("io.confluent.connect.jdbc.JdbcSourceConnector", "JdbcSourceConnector"),
     ),
     Plugin(
         "JdbcSink",
-        "moldau.connect.sql.sink:SqlSink",
+        "moldau.connect.sql.sink.connector:SqlSink",
         ("io.confluent.connect.jdbc.JdbcSinkConnector", "JdbcSinkConnector"),
+    ),
+    Plugin(
+        "DebeziumJdbcSink",
+        "moldau.connect.sql.sink.debezium:DebeziumSqlSink",
+        ("io.debezium.connector.jdbc.JdbcSinkConnector",),
+    ),
+    Plugin(
+        "PostgresConnector",
+        "moldau.connect.cdc.postgresql.source:PostgresSource",
+        ("io.debezium.connector.postgresql.PostgresConnector", "Postgres"),
+    ),
+    Plugin(
+        "MySqlConnector",
+        "moldau.connect.cdc.mysql.source:MySqlSource",
+        ("io.debezium.connector.mysql.MySqlConnector", "MySql"),
+    ),
+    Plugin(
+        "MariaDbConnector",
+        "moldau.connect.cdc.mysql.source:MariaDbSource",
+        ("io.debezium.connector.mariadb.MariaDbConnector", "MariaDb"),
     ),
 )
 
@@ -50,6 +72,18 @@ def find(name: str, built_in: tuple[Plugin, ...] = BUILT_IN) -> type[Connector]:
         return load(name)
     known = ", ".join(plugin.name for plugin in built_in)
     raise _bad(f"unknown connector {name!r}; available: {known or 'none'}, or your own as MODULE:CLASS")
+
+
+def loadable() -> Iterator[tuple[Plugin, type[Connector]]]:
+    """The connectors that can run here. One whose extra is missing says so when it is used."""
+    for plugin in BUILT_IN:
+        with suppress(MoldauError):
+            yield plugin, load(plugin.target)
+
+
+def is_same_plugin(one: str, other: str) -> bool:
+    """Whether two values of `connector.class` mean the same connector."""
+    return one == other or any({one, other} <= {plugin.name, *plugin.aliases} for plugin in BUILT_IN)
 
 
 def load(target: str) -> type[Connector]:

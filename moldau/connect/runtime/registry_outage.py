@@ -6,8 +6,8 @@ import logging
 import math
 import time
 
-from moldau.connect.runtime.config import WorkerSettings
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, WorkerTask
+from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.serialization.errors import RegistryUnavailable
 
 logger = logging.getLogger("moldau.connect")

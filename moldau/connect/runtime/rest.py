@@ -28,7 +28,7 @@ from moldau.connect.runtime.activity import activity_route
 from moldau.connect.runtime.config import SinkSettings, SourceSettings, validate_config
 from moldau.connect.runtime.config_files import from_json, texts
 from moldau.connect.runtime.offset_admin import ConnectorOffsetChange, list_offsets, parse_offset_changes
-from moldau.connect.runtime.plugins import BUILT_IN, find
+from moldau.connect.runtime.plugins import find, is_same_plugin, loadable
 from moldau.connect.runtime.rest_views import shown_config, shown_offsets, shown_trace, visible
 from moldau.connect.runtime.tasks import TaskState, WorkerTask
 from moldau.connect.runtime.worker import ConnectorExists, ConnectWorker, UnknownConnector, WorkerConnector
@@ -285,8 +285,7 @@ class RestApi:
         return RestResponse(status=202)
 
     def _plugins(self, _request: RestRequest) -> Any:
-        found = [(plugin.name, find(plugin.name)) for plugin in BUILT_IN]
-        return [{"class": name, "type": _type(kind), "version": kind.version} for name, kind in found]
+        return [{"class": each.name, "type": _type(kind), "version": kind.version} for each, kind in loadable()]
 
     def _plugin_config(self, request: RestRequest) -> Any:
         plugin = request.path["plugin"]
@@ -297,7 +296,7 @@ class RestApi:
     def _validate(self, request: RestRequest) -> Any:
         plugin = request.path["plugin"]
         given = texts(_object(request), "the request")
-        if not _is_same_plugin(given.setdefault("connector.class", plugin), plugin):
+        if not is_same_plugin(given.setdefault("connector.class", plugin), plugin):
             raise RestError(
                 400, f"Included connector type {given['connector.class']} does not match request type {plugin}"
             )
@@ -344,10 +343,6 @@ def _location(name: str) -> str:
 
 def _type(kind: type[Connector]) -> str:
     return "source" if issubclass(kind, SourceConnector) else "sink"
-
-
-def _is_same_plugin(one: str, other: str) -> bool:
-    return one == other or any({one, other} <= {plugin.name, *plugin.aliases} for plugin in BUILT_IN)
 
 
 def _settings_of(plugin: str) -> list[Setting[Any]]:

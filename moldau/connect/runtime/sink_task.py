@@ -27,11 +27,12 @@ from moldau.connect.connector import BadRecords, SinkConnector
 from moldau.connect.converters import ConversionFailed, Converter
 from moldau.connect.records import RowRecords, SinkRecord, TopicPartition
 from moldau.connect.runtime.acls import require_sink_rights
-from moldau.connect.runtime.config import MAX_POLL_RECORDS, ConnectorConfig, SinkSettings, WorkerSettings
+from moldau.connect.runtime.config import MAX_POLL_RECORDS, ConnectorConfig, SinkSettings
 from moldau.connect.runtime.dead_letter_queue import DeadLetterQueue, FailureStage
 from moldau.connect.runtime.registry_outage import RegistryOutage
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, TaskState, WorkerTask
 from moldau.connect.runtime.topic_ids import SinkTopicIds
+from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.serialization.errors import RegistryUnavailable
 from moldau.worker.tracing import HEADER, Tracer
 from moldau.worker.user_code import require_sync

@@ -13,10 +13,9 @@ import math
 import time
 from collections import deque
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import replace
-from itertools import groupby, repeat
-from operator import attrgetter, length_hint
+from itertools import repeat
+from operator import length_hint
 from typing import Any
 
 from confluent_kafka import KafkaError, KafkaException, Message, Producer
@@ -26,14 +25,15 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.diagnostics.authorization_errors import TRANSACTIONAL_ID, explain_authorization
 from moldau.connect.connector import SourceConnector
-from moldau.connect.converters import ConversionFailed
 from moldau.connect.records import Partition, Position, SameKeyRecords, SourceBatch, SourceRecord
 from moldau.connect.runtime.acls import require_source_rights
-from moldau.connect.runtime.config import ConnectorConfig, SourceSettings, WorkerSettings
+from moldau.connect.runtime.config import ConnectorConfig, SourceSettings
 from moldau.connect.runtime.offset_store import SourceOffsetStore, ensure_offsets_topic
 from moldau.connect.runtime.offsets_topic import offsets_topic
 from moldau.connect.runtime.registry_outage import RegistryOutage
+from moldau.connect.runtime.source_conversion import SourceConversion
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, TaskFenced, TaskState, WorkerTask
+from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.serialization.errors import RegistryUnavailable
 from moldau.worker.failures import caused_by, reported_error
 from moldau.worker.tracing import HEADER, Tracer
@@ -49,9 +49,9 @@ _FENCED = frozenset({KafkaError._FENCED, KafkaError.PRODUCER_FENCED, KafkaError.
 _PURGED = frozenset({KafkaError._PURGE_QUEUE, KafkaError._PURGE_INFLIGHT})
 
 
-def transactional_id(worker: WorkerSettings, connector: str) -> str:
+def transactional_id(worker: WorkerSettings, connector: str, index: int = 0) -> str:
     """Stable across restarts, so that a new task fences the old one and aborts its open transaction."""
-    return f"{worker.group}-{connector}-0"
+    return f"{worker.group}-{connector}-{index}"
 
 
 class SourceTask:
@@ -76,11 +76,13 @@ class SourceTask:
         self._task = task
         self._tracer = tracer
         self._outage = RegistryOutage(task, worker)
+        self._conversion = SourceConversion(config, task)
         self._longest_s = longest_s
         # Data that cannot be compressed grows a little.
         self._batch_bytes = None if batch_bytes is None else max(1, batch_bytes - batch_bytes // 100 - _HEADER_BYTES)
         self.began_s = math.inf  # when work began, after the possibly slow start
         self._transactional = worker.exactly_once == "enabled"
+        self._transactional_id = transactional_id(worker, config.name, task.index)
         self._stored = SourceOffsetStore(config.name)
         self._new: dict[bytes, tuple[Partition, Position | None, bytes | None]] = {}  # by the key of their record
         self._place: tuple[Partition, Position | None] = {}, None  # of the batch that is being produced
@@ -98,7 +100,10 @@ class SourceTask:
         source = self._config.make()
         assert isinstance(source, SourceConnector)
         source.counts = self._task.counts
+        source.gauges = self._task.gauges
         source.once = self._task.once
+        source.share = self._task.share
+        source.converters = self._conversion.direct_converters
         source.fixed_schemas = self._config.key_converter.fixed_schemas or self._config.value_converter.fixed_schemas
         if self._batch_bytes is not None:
             source.record_bytes = self._batch_bytes - _ENVELOPE_BYTES
@@ -122,7 +127,7 @@ class SourceTask:
     def _open(self) -> None:
         topic = self._offsets_topic = offsets_topic(self._connection, self._worker, self._config.name)
         replicas = self._worker.offsets_replicas
-        own_id = transactional_id(self._worker, self._config.name) if self._transactional else None
+        own_id = self._transactional_id if self._transactional else None
         require_source_rights(self._connection, self._config, topic, own_id)
         ensure_offsets_topic(Admin(self._connection), topic, self._worker.offsets_partitions, replicas)
         # The connector's producer overrides win over the connection's settings.
@@ -145,7 +150,7 @@ class SourceTask:
             "queue.buffering.max.kbytes": 65_536,
         }
         if self._transactional:
-            settings["transactional.id"] = transactional_id(self._worker, self._config.name)
+            settings["transactional.id"] = self._transactional_id
             settings["transaction.timeout.ms"] = TRANSACTION_TIMEOUT_MS
             # A commit flushes the rest, so only full batches are sent before it. librdkafka spins a whole core while a
             # due batch waits for the previous one.
@@ -300,25 +305,8 @@ class SourceTask:
                 return converted
 
     def _converted(self, records: Sequence[SourceRecord]) -> Sequence[SourceRecord]:
-        """The records with bytes as keys and values. It skips none if it raises RegistryUnavailable."""
-        key_converter, value_converter = self._config.key_converter, self._config.value_converter
-        if isinstance(records, SameKeyRecords):
-            with suppress(ConversionFailed):  # retry record by record
-                key = key_converter.for_topic(records.topic).encode(records.key, None)
-                values = value_converter.for_topic(records.topic).encode_all(records.values)
-                return SameKeyRecords(records.topic, key, values)
-        converted, failed = [], []
-        for topic, of_topic in groupby(records, attrgetter("topic")):
-            encode_key, encode_value = key_converter.for_topic(topic).encode, value_converter.for_topic(topic).encode
-            for each in of_topic:
-                try:
-                    key, value = encode_key(each.key, each.key_schema), encode_value(each.value, each.value_schema)
-                except ConversionFailed as error:
-                    failed.append((f"a record for topic {topic} cannot be converted: {error}", each.value))
-                else:
-                    converted.append(
-                        SourceRecord(topic, value, key, each.timestamp, each.headers, None, None, each.partition)
-                    )
+        """It skips none if it raises RegistryUnavailable."""
+        converted, failed = self._conversion.convert(records)
         for what, given in failed:
             self._skip(what, given)
         return converted

@@ -13,7 +13,7 @@ import threading
 import time
 import traceback
 from collections import Counter, deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from enum import StrEnum
 
 from moldau.client.diagnostics.permission_check import is_authorization_error
@@ -56,6 +56,8 @@ class WorkerTask:
     def __init__(self, name: str, run: Callable[[WorkerTask], None], backoff: Backoff, *, once: bool = False) -> None:
         self.name = name
         self.once = once  # stop at the end of the input, or after repeated failures
+        self.index = 0  # among its connector's tasks
+        self.share: Mapping[str, str] = {}  # of a source's work
         self.stopping = ShutdownFlag()
         self.is_paused = False
         self.state = TaskState.UNASSIGNED
@@ -67,6 +69,7 @@ class WorkerTask:
         self.recent_errors: deque[PipelineError] = deque(maxlen=RECENT_MAX)  # of skipped records
         self.fatal_error: PipelineError | None = None  # if a record caused it, it outlasts the task's restarts
         self.counts: Counter[str] = Counter()  # the connector's own
+        self.gauges: dict[str, float] = {}  # the same
         self.topics: set[str] = set()  # that it wrote to, or read from
         self.connector: Connector | None = None  # the current instance, for `interrupt`
         self.redactor = Redactor(())  # removes the connector's secrets from its errors

@@ -14,10 +14,11 @@ from dataclasses import dataclass, field
 from moldau.client.config import Connection
 from moldau.connect.runtime import offset_admin
 from moldau.connect.runtime.bulk_source_task import run_source
-from moldau.connect.runtime.config import ConnectorConfig, WorkerSettings, validate_config
+from moldau.connect.runtime.config import ConnectorConfig, validate_config
 from moldau.connect.runtime.offset_admin import ConnectorOffsetChange
 from moldau.connect.runtime.sink_task import SinkTask
 from moldau.connect.runtime.tasks import TaskState, WorkerTask
+from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.worker.backoff import Backoff
 from moldau.worker.tracing import tracer_from_environment

@@ -15,10 +15,10 @@ from moldau.client.groups.group_admin import commit
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.pipeline.model import NodeKind, NodeState, PipelineNode, RecordPosition
 from moldau.client.pipeline.monitor import PipelineMonitor
-from moldau.connect.runtime.config import WorkerSettings
 from moldau.connect.runtime.rest import RestApi
 from moldau.connect.runtime.tasks import TaskState
 from moldau.connect.runtime.worker import ConnectWorker
+from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.eventstore import Store
 from moldau.worker.rest_server import RestServer
 from tests.support.apps.accounts import EVENTS, Deposited

@@ -307,7 +307,7 @@ def test_bad_settings_are_named(name: str, value: str, why: str) -> None:
 
 
 def test_the_page_lists_every_setting_and_its_default() -> None:
-    page = Path("docs/connect.md").read_text()
+    page = Path("docs/connect/files.md").read_text()
     for setting in declared(FileSource).values():
         default = "" if setting.required or setting.default is None else str(setting.default)
         row = next((line for line in page.splitlines() if line.startswith(f"| `{setting.name}` |")), "")

@@ -11,8 +11,8 @@ from confluent_kafka import KafkaException
 
 from moldau.client.config import Connection
 from moldau.connect.runtime import acls
-from moldau.connect.runtime.config import WorkerSettings
 from moldau.connect.runtime.worker import ConnectWorker
+from moldau.connect.runtime.worker_settings import WorkerSettings
 from tests.support.apps.connect_rig import QUICK, ConnectRig, until
 from tests.support.security.limited_user import advised, team_in
 

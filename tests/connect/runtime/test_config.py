@@ -7,7 +7,8 @@ import pytest
 from moldau.connect import BadSettings
 from moldau.connect.converters.json_converter import JsonConverter
 from moldau.connect.converters.plain import StringConverter
-from moldau.connect.runtime.config import WorkerSettings, validate_config
+from moldau.connect.runtime.config import validate_config
+from moldau.connect.runtime.worker_settings import WorkerSettings
 
 SOURCE = {"name": "a", "connector.class": "tests.support.apps.connectors:Lines", "file": "f", "topic": "t"}
 SINK = {"name": "b", "connector.class": "tests.support.apps.connectors:JsonLines", "file": "f", "topics": "t"}

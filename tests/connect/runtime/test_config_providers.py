@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from moldau.connect import BadSettings
-from moldau.connect.runtime.config import WorkerSettings
+from moldau.connect.runtime.worker_settings import WorkerSettings
 
 OF_KAFKA = "org.apache.kafka.common.config.provider."
 

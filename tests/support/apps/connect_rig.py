@@ -10,9 +10,9 @@ from typing import Any
 
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
-from moldau.connect.runtime.config import WorkerSettings
 from moldau.connect.runtime.tasks import WorkerTask
 from moldau.connect.runtime.worker import ConnectWorker
+from moldau.connect.runtime.worker_settings import WorkerSettings
 
 QUICK = {"offset.storage.partitions": "1", "offset.flush.interval.ms": "50", "moldau.restart.delay.ms": "10"}
 

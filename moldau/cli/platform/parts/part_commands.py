@@ -140,7 +140,8 @@ def _console(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
 def _connect(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     from moldau.cli.services.connect import run
     from moldau.connect import BadSettings
-    from moldau.connect.runtime.config import SinkSettings, WorkerSettings, validate_config
+    from moldau.connect.runtime.config import SinkSettings, validate_config
+    from moldau.connect.runtime.worker_settings import WorkerSettings
 
     import_module("moldau.connect.runtime.rest")
     import_module("moldau.worker.rest_server")

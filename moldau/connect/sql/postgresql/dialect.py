@@ -30,7 +30,7 @@ from moldau.connect.sql.fields import field, is_read_as_text, parsed_times
 from moldau.connect.sql.postgresql import catalog
 from moldau.connect.sql.postgresql.literals import input_text, literal
 from moldau.connect.sql.postgresql.precision import BaseType, changed, require_unchanged
-from moldau.connect.sql.statement_groups import without_repeats
+from moldau.connect.sql.sink.statement_groups import without_repeats
 from moldau.connect.sql.values import ColumnKind, convert, kind_of
 
 logger = logging.getLogger("moldau.connect")

@@ -9,7 +9,7 @@ import pytest
 
 from moldau.connect import Position
 from moldau.connect.sql.postgresql import catalog
-from moldau.connect.sql.source import SqlSource
+from moldau.connect.sql.source.connector import SqlSource
 from moldau.connect.testing import MemoryTopics
 from tests.connect.sql.conftest import Target
 

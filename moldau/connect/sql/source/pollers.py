@@ -18,9 +18,9 @@ import sqlalchemy as sa
 
 from moldau.connect.records import Position, Schema, SourceBatch, SourceRecord
 from moldau.connect.sql.database import Column, Database, Selected, SqlTable
-from moldau.connect.sql.gaps import SequenceGaps, WriterBarrier
-from moldau.connect.sql.numeric_mapping import NONE, mapped
-from moldau.connect.sql.read_ahead import ReadAheadBuffer
+from moldau.connect.sql.source.gaps import SequenceGaps, WriterBarrier
+from moldau.connect.sql.source.numeric_mapping import NONE, mapped
+from moldau.connect.sql.source.read_ahead import ReadAheadBuffer
 from moldau.connect.sql.values import ColumnKind
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)

@@ -16,8 +16,8 @@ from sqlalchemy import event
 from moldau.connect import BadSettings, Positions, SinkRecord, SourceRecord
 from moldau.connect.converters import create_converter
 from moldau.connect.sql.postgresql.dialect import PostgreSQL
-from moldau.connect.sql.sink import SqlSink
-from moldau.connect.sql.source import SqlSource
+from moldau.connect.sql.sink.connector import SqlSink
+from moldau.connect.sql.source.connector import SqlSource
 from moldau.connect.testing import MemoryGroup, MemoryTopics, SourceContract
 from tests.connect.sql.conftest import Target
 

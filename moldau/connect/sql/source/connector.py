@@ -13,8 +13,8 @@ from moldau.connect.sql.address import parse_address
 from moldau.connect.sql.database import Database, SqlTable, TableName
 from moldau.connect.sql.drivers import connect
 from moldau.connect.sql.jdbc_settings import JdbcSourceSettings
-from moldau.connect.sql.numeric_mapping import BEST_FIT, NONE, PRECISION_ONLY
-from moldau.connect.sql.pollers import (
+from moldau.connect.sql.source.numeric_mapping import BEST_FIT, NONE, PRECISION_ONLY
+from moldau.connect.sql.source.pollers import (
     MICROSECONDS,
     MICROSECONDS_TEXT,
     MILLISECONDS,

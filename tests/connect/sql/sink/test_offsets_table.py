@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import psycopg
 
 from moldau.connect import TopicPartition
-from moldau.connect.sql.sink import SqlSink
+from moldau.connect.sql.sink.connector import SqlSink
 from tests.connect.sql.conftest import Target
 from tests.support.apps.connect_rig import until
 

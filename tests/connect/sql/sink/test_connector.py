@@ -17,7 +17,7 @@ from moldau.connect.converters.json_converter import JsonConverter
 from moldau.connect.records import RowRecords
 from moldau.connect.runtime.plugins import find
 from moldau.connect.sql.database import TableChanged
-from moldau.connect.sql.sink import SqlSink, UnusableTable
+from moldau.connect.sql.sink.connector import SqlSink, UnusableTable
 from moldau.connect.testing import MemoryGroup, SinkContract
 from tests.connect.sql.conftest import Target
 

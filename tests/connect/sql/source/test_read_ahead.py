@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from moldau.connect.sql.read_ahead import ReadAheadBuffer
+from moldau.connect.sql.source.read_ahead import ReadAheadBuffer
 
 
 @given(st.lists(st.integers(0, 5), max_size=40).map(sorted), st.integers(1, 7), st.booleans())

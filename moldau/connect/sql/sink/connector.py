@@ -17,13 +17,13 @@ from moldau.connect.connector import BadRecords, SinkConnector
 from moldau.connect.records import Offsets, RowRecords, Schema, SinkRecord, TopicPartition
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.settings import BadSettings, Secret, Setting
-from moldau.connect.sql import debezium, statement_groups
 from moldau.connect.sql.address import parse_address
 from moldau.connect.sql.database import Database, SqlTable, TableName
 from moldau.connect.sql.drivers import connect
 from moldau.connect.sql.jdbc_settings import JdbcSinkSettings
-from moldau.connect.sql.offsets_table import SinkOffsetsTable
-from moldau.connect.sql.statement_groups import RowChange
+from moldau.connect.sql.sink import debezium_types, statement_groups
+from moldau.connect.sql.sink.offsets_table import SinkOffsetsTable
+from moldau.connect.sql.sink.statement_groups import RowChange
 from moldau.connect.sql.values import column_type
 
 _KAFKA_COLUMNS = ("__connect_topic", "__connect_partition", "__connect_offset")
@@ -252,7 +252,7 @@ class SqlSink(JdbcSinkSettings, SinkConnector):
                 if self.pk_mode == "record_key" and record.key_schema is not None:
                     of_key = record.key_schema
                     found |= {field: of_key.fields.get(field, of_key) for field in changes[index].key}
-                known[schemas] = {field: each for field, each in found.items() if debezium.is_debezium_type(each)}
+                known[schemas] = {field: each for field, each in found.items() if debezium_types.is_debezium_type(each)}
             if named := known[schemas]:
                 fields, key = changes[index]
                 changes[index] = RowChange(
@@ -373,7 +373,7 @@ def _for_columns(table: SqlTable, named: Mapping[str, Schema], fields: Mapping[s
     found = dict(fields)
     for field, schema in named.items():
         if field in found and (column := table.column(field)) is not None:
-            found[field] = debezium.for_column(schema, found[field], table.columns[column])
+            found[field] = debezium_types.for_column(schema, found[field], table.columns[column])
     return found
 
 

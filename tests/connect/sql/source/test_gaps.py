@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from moldau.connect.sql.gaps import LOWEST, SequenceGaps, WriterBarrier
+from moldau.connect.sql.source.gaps import LOWEST, SequenceGaps, WriterBarrier
 
 
 @pytest.mark.parametrize("text", ["", "3", "3,7:9", ":4,6", "-5:-3,-1"])

@@ -13,8 +13,8 @@ from moldau.connect import Position
 from moldau.connect.sql.address import parse_address
 from moldau.connect.sql.database import Database, TableName
 from moldau.connect.sql.drivers import connect
-from moldau.connect.sql.pollers import PollerSettings, TablePoller, poller
 from moldau.connect.sql.postgresql import dialect as postgresql_module
+from moldau.connect.sql.source.pollers import PollerSettings, TablePoller, poller
 from tests.connect.sql.conftest import Target
 
 ASKED = PollerSettings("incrementing", None, (), (), rows=4, delay_ms=0, gap_ms=0, gaps=3)

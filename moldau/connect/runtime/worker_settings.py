@@ -1,0 +1,190 @@
+"""The settings of a worker. Names and meanings are Kafka Connect's.
+
+Those that do not apply here only cause a warning, so that a file written for Kafka Connect can be used.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from typing import Any
+
+from moldau.client.connector_secrets import secret_values
+from moldau.connect import converters
+from moldau.connect.converters import Converter
+from moldau.connect.runtime.plugins import find
+from moldau.connect.settings import BadSettings, Secret, Setting, declared, parse_settings, password_names, under
+from moldau.core.base import config_providers
+from moldau.core.base.errors import ConfigError, MoldauError
+from moldau.security.redaction import Redactor
+from moldau.worker.listener import ListenerSecurity
+from moldau.worker.rest import JSON_DEPTH_CEILING, JSON_DEPTH_MAX
+
+# Settings of Kafka Connect's distributed mode, or of the JVM.
+_IGNORED = frozenset(
+    {
+        *("access.control.allow.methods", "access.control.allow.origin", "admin.listeners", "client.dns.lookup"),
+        *("config.storage.partitions", "config.storage.replication.factor", "config.storage.topic"),
+        *("connect.protocol", "connector.client.config.override.policy", "heartbeat.interval.ms"),
+        *("metadata.max.age.ms", "metric.reporters", "metrics.num.samples", "metrics.recording.level"),
+        *("metrics.sample.window.ms", "offset.storage.file.filename", "plugin.discovery", "plugin.path"),
+        *("rebalance.timeout.ms", "rest.advertised.host.name", "rest.advertised.listener", "rest.advertised.port"),
+        *("scheduled.rebalance.max.delay.ms", "session.timeout.ms", "status.storage.partitions"),
+        *("status.storage.replication.factor", "status.storage.topic", "topic.creation.enable"),
+        *("topic.tracking.allow.reset", "topic.tracking.enable", "worker.sync.timeout.ms", "worker.unsync.backoff.ms"),
+    }
+)
+_CLIENT = ("sasl.", "security.", "ssl.", "bootstrap.servers", "client.id", "request.timeout.ms", "retry.backoff.ms")
+
+_PROVIDERS = {"file": "FileConfigProvider", "directory": "DirectoryConfigProvider", "env": "EnvVarConfigProvider"}
+
+
+class WorkerSettings:
+    """The worker's own settings file for `moldau connect run`."""
+
+    group = Setting("group.id", str, "connect", doc="The prefix of sources' transactional ids.")
+    key_converter = Setting("key.converter", str, None, doc="The key converter; by default StringConverter.")
+    value_converter = Setting("value.converter", str, None, doc="The value converter; by default JSON without schemas.")
+    offsets_topic = Setting("offset.storage.topic", str, "connect-offsets", doc="The topic that stores source offsets.")
+    offsets_partitions = Setting("offset.storage.partitions", int, 25, least=1, doc="Its partitions, if it is created.")
+    offsets_replicas = Setting(
+        "offset.storage.replication.factor",
+        int,
+        -1,
+        least=-1,
+        doc="Its replicas, if it is created; -1 is three, brokers permitting.",
+    )
+    commit_ms = Setting(
+        "offset.flush.interval.ms", int, 1000, least=1, doc="How often sinks commit, and sources without transactions."
+    )
+    exactly_once = Setting(
+        "exactly.once.source.support",
+        str,
+        "enabled",
+        allowed=["enabled", "disabled"],
+        doc="Whether records and source offsets are written in one transaction.",
+    )
+    listeners = Setting("listeners", str, "http://127.0.0.1:8083", doc="Where the REST API listens.")
+    certificate = Setting(
+        "listeners.https.ssl.keystore.location",
+        str,
+        "",
+        doc="For https: a PEM file with key and certificate, or a directory with tls.key and tls.crt.",
+    )
+    certificate_type = Setting("listeners.https.ssl.keystore.type", str, "PEM", allowed=["PEM"], doc="Its format.")
+    key_password = Setting("listeners.https.ssl.key.password", Secret, None, doc="The password of its key.")
+    login = Setting("moldau.rest.login", bool, False, doc="Whether REST callers log in as users of the cluster.")
+    names = Setting("moldau.rest.names", list[str], [], doc="Host names that REST callers may use without a login.")
+    json_depth_max = Setting(
+        "moldau.rest.json.depth.max",
+        int,
+        JSON_DEPTH_MAX,
+        least=10,
+        most=JSON_DEPTH_CEILING,
+        doc="How deeply the JSON of a REST request may be nested.",
+    )
+    stop_ms = Setting(
+        "task.shutdown.graceful.timeout.ms", int, 25_000, least=0, doc="The maximum time that tasks get to stop."
+    )
+    registry_wait_ms = Setting(
+        "moldau.once.registry.timeout.ms", int, 60_000, least=0, doc="How long --once waits for a schema registry."
+    )
+    restart_ms = Setting(
+        "moldau.restart.delay.ms", int, 1000, least=1, doc="The wait before a failed task's first restart."
+    )
+    restart_max_ms = Setting(
+        "moldau.restart.delay.max.ms", int, 60_000, least=1, doc="The longest wait between restarts."
+    )
+
+    def __init__(self, given: Mapping[str, str]) -> None:
+        """Raises BadSettings."""
+        self._providers = _providers(_starting(given, "config.providers"))
+        written, given = given, self.resolve(given)
+        self._secrets = self._secrets_of(written, ())
+        self.names_offsets_topic = "offset.storage.topic" in given
+        self.ignored = sorted(_IGNORED & given.keys())
+        self.client = {name: value for name, value in given.items() if name.startswith(_CLIENT)}
+        self.converters = {each: under(given, f"{each}.converter.") for each in ("key", "value")}
+        self.producer = under(given, "producer.")
+        self.consumer = under(given, "consumer.")
+        parts = ("config.providers", "key.converter.", "value.converter.", "producer.", "consumer.")
+        own = {
+            name: value
+            for name, value in given.items()
+            if not name.startswith((*parts, *_CLIENT)) and name not in _IGNORED
+        }
+        self.settings: Mapping[str, Any] = parse_settings(declared(type(self)), own, "a worker")
+        for side in ("key", "value"):
+            self.converter(side, None, {})
+
+    @property
+    def security(self) -> ListenerSecurity:
+        password = self.key_password.value if self.key_password else ""
+        return ListenerSecurity(self.certificate, self.login, self.names, password)
+
+    def resolve(self, settings: Mapping[str, str]) -> dict[str, str]:
+        """The settings with their config provider references replaced. Raises BadSettings."""
+        resolved, problems = {}, {}
+        for name, text in settings.items():
+            try:
+                resolved[name] = self._providers.expanded(text)
+            except (ConfigError, ValueError) as error:  # the second: a path with a NUL
+                problems[name] = str(error)
+        if problems:
+            raise BadSettings(problems)
+        return resolved
+
+    def redactor(self, given: Mapping[str, str], client: Mapping[str, str]) -> Redactor:
+        """Removes the secrets of a connector, of this worker and of its `client` settings from a message."""
+        passwords: list[str] = []
+        with suppress(MoldauError):
+            passwords = password_names(find(self._providers.expanded(given.get("connector.class", ""))))
+        return Redactor(self._secrets | self._secrets_of(given, passwords) | secret_values(client))
+
+    def _secrets_of(self, settings: Mapping[str, str], passwords: Collection[str]) -> set[str]:
+        """Whatever comes from a config provider counts as a secret."""
+        found = secret_values(settings, passwords)
+        for name, text in settings.items():
+            with suppress(ConfigError, ValueError):  # `resolve` reports it
+                for value in self._providers.values(text):
+                    found |= secret_values({name: value}, [name])
+                found |= secret_values({name: self._providers.expanded(text)}, passwords)
+        return found
+
+    def converter(self, side: str, name: str | None, settings: Mapping[str, str]) -> Converter:
+        """A connector's converter: its own, or the worker's. Raises BadSettings."""
+        if name is None:
+            name, settings = self.settings[f"{side}.converter"], {**self.converters[side], **settings}
+        if name is None:
+            plain = {"schemas.enable": "false", "decimal.format": "NUMERIC"}
+            name, settings = (
+                ("StringConverter", settings) if side == "key" else ("JsonConverter", {**plain, **settings})
+            )
+        try:
+            return converters.create_converter(name, settings, is_key=side == "key")
+        except BadSettings as bad:
+            start = f"{side}.converter"
+            raise BadSettings({f"{start}.{key}" if key else start: why for key, why in bad.problems.items()}) from None
+
+
+def _providers(given: Mapping[str, str]) -> config_providers.ConfigProviders:
+    """The providers in `config.providers`, by default file, directory and env. Raises BadSettings."""
+    names = [name.strip() for name in given.get("config.providers", "").split(",") if name.strip()]
+    texts = {**given, "config.providers": ",".join(names or _PROVIDERS)}
+    known = {"config.providers"}
+    for name in names or _PROVIDERS:
+        key = f"config.providers.{name}.class"
+        kind = given.get(key, "" if names else _PROVIDERS[name]).rpartition(".")[2]
+        if kind not in _PROVIDERS.values():
+            raise BadSettings({key: f"must be one of {', '.join(_PROVIDERS.values())}, not {kind!r}"})
+        texts[key] = config_providers.PACKAGE + kind
+        parameter = "allowlist.pattern" if kind == _PROVIDERS["env"] else "allowed.paths"
+        known |= {key, f"config.providers.{name}.param.{parameter}"}
+    if unknown := given.keys() - known:
+        raise BadSettings(dict.fromkeys(sorted(unknown), "no provider of config.providers has this setting"))
+    return config_providers.ConfigProviders(texts, os.environ, strict=True)
+
+
+def _starting(given: Mapping[str, str], start: str) -> dict[str, str]:
+    return {name: value for name, value in given.items() if name.startswith(start)}

@@ -1,0 +1,1 @@
+"""The SQL sinks, which write records into tables."""

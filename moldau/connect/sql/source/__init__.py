@@ -1,0 +1,1 @@
+"""The SQL source, which polls tables and queries."""
