@@ -8,7 +8,6 @@ from pathlib import Path
 
 import psycopg
 import pytest
-from tests.connect.sql.test_sink import UPSERT, records, run
 
 from moldau.client.admin.admin_client import Admin
 from moldau.connect import BadRecords
@@ -18,6 +17,7 @@ from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.sql.postgresql.dialect import PostgreSQL as Connection
 from moldau.connect.sql.sink.connector import SqlSink
 from tests.connect.sql.conftest import Target
+from tests.connect.sql.sink.test_connector import UPSERT, records, run
 from tests.support.apps.connect_rig import QUICK, ConnectRig, until
 from tests.support.apps.postgresql import PostgreSQL
 from tests.support.brokers.ports import free_port

@@ -5,13 +5,13 @@ from __future__ import annotations
 from itertools import cycle, islice
 
 import pytest
-from tests.connect.sql.test_sink import run
 
 from moldau.connect import SinkRecord
 from moldau.connect.converters import create_converter
 from moldau.connect.sql.source.connector import SqlSource
 from moldau.connect.testing import MemoryTopics
 from tests.connect.sql.conftest import Target
+from tests.connect.sql.sink.test_connector import run
 
 TIMES = ["infinity", "-infinity", "0044-03-15 12:00 BC", "20000-01-01", "9999-12-31 23:59:59.999999", "0001-01-01"]
 VALUES = {

@@ -6,9 +6,8 @@ from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Any
 
-from tests.connect.sql.test_sink import records, run
-
 from tests.connect.sql.conftest import Target
+from tests.connect.sql.sink.test_connector import records, run
 
 # The type, a value that fits, and one that the database would take and change.
 CASES: list[tuple[str, Any, Any]] = [

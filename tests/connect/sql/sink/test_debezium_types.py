@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from tests.connect.sql.test_sink import UPSERT, records, run
-
 from moldau.connect import Schema
 from tests.connect.sql.conftest import Target
+from tests.connect.sql.sink.test_connector import UPSERT, records, run
 
 CASES = [
     ("time.MicroTime", "time", 60_000_001, "00:01:00.000001"),

@@ -6,12 +6,12 @@ import random
 from typing import Any
 
 import pytest
-from tests.connect.sql.test_sink import UPSERT, records, run
 
 from moldau.connect import SinkRecord
 from moldau.connect.sql.postgresql import dialect as postgresql_module
 from moldau.connect.sql.sink.statement_groups import RowChange, by_key, without_repeats
 from tests.connect.sql.conftest import Target
+from tests.connect.sql.sink.test_connector import UPSERT, records, run
 from tests.support.scale import amount
 
 TABLES = {
