@@ -5,8 +5,10 @@ PostgreSQL refuses to run as root, so its files are neither in `tmp_path` nor ou
 
 from __future__ import annotations
 
+import contextlib
 import os
 import pwd
+import select
 import shutil
 import signal
 import subprocess
@@ -37,6 +39,15 @@ def _programs() -> Path:
     return Path(initdb).resolve().parent
 
 
+def _children(parent: int) -> list[int]:
+    found = []
+    for status in Path("/proc").glob("[0-9]*/status"):
+        with contextlib.suppress(OSError):
+            if f"\nPPid:\t{parent}\n" in status.read_text():
+                found.append(int(status.parent.name))
+    return found
+
+
 class PostgreSQL:
     """A server that runs from here until `stop`."""
 
@@ -55,11 +66,30 @@ class PostgreSQL:
         )
         with (self.data / "postgresql.conf").open("a") as file:
             file.write(f"{_SETTINGS}port = {self.port}\nunix_socket_directories = '{self._directory}'\n{settings}")
-        with (self._directory / "log").open("wb") as log:
+        self.start()
+
+    def start(self) -> None:
+        """Start it, or start it again after `kill`, on the same port; returns when it answers."""
+        with (self._directory / "log").open("ab") as log:
             self._process = subprocess.Popen(
-                [f"{programs}/postgres", "-D", str(self.data)], cwd="/", stdout=log, stderr=log, **self._user
+                [f"{_programs()}/postgres", "-D", str(self.data)], cwd="/", stdout=log, stderr=log, **self._user
             )
         self._wait()
+
+    def kill(self) -> None:
+        """kill -9 of the server and all its processes. Its files stay."""
+        pid = self._process.pid
+        self._process.send_signal(signal.SIGSTOP)  # so that it starts no process that the list would miss
+        os.waitid(os.P_PID, pid, os.WSTOPPED | os.WNOWAIT)
+        children = [os.pidfd_open(child) for child in _children(pid)]
+        for child in children:
+            with contextlib.suppress(ProcessLookupError):
+                signal.pidfd_send_signal(child, signal.SIGKILL)
+        for child in children:  # a new server refuses shared memory that one of them still holds
+            select.select([child], [], [], 60)
+            os.close(child)
+        self._process.kill()
+        self._process.wait(60)
 
     def _run(self, *command: str | Path) -> None:
         subprocess.run(command, check=True, cwd="/", capture_output=True, **self._user)
