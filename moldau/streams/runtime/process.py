@@ -22,8 +22,9 @@ from moldau.streams.runtime.queries.interactive_queries import http_routes, stre
 from moldau.streams.runtime.queries.peers import QueryPeers, advertised_address, with_https
 from moldau.streams.runtime.queries.query_key import QueryKey
 from moldau.streams.runtime.repartition_purger import RepartitionPurger
+from moldau.streams.runtime.session import WorkerActivity
 from moldau.streams.runtime.status import ProgramStatus
-from moldau.streams.runtime.worker import StreamWorker, WorkerActivity
+from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.certificate import peer_context
 from moldau.worker.failures import LastFailure
 from moldau.worker.listener import ListenerSecurity, open_listener

@@ -23,7 +23,7 @@ from moldau.client.config import Connection
 from moldau.client.pipeline.model import NodeState, PipelineError
 from moldau.client.pipeline.reports import ProgramReport
 from moldau.streams.errors import ProcessFailed
-from moldau.streams.runtime.worker import ONCE_IDLE_S, WorkerActivity
+from moldau.streams.runtime.session import ONCE_IDLE_S, WorkerActivity
 from moldau.worker.failures import caused_by, reported_error
 from moldau.worker.listener import ListenerSecurity
 from moldau.worker.shutdown import ShutdownFlag

@@ -88,8 +88,8 @@ class ProgramStatus:
         return structs.replace(
             self._described,
             steps=[structs.replace(step, watermark=times.get(number)) for step, number in numbered],
-            state=NodeState.RUNNING if session.is_running and problem is None else waiting,
-            restore=session.restore_progress,
+            state=NodeState.RUNNING if session.group.is_running and problem is None else waiting,
+            restore=session.group.restore_progress,
             records_in=dict(session.fed),
             records_out=dict(session.written),
             dropped={reason: count for reason, count in session.dropped.items() if count},
@@ -98,7 +98,7 @@ class ProgramStatus:
 
     def _is_past(self, record: RecordPosition | None) -> bool:
         session = self._worker.session
-        if session is None or not session.has_run or not session.is_running:
+        if session is None or not session.has_run or not session.group.is_running:
             return False
         return record is None or session.is_past((record.topic, record.partition), record.offset)
 

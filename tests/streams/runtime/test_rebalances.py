@@ -17,8 +17,10 @@ from moldau.client.config import Connection
 from moldau.streams import App, count
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.errors import KeysMoved
-from moldau.streams.runtime import worker
-from moldau.streams.runtime.worker import StreamWorker, WorkerSession
+from moldau.streams.runtime import membership
+from moldau.streams.runtime.membership import GroupMembership
+from moldau.streams.runtime.transactional_writer import TransactionalWriter
+from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.wire.topic_admin import make_topic, wait_until_served
@@ -80,7 +82,7 @@ def produce(address: str) -> None:
 def test_tasks_that_stay_continue_even_if_a_commit_meets_a_new_generation(
     strategy: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(worker, "_RESTORE_SLICE_S", 0.0)
+    monkeypatch.setattr(membership, "_RESTORE_SLICE_S", 0.0)
     with InProcessBroker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         connection = Connection.build(address, "", overrides={"partition.assignment.strategy": strategy})
@@ -90,18 +92,18 @@ def test_tasks_that_stay_continue_even_if_a_commit_meets_a_new_generation(
             until(lambda: first.total == 100)
             session, before = first.worker.session, first.tasks
             assert session is not None
-            stale = [] if strategy == "range" else [session._consumer.consumer_group_metadata()]
+            stale = [] if strategy == "range" else [session.group.metadata()]
             with running(connection) as second:
                 until(lambda: len(first.tasks) == len(second.tasks) == 4)
                 kept = first.tasks
 
-                def send_offsets(positions: Any) -> None:
+                def send_offsets(positions: Any, group: Any) -> None:
                     if stale:
-                        session._producer.send_offsets_to_transaction(positions, stale.pop(), 30)
+                        session.writer._producer.send_offsets_to_transaction(positions, stale.pop(), 30)
                         raise AssertionError("the broker has accepted an old generation")
-                    WorkerSession._send_offsets(session, positions)
+                    TransactionalWriter.send_offsets(session.writer, positions, group)
 
-                monkeypatch.setattr(session, "_send_offsets", send_offsets)
+                monkeypatch.setattr(session.writer, "send_offsets", send_offsets)
                 produce(address)
                 until(lambda: first.total + second.total == 200 or first.failures)
             produce(address)
@@ -116,16 +118,16 @@ def test_tasks_that_stay_continue_even_if_a_commit_meets_a_new_generation(
 def test_a_member_that_missed_something_during_a_rebalance_keeps_no_task(
     missed: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    revoke = WorkerSession._revoke
+    revoke = GroupMembership._revoke
 
-    def revoke_and_expire(session: WorkerSession, *arguments: Any) -> None:
-        revoke(session, *arguments)
+    def revoke_and_expire(group: GroupMembership, *arguments: Any) -> None:
+        revoke(group, *arguments)
         if missed == "its expiry":
-            session._joined_as = "expired"
+            group._joined_as = "expired"
         else:  # as if another member had committed meanwhile
-            session._stored_offsets = dict.fromkeys(session._stored_offsets, 1 << 40)
+            group.stored_offsets = dict.fromkeys(group.stored_offsets, 1 << 40)
 
-    monkeypatch.setattr(WorkerSession, "_revoke", revoke_and_expire)
+    monkeypatch.setattr(GroupMembership, "_revoke", revoke_and_expire)
     with InProcessBroker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         connection = Connection.build(address, "")
@@ -142,13 +144,13 @@ def test_a_member_that_missed_something_during_a_rebalance_keeps_no_task(
 @pytest.mark.slow
 def test_a_commit_has_the_offsets_of_paused_partitions(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     sent: list[set[str]] = []
-    send_offsets = WorkerSession._send_offsets
+    send_offsets = TransactionalWriter.send_offsets
 
-    def observed(session: WorkerSession, positions: Any) -> None:
+    def observed(writer: TransactionalWriter, positions: Any, group: Any) -> None:
         sent.append({each.topic for each in positions})
-        send_offsets(session, positions)
+        send_offsets(writer, positions, group)
 
-    monkeypatch.setattr(WorkerSession, "_send_offsets", observed)
+    monkeypatch.setattr(TransactionalWriter, "send_offsets", observed)
     monkeypatch.setattr(StreamEngine, "_has_backlog", lambda _, place: place[0] != "words")
     with InProcessBroker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"

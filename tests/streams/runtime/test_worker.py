@@ -28,7 +28,8 @@ from moldau.core.protocol.batch import Record, RecordBatch, build_batch
 from moldau.streams import App, count, tumbling
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.errors import WriteFailed
-from moldau.streams.runtime import worker
+from moldau.streams.runtime import session as sessions
+from moldau.streams.runtime import transactional_writer, worker
 from moldau.streams.runtime.state_restorer import pieces
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.streams.state.formats.table_copy_format import parse_offset_marker
@@ -141,7 +142,9 @@ def test_a_client_that_does_not_come_back_costs_no_record(tmp_path: Path, monkey
             super().send_offsets_to_transaction(*arguments)
 
     monkeypatch.setattr("confluent_kafka.Producer", Forgetful)
-    monkeypatch.setattr(worker, "call_within", lambda _, what, call: call_within(next(limits), what, call))
+    monkeypatch.setattr(
+        transactional_writer, "call_within", lambda _, what, call: call_within(next(limits), what, call)
+    )
     with InProcessBroker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         connection = Connection.build(address, "")
@@ -182,8 +185,8 @@ def test_a_piece_that_timed_out_is_repeated_in_single_records_and_counters_go_on
 
     monkeypatch.setattr("confluent_kafka.Producer", Expiring)
     monkeypatch.setattr(StreamEngine, "feed", suddenly_slow)
-    monkeypatch.setattr(worker, "_SLOW_PIECE_S", 0.05)
-    monkeypatch.setattr(worker, "_PIECE_S", 60.0)  # pieces grow however busy the machine is
+    monkeypatch.setattr(sessions, "_SLOW_PIECE_S", 0.05)
+    monkeypatch.setattr(sessions, "_PIECE_S", 60.0)  # pieces grow however busy the machine is
     app = App("test")
     app.stream("words", value=str).map(str.upper, value=str).to("out")
     with InProcessBroker(tmp_path) as broker:

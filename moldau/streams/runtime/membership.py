@@ -1,0 +1,291 @@
+"""Group membership: which partitions this process owns, and opening and closing their tasks.
+
+confluent-kafka's consumer runs the group protocol. Its partitions stay paused, because the bulk reader fetches them.
+
+In a rebalance, the tasks that stay keep their state, and work between the batches of the others' restore. With the
+eager `range` assignor they pause until the new assignment is known; with `cooperative-sticky` they do not.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Iterable
+from contextlib import closing
+from dataclasses import replace
+from typing import Any, Protocol
+
+from confluent_kafka import OFFSET_INVALID, Consumer, TopicPartition
+
+from moldau.client.config import Connection
+from moldau.client.consumer.bulk_reader import BulkReader
+from moldau.client.diagnostics.authorization_errors import (
+    GROUP,
+    authorization_error,
+)
+from moldau.client.pipeline.reports import RestoreProgress
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.streams.engine.engine import Partition, StreamEngine
+from moldau.streams.runtime.assignors import COOPERATIVE, EAGER, STRATEGY, has_copartitioned_topics
+from moldau.streams.runtime.config import StreamsConfig
+from moldau.streams.runtime.input_partitions import PartitionWatch, keyed_topics, more_partitions
+from moldau.streams.runtime.offset_metadata import OffsetMetadataCodec
+from moldau.streams.runtime.process_identity import ProcessIdentity
+from moldau.streams.runtime.queries.peers import client_id_with_address
+from moldau.streams.runtime.state_restorer import RestoreInterrupted, StateRestorer
+from moldau.streams.state.snapshot_manager import StateSnapshotManager
+from moldau.worker.shutdown import ShutdownFlag
+
+logger = logging.getLogger("moldau.streams")
+
+_REQUEST_TIMEOUT_S = 30.0
+_SESSION_TIMEOUT_MS = 9000  # after which other processes take over from a killed one
+_RESTORE_SLICE_S = 0.3  # of restoring, after which the other tasks work for one commit interval
+_SECOND_ROUND_S = 3.0  # a new member gets its partitions only after their owners have revoked them
+
+
+class TaskRunner(Protocol):
+    """What a rebalance needs from the session that runs the tasks."""
+
+    def commit(self) -> bool: ...
+
+    def pause_backlogged(self) -> None: ...
+
+    def work_for_an_interval(self) -> None: ...
+
+    def earliest(self, places: Iterable[Partition]) -> dict[Partition, int]: ...
+
+    def start_reading(self, place: Partition, offset: int) -> None: ...
+
+    def stop_reading(self, gone: set[Partition]) -> None: ...
+
+    def expect_work(self, within_s: float) -> None: ...
+
+
+class GroupMembership:
+    """One membership of the program's consumer group."""
+
+    def __init__(
+        self,
+        app: str,
+        connection: Connection,
+        stopping: ShutdownFlag,
+        options: StreamsConfig,
+        snapshots: StateSnapshotManager,
+        identity: ProcessIdentity,
+        runner: TaskRunner,
+        *,
+        is_cooperative: bool,
+    ) -> None:
+        self._is_cooperative = is_cooperative
+        self._app = app
+        self._stopping = stopping
+        self._snapshots = snapshots
+        self._connection = connection
+        self._runner = runner
+        client_id = client_id_with_address(connection.settings.get("client.id", "moldau"), options.application_server)
+        own = {
+            "client.id": client_id,
+            STRATEGY: COOPERATIVE if is_cooperative else EAGER,
+        }
+        member = replace(connection, settings={**connection.settings, **own})
+        self._identity = identity
+        self._consumer: Consumer = member.consumer(
+            {
+                "group.id": app,
+                "enable.auto.commit": False,
+                "auto.offset.reset": "earliest",
+                "isolation.level": "read_committed",
+                "session.timeout.ms": _SESSION_TIMEOUT_MS,
+                "heartbeat.interval.ms": 1000,
+                "fetch.wait.max.ms": 100,
+                "queued.max.messages.kbytes": 1024,
+            }
+        )
+        self._engine: StreamEngine
+        self.ids: OffsetMetadataCodec
+        self.watch: PartitionWatch
+        self._assigned: list[Partition] | None = None  # a new assignment that is not initialized yet
+        self._owned: set[Partition] = set()  # with cooperative rebalances
+        self._joined_as = ""  # the member id of the last assignment
+        self._is_revoked = False  # by an eager rebalance that is not complete
+        self._is_closing = False
+        self._slice_due_s = 0.0
+        self._is_lost = False
+        self._restorer: StateRestorer | None = None
+        self.open: set[Partition] = set()  # the partitions that have a task
+        self.owns_partitions = False  # the open partitions are owned; false during a rebalance
+        self.stored_offsets: dict[Partition, int] = {}  # the group's offsets, as this member has found or left them
+
+    @property
+    def is_running(self) -> bool:
+        """Whether it has its partitions and their state."""
+        return self.owns_partitions and self._restorer is None
+
+    @property
+    def restore_progress(self) -> RestoreProgress | None:
+        restorer = self._restorer
+        return None if restorer is None else restorer.progress
+
+    @property
+    def member(self) -> str:
+        try:
+            return self._consumer.memberid() or ""
+        except RuntimeError:  # it was closed
+            return ""
+
+    @property
+    def is_cooperative(self) -> bool:
+        return self._is_cooperative
+
+    def subscribe(self, engine: StreamEngine, topics: list[str]) -> None:
+        self._engine = engine
+        keyed = {topic: engine.partitions[topic] for topic in keyed_topics(engine.plan)}
+        self.ids = OffsetMetadataCodec(engine.plan, engine.topic_ids, keyed)
+        self.watch = PartitionWatch(self._consumer, engine.plan, engine.partitions)
+        self._consumer.subscribe(topics, on_assign=self._assign, on_revoke=self._revoke, on_lost=self._lose)
+
+    def poll(self) -> None:
+        """Run rebalances and open the tasks of new partitions. Raises KafkaError if the partitions are lost."""
+        self._poll_group()
+        if self._is_lost:
+            raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, "our partitions were reassigned to other members")
+        if self._assigned is not None:
+            self._begin()
+
+    def metadata(self) -> Any:
+        """The group metadata for a transaction's offsets. Raises KafkaError if this member has expired."""
+        if self.member != self._joined_as:  # without a member id, the broker would check no generation
+            raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, "our partitions were reassigned to other members")
+        return self._consumer.consumer_group_metadata()
+
+    def close(self) -> None:
+        self.owns_partitions = False  # do not commit when closing revokes the partitions
+        self._is_closing = True
+        self._consumer.close()
+
+    def _poll_group(self) -> None:
+        """Poll the consumer, which runs rebalances. Errors other than a denial pass, or fail a later request."""
+        # Only once this process is joining: a group that became empty would wait group.initial.rebalance.delay.ms.
+        if self._identity.has_predecessor and self.member:
+            self._identity.remove_predecessor(self._connection)
+        message = self._consumer.poll(0)
+        denied = message and authorization_error(message.error(), "read", GROUP, self._app)
+        if denied:
+            raise denied
+
+    def _assign(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
+        (consumer.incremental_assign if self._is_cooperative else consumer.assign)(partitions)
+        joined_before, self._joined_as = self._joined_as, self.member
+        self._identity.joined(self._joined_as)
+        consumer.pause(partitions)  # the bulk reader fetches them
+        assigned = [(each.topic, each.partition) for each in partitions]
+        if self._is_cooperative:
+            self._owned.update(assigned)
+            self._runner.expect_work(0 if self._owned else _SECOND_ROUND_S)
+            if assigned or not self._owned:  # a restore continues through the rounds that change nothing here
+                self._assigned = list(self._owned)
+            return
+        self._assigned, self._is_revoked = assigned, False
+        # Now, not later: the next assignment may return a partition after another member has advanced it.
+        # A member that expired after it had revoked its partitions is not told that it lost them, but has a new id.
+        self._release(self.open.difference(assigned if self._joined_as == joined_before else ()))
+
+    def _revoke(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
+        if self.owns_partitions:
+            self._runner.commit()
+        if not self._is_cooperative:
+            self.owns_partitions, self._is_revoked, self._assigned = False, True, None
+            consumer.unassign()
+            return
+        if not self._is_closing:  # else the state stays, for the last snapshot and for queries
+            self._owned.difference_update((each.topic, each.partition) for each in partitions)
+            self._assigned = list(self._owned)
+            self._release(self.open - self._owned)
+        consumer.incremental_unassign(partitions)
+
+    def _lose(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
+        # Other members reprocess what was not committed, and may already have advanced.
+        if self._is_cooperative:
+            consumer.incremental_unassign(partitions)
+        else:
+            consumer.unassign()
+        self.owns_partitions = False
+        self._is_lost = True
+
+    def _release(self, gone: set[Partition]) -> None:
+        self._runner.stop_reading(gone)
+        for place in gone:
+            self._engine.close(*place)
+        self.open -= gone
+
+    def _begin(self) -> None:
+        """Initialize newly assigned partitions. Those that this process had already continue with their state."""
+        new, self._assigned = sorted(set(self._assigned or ()) - self.open), None
+        if self.open and not self.owns_partitions and not self._is_cooperative:
+            self._check_kept()
+        if not new:
+            self.owns_partitions = True
+            return
+        grown = {topic for topic, partition in new if partition >= self._engine.partitions[topic]}
+        if grown:
+            raise more_partitions(sorted(grown))
+        if self.owns_partitions:
+            self._runner.commit()  # a restore may take longer than a transaction may
+            self._runner.pause_backlogged()
+        elif self.open and not has_copartitioned_topics(self._engine.plan):  # else one side could be missing
+            self.owns_partitions = True
+        self._check_keyed_topics()
+        self._slice_due_s = time.monotonic() + _RESTORE_SLICE_S
+        asked = [TopicPartition(topic, partition) for topic, partition in new]
+        known = self._consumer.committed(asked, _REQUEST_TIMEOUT_S)
+        times = {place: self.ids.times(place[0], each.metadata or "") for place, each in zip(new, known, strict=True)}
+        offsets = {place: each.offset for place, each in zip(new, known, strict=True)}
+        # A fetch that waits at the end of one changelog delays the next one's.
+        self._restorer = StateRestorer(BulkReader(self._connection, max_wait_ms=10), self._poll_while_restoring)
+        try:
+            with closing(self._restorer):
+                self._restore(self._restorer, times, offsets)
+            self._restorer.log_result()
+        except RestoreInterrupted:
+            return
+        finally:
+            self._restorer = None
+        self.owns_partitions = True
+        logger.info("assigned %d partitions of %d topics", len(self.open), len({topic for topic, _ in self.open}))
+
+    def _check_kept(self) -> None:
+        """A member can miss a whole generation, in which another one has advanced the partitions that it kept."""
+        for each in self._consumer.committed([TopicPartition(*place) for place in self.open], _REQUEST_TIMEOUT_S):
+            if each.offset != self.stored_offsets[each.topic, each.partition]:
+                raise KafkaError(ErrorCode.ILLEGAL_GENERATION, f"another member has read {each.topic} meanwhile")
+
+    def _check_keyed_topics(self) -> None:
+        """Raises KeysMoved, also if this process has only new partitions, which have no committed offsets."""
+        if firsts := [TopicPartition(topic, 0) for topic in self.ids.keyed]:
+            for each in self._consumer.committed(firsts, _REQUEST_TIMEOUT_S):
+                self.ids.times(each.topic, each.metadata or "")
+
+    def _restore(self, restorer: StateRestorer, times: dict[Partition, str], committed: dict[Partition, int]) -> None:
+        """Open partitions one after the other. Raises RestoreInterrupted; those that are complete stay open."""
+        logs = {place: [(log, place[1]) for log in self._engine.logs(place[0])] for place in committed}
+        state = restorer.changelogs(
+            {log for each in logs.values() for log in each}, self._snapshots, self._engine.shape
+        )
+        first = self._runner.earliest(committed)
+        for place, offset in committed.items():
+            self._engine.open(*place, times[place], {log[0]: state[log] for log in logs[place]})
+            start = first[place] if offset == OFFSET_INVALID else offset
+            if self._engine.is_replayed(place[0]):
+                start = state[place].end
+            self._runner.start_reading(place, start)
+            self.stored_offsets[place] = offset
+            self.open.add(place)
+
+    def _poll_while_restoring(self) -> None:
+        self._consumer.poll(0)
+        if self._stopping.is_requested or self._assigned is not None or self._is_revoked or self._is_lost:
+            raise RestoreInterrupted
+        if self.owns_partitions and self.open and time.monotonic() >= self._slice_due_s:
+            self._runner.work_for_an_interval()
+            self._slice_due_s = time.monotonic() + _RESTORE_SLICE_S

@@ -1,0 +1,327 @@
+"""A session of the stream worker: consumes its assigned partitions in bulk and writes in transactions.
+
+The outputs, state changes and offsets of each commit interval are one transaction, so every record is processed exactly
+once, whenever a process is killed.
+
+    join the group -> restore state from changelogs -> fetch, process, commit, in a loop
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections import Counter, deque
+from collections.abc import Iterable
+from typing import Any, NamedTuple
+
+from confluent_kafka import KafkaException, TopicPartition
+
+from moldau.client.config import Connection
+from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition, OffsetOutOfRange
+from moldau.client.model import EARLIEST
+from moldau.core.base.errors import ErrorCode
+from moldau.streams.columnar.records import RecordColumns, columns
+from moldau.streams.dsl.topology import calls_functions
+from moldau.streams.engine.engine import Partition, StreamEngine
+from moldau.streams.runtime.config import StreamsConfig
+from moldau.streams.runtime.membership import GroupMembership
+from moldau.streams.runtime.process_identity import ProcessIdentity
+from moldau.streams.runtime.registry_gate import RegistryGate
+from moldau.streams.runtime.rejected_records import RejectedRecords
+from moldau.streams.runtime.state_restorer import pieces
+from moldau.streams.runtime.table_readers import GlobalTableReader, TableBarrier
+from moldau.streams.runtime.transaction_timeout import TransactionTimeout
+from moldau.streams.runtime.transactional_writer import TransactionalWriter
+from moldau.streams.state.snapshot_manager import StateSnapshotManager
+from moldau.worker.shutdown import ShutdownFlag
+from moldau.worker.tracing import HEADER, Tracer
+
+logger = logging.getLogger("moldau.streams")
+
+_READ_S = 0.02
+ONCE_IDLE_S = 1.0  # records in internal topics arrive within this time
+_PIECE_RECORDS = 1 << 16  # fed at once; between pieces a commit may be due
+_TIGHT_RECORDS = 1 << 14  # per piece and per transaction while memory is tight
+_PIECE_S = 0.3  # target time per piece if user functions run: several times a commit's duration
+_FIRST_PIECE, _LARGEST_PIECE = 1, 4096  # records; a function may become slow at any time
+_SLOW_PIECE_S = 1.0  # a piece that took longer may have made its transaction time out
+_STALE_GENERATION = (ErrorCode.ILLEGAL_GENERATION, ErrorCode.REBALANCE_IN_PROGRESS)
+_GENERATION_TRIES = 4
+
+
+class WorkerActivity(NamedTuple):
+    """When a worker last had work and last looked for some, in monotonic seconds, and how many tasks it had then."""
+
+    busy_s: float
+    checked_s: float = 0.0
+    tasks: int = 0
+
+
+class WorkerSession:
+    """One membership of the group, with one producer."""
+
+    def __init__(
+        self,
+        app: str,
+        connection: Connection,
+        stopping: ShutdownFlag,
+        options: StreamsConfig,
+        snapshots: StateSnapshotManager,
+        identity: ProcessIdentity,
+        refusals: RejectedRecords,
+        registry: RegistryGate,
+        tracer: Tracer | None = None,
+        *,
+        is_cooperative: bool = False,
+        timeout: TransactionTimeout,
+    ) -> None:
+        self._timeout = timeout
+        self._stopping = stopping
+        self._commit_interval_s = options.commit_interval_ms / 1000
+        self._snapshots = snapshots
+        self._connection = connection
+        self._registry = registry
+        self.group = GroupMembership(
+            app, connection, stopping, options, snapshots, identity, self, is_cooperative=is_cooperative
+        )
+        self.writer = TransactionalWriter(app, connection, identity.transactional_id, refusals, timeout, tracer)
+        self._reader = BulkReader(connection)
+        self._parts: deque[FetchedPartition] = deque()  # read and not yet fed
+        self._rest: RecordColumns | None = None  # of the first part, if it is fed in pieces
+        self._piece: dict[Partition, int] = {}  # how many records are fed at once
+        self._has_functions = False
+        self._engine: StreamEngine
+        self._barrier: TableBarrier
+        self._global_tables: GlobalTableReader
+        self._waiting: dict[Partition, int] = {}  # next offsets of the partitions that are not ready
+        self._fed = False
+        self._tracer = tracer
+        self.committed: dict[Partition, int] = {}  # the offsets of the last commit
+        self._committed_ms = 0  # when the last transaction was committed
+        self.once = False  # end when nothing is left to do
+        self.ends_itself = True
+        self.activity = WorkerActivity(time.monotonic())
+        # The engine's counters as of the last commit: the next session reads and counts later records again.
+        self.fed: Counter[str] = Counter()
+        self.dropped: Counter[str] = Counter()
+        self.written: Counter[str] = Counter()  # by topic
+        self._written_before: Counter[str] = Counter()  # by earlier sessions
+        self.has_run = False  # it has committed, or has found nothing to do
+        self._processed: dict[Partition, int] = {}  # like `committed`, but also where there was nothing to commit
+        self.slow_until: dict[Partition, int] = {}  # the last offset of a slow piece
+
+    def inherit(self, earlier: WorkerSession) -> None:
+        """Take over what outlasts a failed session."""
+        self.fed, self.dropped, self.slow_until = earlier.fed, earlier.dropped, earlier.slow_until
+        self.written = self._written_before = earlier.written
+
+    def is_past(self, place: Partition, offset: int) -> bool:
+        """Whether this session will not process the record: it has done so, or the partition is another member's."""
+        return place not in self.group.open or self._processed.get(place, -1) > offset
+
+    def run(self, engine: StreamEngine, topics: list[str], committed: Any) -> None:
+        """Run until a stop is requested or an error is raised. `committed` is called after each commit."""
+        self._engine = engine
+        self._has_functions = any(calls_functions(root) for roots in engine.plan.sources.values() for root in roots)
+        self._barrier = TableBarrier(self._connection, engine, self._reader)
+        self._global_tables = GlobalTableReader(self._connection, engine, self._registry)
+        clean = False
+        try:
+            self.writer.open()
+            self._global_tables.load(self._stopping)
+            self.group.subscribe(engine, topics)
+            due = time.monotonic()
+            while not self._stopping.is_requested:
+                self.group.poll()
+                self._global_tables.read()
+                self._read()
+                if self.group.owns_partitions and (time.monotonic() >= due or self._is_full()):
+                    is_busy = self.commit() or self._waiting or self._parts or self._reader.drained() < self.group.open
+                    is_busy = is_busy or engine.has_more_work or self._barrier.positions
+                    is_busy = is_busy or (self.once and not self._has_read_own_writes())
+                    self.pause_backlogged()
+                    committed()
+                    self.writer.adopt_timeout()
+                    self.has_run = self.has_run or bool(self.committed) or not is_busy
+                    engine.memory.enforce()
+                    self._snapshots.take(engine.states)
+                    due = time.monotonic() + self._commit_interval_s
+                    busy_s = max(due, self.activity.busy_s) if is_busy else self.activity.busy_s
+                    self.activity = WorkerActivity(busy_s, due, len(self.group.open))
+                    if self.once and self.ends_itself and due - busy_s > ONCE_IDLE_S:
+                        self._stopping.request()
+            if self.group.owns_partitions:
+                self.commit()
+            clean = True
+        finally:
+            self._end(clean=clean)
+
+    def _has_read_own_writes(self) -> bool:
+        """Whether a fetch after the last commit found each internal topic read to its end. A broker may stall."""
+        internal = set(self._engine.plan.internal_topics)
+        places = (place for place in self._reader.positions if place[0] in internal)
+        return all(self._reader.empty_at_ms.get(place, -1) >= self._committed_ms for place in places)
+
+    def _is_full(self) -> bool:
+        """Whether to commit early, because the changes of a transaction cannot spill."""
+        return self._engine.memory.is_tight and 2 * (self._engine.fed.total() - self.fed.total()) >= _TIGHT_RECORDS
+
+    def _read(self) -> None:
+        if not self.group.open or not self.group.owns_partitions:
+            time.sleep(_READ_S)
+            return
+        ready = {place: position for place, position in self._waiting.items() if self._engine.ready(*place)}
+        if ready:
+            self._reader.seek(ready)
+            self._waiting = {place: at for place, at in self._waiting.items() if place not in ready}
+        if not self._parts:
+            try:
+                most = _TIGHT_RECORDS if self._engine.memory.is_tight else _PIECE_RECORDS
+                parts = self._barrier.passed(self._reader.read(_READ_S))
+                self._parts.extend(piece for part in parts for piece in pieces(part, most))
+            except OffsetOutOfRange as gone:
+                ((key, first),) = self._reader.offsets([gone.key], EARLIEST).items()
+                logger.warning(
+                    "%s-%d: offsets %d to %d were deleted before they were read", *key, gone.offset, first - 1
+                )
+                self._reader.seek({key: first})
+        if self._parts:
+            self._feed()
+
+    def _feed(self) -> None:
+        """Feed the first part, or as much of it as user functions can process in a short time."""
+        part = self._parts[0]
+        place, records = part[:2], self._rest
+        if records is None:
+            if self._tracer is not None:
+                self.writer.traced(value for each in part.records() for name, value in each.headers if name == HEADER)
+            records = columns(part)
+        size = self._piece.get(place, _FIRST_PIECE) if self._has_functions else len(records)
+        if self._has_functions and part.position <= self.slow_until.get(place, -1):
+            size = 1  # the same piece again would time out again
+        piece = records.slice(0, size) if size < len(records) else records
+        if not self._registry.admits(self._engine.schema_ids(*place, piece)):
+            self._rest = records
+            return
+        self._fed = True
+        if size < len(records):
+            records, self._rest = piece, records.slice(size, len(records))
+            self._parts[0] = part._replace(position=int(self._rest.offsets[0]))
+        else:
+            self._rest = None
+            self._parts.popleft()
+        if len(records):
+            self._engine.clock.now_ms = time.time_ns() // 1_000_000
+            began_s = time.monotonic()
+            with self._timeout.working():
+                self._engine.feed(*place, records)
+            took_s = max(time.monotonic() - began_s, 1e-6)
+            if took_s > _SLOW_PIECE_S:
+                self.slow_until[place] = max(int(records.offsets[-1]), self.slow_until.get(place, -1))
+            fitting = int(len(records) * _PIECE_S / took_s)
+            self._piece[place] = max(1, min(fitting, 4 * size, _LARGEST_PIECE))
+
+    def commit(self) -> bool:
+        """Commit the work since the last commit. Returns whether there was any."""
+        self.group.watch.check(has_records=self._fed)
+        now_ms = time.time_ns() // 1_000_000
+        unfed = self._barrier.positions | {part[:2]: part.position for part in reversed(self._parts)}
+        reached = {**self._reader.positions, **unfed}
+        self._engine.reached(reached)
+        for place in self.group.open & self._reader.drained() - unfed.keys():
+            self._engine.wait(*place, now_ms if self.once else self._reader.empty_at_ms.get(place))
+        self._engine.clock.now_ms = now_ms
+        with self._timeout.working():
+            self._engine.commit(now_ms)
+        if not self._fed and not self.writer.in_transaction:
+            self._processed = reached
+            self._engine.committed()
+            self._timeout.committed()
+            return False
+        self.writer.begin()
+        # Also of the paused partitions, whose tasks still write: the offsets fence this member, and delay the next one.
+        positions = [
+            TopicPartition(
+                topic,
+                partition,
+                position,
+                metadata=self.group.ids.metadata(topic, self._engine.times(topic, partition)),
+            )
+            for (topic, partition), position in (self._waiting | reached).items()
+            if (topic, partition) in self.group.open
+        ]
+        self._add_offsets(positions)
+        self.writer.commit()
+        self._committed_ms = time.time_ns() // 1_000_000
+        self.group.stored_offsets |= {(each.topic, each.partition): each.offset for each in positions}
+        self._engine.committed()
+        self._timeout.committed()
+        self.committed = self._processed = reached
+        self.written = self._written_before + Counter(self.writer.counts)
+        self.fed, self.dropped = self._engine.fed.copy(), self._engine.dropped.copy()
+        self._fed = False
+        return True
+
+    def _add_offsets(self, positions: list[TopicPartition]) -> None:
+        """A cooperative rebalance may raise the group's generation while the request is on its way.
+
+        That fails the transaction although this member still owns the partitions. Writing it again keeps the state.
+        """
+        for tries in range(1, _GENERATION_TRIES + 1):
+            try:
+                self.writer.send_offsets(positions, self.group.metadata())
+            except KafkaException as error:
+                is_stale = self.group.is_cooperative and error.args[0].code() in _STALE_GENERATION
+                if not is_stale or tries == _GENERATION_TRIES or not self.writer.can_repeat:
+                    raise
+                self.writer.repeat_transaction()
+            else:
+                return
+
+    def pause_backlogged(self) -> None:
+        """Directly after a commit: stop reading partitions until they are ready again."""
+        places = self._engine.backlogged()
+        paused = {place: self._processed[place] for place in places if place not in self._waiting}
+        self._forget(set(paused))
+        self._waiting |= paused
+
+    def _forget(self, gone: set[Partition]) -> None:
+        self._reader.forget(gone)
+        self._barrier.forget(gone)
+        if self._parts and self._parts[0][:2] in gone:
+            self._rest = None
+            self._registry.stop_waiting()
+        self._parts = deque(part for part in self._parts if part[:2] not in gone)
+
+    def earliest(self, places: Iterable[Partition]) -> dict[Partition, int]:
+        return self._reader.offsets(places, EARLIEST)
+
+    def start_reading(self, place: Partition, offset: int) -> None:
+        """As soon as its task is ready."""
+        self._waiting[place] = offset
+
+    def stop_reading(self, gone: set[Partition]) -> None:
+        self._forget(gone)
+        for place in gone:
+            self._waiting.pop(place, None)
+
+    def expect_work(self, within_s: float) -> None:
+        self.activity = WorkerActivity(time.monotonic() + within_s)
+
+    def work_for_an_interval(self) -> None:
+        """Let the open tasks work during a restore. No snapshot is taken, because some state is incomplete."""
+        due = time.monotonic() + self._commit_interval_s
+        self._read()
+        while self._fed and time.monotonic() < due:
+            self._read()
+        self.commit()
+        self.pause_backlogged()
+
+    def _end(self, *, clean: bool) -> None:
+        self._engine.clock.user_loop.cancel()
+        self._reader.close()
+        self._barrier.close()
+        self._global_tables.close()
+        self.writer.close(clean=clean)
+        self.group.close()
+        self.writer.collect_reports()

@@ -1,0 +1,205 @@
+"""Writes a session's records and offsets in transactions."""
+
+from __future__ import annotations
+
+import logging
+import sys
+from collections import defaultdict
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import Any
+
+from confluent_kafka import KafkaException, Message, Producer, TopicPartition
+
+from moldau.client.config import Connection
+from moldau.client.diagnostics.authorization_errors import (
+    TRANSACTIONAL_ID,
+    explain_authorization,
+)
+from moldau.client.producer.call_timeout import call_within
+from moldau.streams.engine.error_handling import Headers, OffsetCallback
+from moldau.streams.errors import Unwritable, WriteFailed
+from moldau.streams.runtime.rejected_records import PERMANENT, RejectedRecords, fingerprint
+from moldau.streams.runtime.transaction_timeout import DEFAULT_MS, SETTING, TransactionTimeout
+from moldau.worker.tracing import HEADER, Span, Tracer
+
+logger = logging.getLogger("moldau.streams")
+
+_REQUEST_TIMEOUT_S = 30.0
+_OFFSETS_S = DEFAULT_MS / 1000  # the broker aborts the transaction after this
+_GRACE_S = 1.0  # lets the client's own, more informative timeout fire first
+_REPEATABLE_WRITES = 1 << 17  # a larger transaction is not kept for `repeat_transaction`
+
+
+class TransactionalWriter:
+    """One producer. The first write after a commit begins the next transaction."""
+
+    def __init__(
+        self,
+        app: str,
+        connection: Connection,
+        transactional_id: str,
+        refusals: RejectedRecords,
+        timeout: TransactionTimeout,
+        tracer: Tracer | None,
+    ) -> None:
+        self._app = app
+        self._connection = connection
+        self._transactional_id = transactional_id
+        self._refusals = refusals
+        self._timeout = timeout
+        self._tracer = tracer
+        self._span: Span | None = None  # covers the work of the next commit
+        self._producer, self._producer_timeout_ms = self._new_producer(), timeout.ms
+        self._writes: list[tuple[Any, ...]] = []  # of the open transaction
+        self.in_transaction = False
+        self.counts: defaultdict[str, int] = defaultdict(int)  # records by topic, including uncommitted ones
+
+    def open(self) -> None:
+        """Abort what an earlier producer with this transactional id has left open."""
+        with explain_authorization("write", TRANSACTIONAL_ID, self._transactional_id):
+            self._producer.init_transactions(_REQUEST_TIMEOUT_S)
+
+    def _new_producer(self) -> Producer:
+        return self._connection.producer(
+            {
+                "transactional.id": self._transactional_id,
+                "on_delivery": self._refusals.delivered,
+                SETTING: self._timeout.ms,
+                "partitioner": "murmur2_random",
+                "compression.type": "lz4",
+                "linger.ms": 5,
+                "queue.buffering.max.messages": 10_000_000,
+            }
+        )
+
+    def adopt_timeout(self) -> None:
+        """Between transactions. A producer's timeout cannot change, so it is replaced."""
+        if self._producer_timeout_ms != self._timeout.ms:
+            self._producer, self._producer_timeout_ms = self._new_producer(), self._timeout.ms
+            self._producer.init_transactions(_REQUEST_TIMEOUT_S)
+
+    def write(
+        self,
+        topic: str,
+        key: bytes | None,
+        value: bytes | None,
+        timestamp: int | None = None,
+        partition: int = -1,
+        headers: Headers | None = None,
+        written: OffsetCallback | None = None,
+    ) -> None:
+        """Write a record in the open transaction, beginning one if needed. Raises WriteFailed, Unwritable."""
+        self.counts[topic] += 1
+        delivered = self._refusals.delivered if written is None else _offset_callback(written, self._refusals)
+        suspect = None
+        if self._refusals.suspects and (found := fingerprint(topic, key, value)) in self._refusals.suspects:
+            if reason := self._refusals.reason(found, timestamp):
+                raise Unwritable(f"topic {topic} rejects the record: {reason}")
+            suspect = found
+            self._flush()
+        if self._tracer is not None:
+            headers = [*(each for each in headers or () if each[0] != HEADER), (HEADER, self.traced(()).traceparent)]
+        try:
+            self.begin()
+            while True:
+                try:
+                    self._producer.produce(
+                        topic, value, key, partition, on_delivery=delivered, timestamp=timestamp or 0, headers=headers
+                    )
+                    break
+                except BufferError:
+                    self._producer.poll(0.1)
+        except KafkaException as error:
+            if error.args[0].code() in PERMANENT:
+                raise Unwritable(f"topic {topic} rejects the record: {error.args[0].str()}") from error
+            raise WriteFailed(f"{topic}: {error}") from error
+        if len(self._writes) < _REPEATABLE_WRITES:
+            self._writes.append((topic, key, value, timestamp, partition, headers, written))
+        if suspect is not None:
+            self._flush(suspect, timestamp)
+
+    def _flush(self, alone: int | None = None, timestamp: int | None = None) -> None:
+        """Wait for the delivery reports. `alone`: the fingerprint, if only one record is in flight."""
+        self._refusals.take_error()
+        try:
+            left = self._producer.flush(_REQUEST_TIMEOUT_S)
+        except KafkaException as error:
+            raise WriteFailed(str(error)) from error
+        if rejected := self._refusals.take_error():
+            if alone is not None:
+                self._refusals.reject(alone, timestamp, rejected)
+            raise WriteFailed(rejected.str())
+        if left:
+            raise WriteFailed("the broker does not respond")
+
+    def begin(self) -> None:
+        if not self.in_transaction:
+            self._producer.begin_transaction()
+            self.in_transaction = True
+
+    def commit(self) -> None:
+        self._producer.commit_transaction(_REQUEST_TIMEOUT_S)
+        self._writes, self.in_transaction = [], False
+        self._end_span(None)
+
+    @property
+    def can_repeat(self) -> bool:
+        return len(self._writes) < _REPEATABLE_WRITES
+
+    def repeat_transaction(self) -> None:
+        writes, self._writes, counts = self._writes, [], self.counts.copy()
+        self._producer.abort_transaction(_REQUEST_TIMEOUT_S)
+        self._producer.begin_transaction()
+        for each in writes:
+            self.write(*each)
+        self.counts = counts
+
+    def send_offsets(self, positions: list[TopicPartition], group: Any) -> None:
+        """Add the offsets to the transaction, with a time limit of our own.
+
+        librdkafka looks for the group coordinator without a time limit, and meanwhile the group waits for this process.
+        """
+        producer = self._producer
+        call_within(
+            _OFFSETS_S + _GRACE_S,
+            "send offsets",
+            lambda: producer.send_offsets_to_transaction(positions, group, _OFFSETS_S),
+        )
+
+    def traced(self, parents: Iterable[bytes | None]) -> Span:
+        """The span of the next commit. It begins with the first batch, whose records have `parents`."""
+        assert self._tracer is not None
+        if self._span is None:
+            self._span = self._tracer.start(f"process {self._app}", parents, messaging__operation__type="process")
+        return self._span
+
+    def _end_span(self, error: BaseException | None) -> None:
+        if self._span is not None:
+            self._span.end(error)
+            self._span = None
+
+    def close(self, *, clean: bool) -> None:
+        """Abort the open transaction."""
+        self._end_span(sys.exc_info()[1])
+        try:
+            if self.in_transaction:
+                self._producer.abort_transaction(_REQUEST_TIMEOUT_S if clean else 1.0)
+        except KafkaException as error:
+            logger.debug("the last transaction was not aborted: %s", error)
+
+    def collect_reports(self) -> None:
+        """After `close`: the reports of rejected records."""
+        with suppress(KafkaException):
+            self._producer.poll(0)
+
+
+def _offset_callback(written: OffsetCallback, refusals: RejectedRecords) -> Callable[[Any, Message], None]:
+    """A delivery callback that passes the offset to `written`."""
+
+    def delivered(error: Any, message: Message) -> None:
+        refusals.delivered(error, message)
+        if error is None:
+            written(message.offset() or 0)
+
+    return delivered
