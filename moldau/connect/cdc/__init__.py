@@ -1,0 +1,1 @@
+"""Change data capture with Debezium's settings and records. The modules here know no particular database."""

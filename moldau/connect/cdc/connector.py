@@ -1,0 +1,305 @@
+"""The base class of the capture connectors: the settings that Debezium's connectors have in common."""
+
+from __future__ import annotations
+
+import re
+import uuid
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import ClassVar, TypeVar
+
+from moldau.connect.cdc.masks import is_mask_setting, mask_rule
+from moldau.connect.cdc.names import Patterns, Selection, TableId, topic_name
+from moldau.connect.connector import SourceConnector
+from moldau.connect.records import TOPIC_NAME, Partition
+from moldau.connect.settings import BadSettings, Secret, Setting, under
+
+T = TypeVar("T")
+
+DEBEZIUM_VERSION = "3.7.0.Final"  # whose records these are; readers choose their parser by `source.version`
+
+_OVERRIDES = "snapshot.select.statement.overrides"
+_SIGNAL_CONSUMER = "signal.consumer."
+_ADJUSTMENTS = ["none", "avro", "avro_unicode"]
+_OLD_SNAPSHOT_MODES = {"schema_only": "no_data", "schema_only_recovery": "recovery", "exported": "initial"}
+
+
+class CaptureSource(SourceConnector):
+    """A subclass extends the four tables below and declares its own settings. A name that ends in a dot is a prefix."""
+
+    prefers_bulk = True
+    connector_name: ClassVar[str]  # in the source block: "postgresql"
+    namespace_kind: ClassVar[str] = "schema"  # the first word of the lists that select `TableId.namespace`
+
+    # Names of older Debezium versions. The current name wins if both are given.
+    renamed: ClassVar[Mapping[str, str]] = {
+        "database.server.name": "topic.prefix",
+        "heartbeat.topics.prefix": "topic.heartbeat.prefix",
+        "toasted.value.placeholder": "unavailable.value.placeholder",
+        "event.deserialization.failure.handling.mode": "event.processing.failure.handling.mode",
+        **{f"{kind}.whitelist": f"{kind}.include.list" for kind in ("table", "column")},
+        **{f"{kind}.blacklist": f"{kind}.exclude.list" for kind in ("table", "column")},
+    }
+    # Accepted with any value: they tune parts that Moldau does not have, and cannot change the records.
+    without_effect: ClassVar[Sequence[str]] = (
+        *("max.queue.size", "max.queue.size.in.bytes", "poll.interval.ms", "query.fetch.size", "topic.cache.size"),
+        *("snapshot.fetch.size", "snapshot.max.threads", "snapshot.max.threads.multiplier", "snapshot.delay.ms"),
+        *("snapshot.lock.timeout.ms", "snapshot.locking.mode", "snapshot.tables.order.by.row.count"),
+        *("streaming.delay.ms", "retriable.restart.connector.wait.ms", "errors.max.retries", "custom.metric.tags"),
+        *("incremental.snapshot.watermarking.strategy", "incremental.snapshot.allow.schema.changes", "read.only"),
+        *("executor.shutdown.timeout.ms", "connection.validation.timeout.ms", "signal.kafka.poll.timeout.ms"),
+        *("signal.kafka.groupId", "signal.kafka.group.id", "database.history", "database.history."),
+        *("schema.history.internal", "schema.history.internal.", "database.tcpKeepAlive"),
+    )
+    # Accepted only with one of these values.
+    fixed: ClassVar[Mapping[str, Sequence[str]]] = {
+        "topic.naming.strategy": [f"io.debezium.schema.{kind}TopicNamingStrategy" for kind in ("Schema", "Default")],
+        "source.struct.version": ["v2"],
+        "snapshot.query.mode": ["select_all"],
+        "transaction.metadata.factory": ["io.debezium.pipeline.txmetadata.DefaultTransactionMetadataFactory"],
+        "openlineage.integration.enabled": ["false"],
+        "guardrail.collections.max": ["0"],
+    }
+    # Rejected, with what to do instead.
+    unsupported: ClassVar[Mapping[str, str]] = {
+        "converters": "custom converters are Java classes; use a transform, which can be a Python function",
+        "post.processors": "post processors are Java classes; use a transform, which can be a Python function",
+        "notification.": "remove it; the log and the task's metrics show the progress of snapshots",
+        "openlineage.": "remove it",
+        "guardrail.": "remove it, and limit the tables with table.include.list",
+        "signal.file": "use the source or kafka signal channel",
+        "sourceinfo.struct.maker": "remove it, and change the source block with a transform",
+        "snapshot.mode.": "choose one of the built-in values of snapshot.mode",
+        "snapshot.query.mode.": f"use {_OVERRIDES}",
+        "snapshot.locking.mode.": "remove it",
+        "sanitize.field.names": "use field.name.adjustment.mode=avro",
+    }
+
+    hostname = Setting("database.hostname", str, doc="The database server's host.")
+    user = Setting("database.user", str, doc="The user to connect as.")
+    password = Setting("database.password", Secret, None, doc="The user's password.")
+    prefix = Setting("topic.prefix", str, doc="The start of all topic names. Offsets are stored under it.")
+    delimiter = Setting("topic.delimiter", str, ".", doc="What separates the parts of a topic's name.")
+    heartbeat_prefix = Setting(
+        "topic.heartbeat.prefix", str, "__debezium-heartbeat", doc="The start of the heartbeat topic's name."
+    )
+    heartbeat_name = Setting("topic.heartbeat.name", str, None, doc="The whole name of the heartbeat topic.")
+    transaction_suffix = Setting("topic.transaction", str, "transaction", doc="The end of the transaction topic.")
+    table_include = Setting("table.include.list", str, None, doc="Regular expressions of the tables to capture.")
+    table_exclude = Setting("table.exclude.list", str, None, doc="Regular expressions of the tables to leave out.")
+    ignores_builtin = Setting("table.ignore.builtin", bool, True, doc="Whether system tables are left out.")
+    column_include = Setting("column.include.list", str, None, doc="Regular expressions of the columns in values.")
+    column_exclude = Setting("column.exclude.list", str, None, doc="Regular expressions of the columns to leave out.")
+    key_columns = Setting("message.key.columns", str, None, doc="Keys other than the primary key: TABLE:A,B;TABLE:C.")
+    typed_columns = Setting(
+        "column.propagate.source.type", str, None, doc="The columns whose schemas name their database type."
+    )
+    typed_types = Setting(
+        "datatype.propagate.source.type", str, None, doc="The same by type: expressions of SCHEMA.TABLE.TYPE."
+    )
+    snapshot_mode = Setting(
+        "snapshot.mode",
+        str,
+        "initial",
+        allowed=["initial", "initial_only", "always", "no_data", "never", "when_needed", "recovery"],
+        doc="When the existing rows are read.",
+    )
+    snapshot_include = Setting(
+        "snapshot.include.collection.list", str, None, doc="The captured tables whose existing rows are read."
+    )
+    snapshot_overrides = Setting(
+        _OVERRIDES, list[str], [], doc=f"The tables that are read with the SELECT in {_OVERRIDES}.TABLE."
+    )
+    chunk_size = Setting(
+        "incremental.snapshot.chunk.size", int, 1024, least=1, doc="Rows in a chunk of an incremental snapshot."
+    )
+    tombstones = Setting("tombstones.on.delete", bool, True, doc="Whether a tombstone follows each delete.")
+    skipped_operations = Setting(
+        "skipped.operations", list[str], ["t"], allowed=["c", "u", "d", "t", "none"], doc="The operations to skip."
+    )
+    skips_unchanged = Setting(
+        "skip.messages.without.change", bool, False, doc="Whether an update of no captured column is skipped."
+    )
+    decimal_mode = Setting(
+        "decimal.handling.mode", str, "precise", allowed=["precise", "double", "string"], doc="The type of decimals."
+    )
+    time_mode = Setting(
+        "time.precision.mode",
+        str,
+        "adaptive",
+        allowed=["adaptive", "adaptive_time_microseconds", "connect", "isostring", "microseconds", "nanoseconds"],
+        doc="The types of dates, times and timestamps.",
+    )
+    binary_mode = Setting(
+        "binary.handling.mode",
+        str,
+        "bytes",
+        allowed=["bytes", "base64", "base64-url-safe", "hex"],
+        doc="The type of binary values.",
+    )
+    placeholder = Setting(
+        "unavailable.value.placeholder",
+        str,
+        "__debezium_unavailable_value",
+        doc="Stands for an unchanged value that the database did not send.",
+    )
+    failure_mode = Setting(
+        "event.processing.failure.handling.mode",
+        str,
+        "fail",
+        allowed=["fail", "warn", "skip", "ignore"],
+        doc="Whether a change that cannot be read stops the connector, or is skipped and counted.",
+    )
+    conversion_failure_mode = Setting(
+        "event.converting.failure.handling.mode",
+        str,
+        "fail",
+        allowed=["fail", "warn", "skip"],
+        doc="Whether a value that its field cannot hold stops the connector, or becomes null and is counted.",
+    )
+    schema_adjustment = Setting(
+        "schema.name.adjustment.mode", str, "none", allowed=_ADJUSTMENTS, doc="How schema names are made fit for Avro."
+    )
+    field_adjustment = Setting(
+        "field.name.adjustment.mode", str, "none", allowed=_ADJUSTMENTS, doc="How field names are made fit for Avro."
+    )
+    heartbeat_ms = Setting("heartbeat.interval.ms", int, 0, least=0, doc="The time between heartbeats; 0: none.")
+    heartbeat_query = Setting("heartbeat.action.query", str, None, doc="A statement to run with each heartbeat.")
+    transaction_metadata = Setting(
+        "provide.transaction.metadata", bool, False, doc="Whether transaction boundaries are written to a topic."
+    )
+    extended_headers = Setting(
+        "extended.headers.enabled", bool, True, doc="Whether records have the __debezium.context headers."
+    )
+    signal_table = Setting("signal.data.collection", str, None, doc="The table whose inserted rows are signals.")
+    signal_channels = Setting(
+        "signal.enabled.channels", list[str], ["source"], allowed=["source", "kafka"], doc="Where signals are read."
+    )
+    signal_topic = Setting("signal.kafka.topic", str, None, doc="The topic with signals; PREFIX-signal by default.")
+    signal_servers = Setting("signal.kafka.bootstrap.servers", str, None, doc="The brokers of that topic.")
+    signal_poll_ms = Setting("signal.poll.interval.ms", int, 5000, least=1, doc="How often that topic is read.")
+    batch_size = Setting("max.batch.size", int, 2048, least=1, doc="Changes in a batch, at most.")
+
+    def __init__(self, name: str, settings: Mapping[str, str]) -> None:
+        self._given = settings
+        self._problems: dict[str, str] = {}
+        declared = self._declared(settings)
+        try:
+            super().__init__(name, declared)
+        except BadSettings as bad:
+            self._problems |= bad.problems
+        if self._problems:
+            raise BadSettings(self._problems)
+
+    def _declared(self, given: Mapping[str, str]) -> dict[str, str]:
+        """The settings to parse, under their current names."""
+        found = {}
+        for name, value in given.items():
+            if name in self.fixed:
+                if value.strip().lower() not in map(str.lower, self.fixed[name]):
+                    self._problems[name] = f"Moldau supports only {' or '.join(self.fixed[name])}"
+            elif instead := next((why for key, why in self.unsupported.items() if _covers(key, name)), None):
+                self._problems[name] = f"Moldau does not support this Debezium setting: {instead}"
+            elif name in self.renamed:
+                if self.renamed[name] not in given:
+                    found[self.renamed[name]] = value
+            elif not is_mask_setting(name) and not any(
+                _covers(key, name) for key in (*self.without_effect, f"{_OVERRIDES}.", _SIGNAL_CONSUMER)
+            ):
+                found[name] = value
+        if mode := _OLD_SNAPSHOT_MODES.get(found.get("snapshot.mode", "").strip().lower()):
+            found["snapshot.mode"] = mode
+        return found
+
+    def check(self) -> None:
+        if not TOPIC_NAME.fullmatch(self.prefix):
+            self._problems["topic.prefix"] = "only letters, digits, hyphens, dots and underscores are allowed"
+        if "kafka" in self.signal_channels and not self.signal_servers:
+            self._problems["signal.kafka.bootstrap.servers"] = "the kafka signal channel needs it"
+        self.namespaces = self._selection(self.namespace_kind)
+        self.tables = self._selection("table")
+        self.columns = self._selection("column")
+        self.snapshot_tables = self.patterns("snapshot.include.collection.list")
+        self.propagated_columns = self.patterns("column.propagate.source.type")
+        self.propagated_types = self.patterns("datatype.propagate.source.type")
+        self._keys = self._parsed("message.key.columns", lambda: _key_rules(self.key_columns or ""), [])
+        self.masks = []
+        for name in filter(is_mask_setting, self._given):
+            try:
+                self.masks.append(mask_rule(name, self._given[name]))
+            except ValueError as error:
+                self._problems[name] = str(error)
+        self._selects = under(self._given, f"{_OVERRIDES}.")
+        for table in set(self.snapshot_overrides) ^ self._selects.keys():
+            self._problems[f"{_OVERRIDES}.{table}"] = f"a table needs both this setting and its name in {_OVERRIDES}"
+        self.signal_consumer = under(self._given, _SIGNAL_CONSUMER)
+        context = {
+            "connectorLogicalName": self.prefix,
+            "taskId": "0",
+            "connectorName": self.connector_name,
+            "runId": str(uuid.uuid4()),
+        }
+        headers = tuple((f"__debezium.context.{name}", value.encode()) for name, value in context.items())
+        self.headers: tuple[tuple[str, bytes | None], ...] = headers if self.extended_headers else ()
+
+    def _parsed(self, name: str, parse: Callable[[], T], otherwise: T) -> T:
+        try:
+            return parse()
+        except ValueError as error:
+            self._problems[name] = str(error)
+            return otherwise
+
+    def patterns(self, name: str) -> Patterns:
+        """The regular expressions of a setting. For use in `check`."""
+        return self._parsed(name, lambda: Patterns(self.settings.get(name)), Patterns(None))
+
+    def _selection(self, kind: str) -> Selection:
+        found = Selection(self.patterns(f"{kind}.include.list"), self.patterns(f"{kind}.exclude.list"))
+        if found.include and found.exclude:
+            self._problems[f"{kind}.exclude.list"] = f"it cannot be combined with {kind}.include.list"
+        return found
+
+    @property
+    def partition(self) -> Partition:
+        """The only source partition."""
+        return {"server": self.prefix}
+
+    def captures(self, table: TableId) -> bool:
+        """Whether the include and exclude lists select a table."""
+        return self.namespaces.match(table.namespace) and self.tables.match(str(table))
+
+    def is_signal_table(self, table: TableId) -> bool:
+        return "source" in self.signal_channels and str(table) == self.signal_table
+
+    def snapshots(self, table: TableId) -> bool:
+        """Whether the existing rows of a captured table are read without a signal."""
+        return not self.snapshot_tables or self.snapshot_tables.match(str(table))
+
+    def snapshot_select(self, table: TableId) -> str | None:
+        """The user's statement for the snapshot of a table."""
+        for name in (str(table), f'"{table.namespace}"."{table.name}"', f'{table.namespace}."{table.name}"'):
+            with suppress(KeyError):
+                return self._selects[name].strip().rstrip(";")
+        return None
+
+    def message_key(self, table: TableId, columns: Sequence[str], primary_key: Sequence[str]) -> Sequence[str]:
+        """The columns of the records' keys."""
+        rules = [each for tables, keys in self._keys if tables.match(str(table)) for each in keys]
+        return list(dict.fromkeys(name for rule in rules for name in columns if rule.match(name))) or primary_key
+
+    def topic(self, *parts: str) -> str:
+        """The topic `PREFIX.PART.PART`."""
+        return topic_name(self.delimiter.join((self.prefix, *parts)))
+
+
+def _covers(key: str, name: str) -> bool:
+    return name.startswith(key) if key.endswith(".") else name == key
+
+
+def _key_rules(text: str) -> list[tuple[Patterns, list[Patterns]]]:
+    rules = []
+    for rule in filter(str.strip, text.split(";")):
+        if not (found := re.fullmatch(r"(.+):([^:]+)", rule.strip())):
+            raise ValueError(f"{rule.strip()!r} is not TABLE:COLUMN,COLUMN")
+        rules.append((Patterns([found[1]]), [Patterns([each]) for each in found[2].split(",")]))
+    return rules

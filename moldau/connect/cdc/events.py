@@ -1,0 +1,195 @@
+"""The records of a table's changes: Debezium's keys, envelopes, tombstones and headers."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
+
+from msgspec import structs
+
+from moldau.connect.cdc.connector import DEBEZIUM_VERSION, CaptureSource
+from moldau.connect.cdc.masks import Mask
+from moldau.connect.cdc.names import TableId, adjusted
+from moldau.connect.cdc.schemas import INT64, STRING, TRANSACTION_BLOCK, optional, stand_in
+from moldau.connect.cdc.transactions import TransactionMetadata
+from moldau.connect.converters.json_payloads import to_json
+from moldau.connect.records import Schema, SourceRecord
+
+Row = Sequence[Any]  # a value for each of a table's columns, as its schema describes it
+Source = Mapping[str, Any]
+
+
+class Column(NamedTuple):
+    """`schema` says whether it is optional and has its default. None: the type is not supported, and is left out."""
+
+    name: str
+    schema: Schema | None
+    type_name: str = ""  # the database's
+    length: int | None = None
+    scale: int | None = None
+
+
+class Field(NamedTuple):
+    """A column in a key or value."""
+
+    name: str
+    at: int  # in a row
+    schema: Schema
+    mask: Mask | None
+    stand_in: Any  # replaces None
+
+
+def source_block(connector: CaptureSource, database: str, time_us: int, snapshot: str = "false") -> dict[str, Any]:
+    """The common fields of `source`, in the order of `source_schema`."""
+    return {
+        "version": DEBEZIUM_VERSION,
+        "connector": connector.connector_name,
+        "name": connector.prefix,
+        "ts_ms": time_us // 1000,
+        "snapshot": snapshot,
+        "db": database,
+        "sequence": None,
+        "ts_us": time_us,
+        "ts_ns": time_us * 1000,
+    }
+
+
+class TableEvents:
+    """Builds the records of one version of a table. Create another one when its columns change."""
+
+    def __init__(
+        self,
+        connector: CaptureSource,
+        table: TableId,
+        columns: Sequence[Column],
+        primary_key: Sequence[str],
+        source_schema: Schema,
+        transactions: TransactionMetadata | None = None,
+    ) -> None:
+        self._connector = connector
+        self._transactions = transactions
+        self._skipped = frozenset(connector.skipped_operations)
+        self._tombstones = connector.tombstones
+        self._skips_unchanged = connector.skips_unchanged
+        self.table = table
+        self.topic = connector.topic(*table)
+        self.headers = connector.headers
+        known = {
+            each.name: self._field(at, each, each.schema) for at, each in enumerate(columns) if each.schema is not None
+        }
+        self.key_fields = [
+            known[name] for name in connector.message_key(table, list(known), primary_key) if name in known
+        ]
+        self.fields = [
+            self._masked(each, columns[each.at])
+            for name, each in known.items()
+            if connector.columns.match(f"{table}.{name}")
+        ]
+        self.key_schema = self._struct("Key", self.key_fields) if self.key_fields else None
+        row = optional(self._struct("Value", self.fields))
+        fields = {"before": row, "after": row, "source": source_schema, "transaction": TRANSACTION_BLOCK, "op": STRING}
+        times = dict.fromkeys(("ts_ms", "ts_us", "ts_ns"), optional(INT64))
+        self.value_schema = Schema("struct", name=self._name("Envelope"), version=2, fields=fields | times)
+
+    def _name(self, last: str) -> str:
+        return adjusted(f"{self._connector.prefix}.{self.table}.{last}", self._connector.schema_adjustment)
+
+    def _struct(self, last: str, fields: Sequence[Field]) -> Schema:
+        return Schema("struct", name=self._name(last), fields={each.name: each.schema for each in fields})
+
+    def _field(self, at: int, column: Column, schema: Schema) -> Field:
+        name = adjusted(column.name, self._connector.field_adjustment, is_field=True)
+        return Field(name, at, schema, None, stand_in(schema))
+
+    def _masked(self, field: Field, column: Column) -> Field:
+        connector, name = self._connector, f"{self.table}.{column.name}"
+        for rule in connector.masks:
+            if rule.columns.match(name) and (found := rule.apply(field.schema, column.length)):
+                field = field._replace(schema=found[0], mask=found[1])
+                break
+        type_name = f"{self.table}.{column.type_name}"
+        if connector.propagated_columns.match(name) or connector.propagated_types.match(type_name):
+            facts = {"type": column.type_name.upper(), "length": column.length, "scale": column.scale}
+            more = {
+                f"__debezium.source.column.{key}": str(value)
+                for key, value in (facts | {"name": column.name}).items()
+                if value is not None
+            }
+            return field._replace(schema=structs.replace(field.schema, parameters={**field.schema.parameters, **more}))
+        return field
+
+    def key(self, row: Row) -> dict[str, Any] | None:
+        return _values(self.key_fields, row) if self.key_fields else None
+
+    def read(self, row: Row, source: Source) -> SourceRecord:
+        """A row of a snapshot."""
+        return self._record("r", self.key(row), None, row, source)
+
+    def create(self, row: Row, source: Source) -> list[SourceRecord]:
+        return [] if "c" in self._skipped else [self._record("c", self.key(row), None, row, source)]
+
+    def update(self, before: Row | None, after: Row, source: Source) -> list[SourceRecord]:
+        """A change of the key becomes a delete and a create, which name each other's key in a header."""
+        key = self.key(after)
+        if before is not None and self.changes_key(before, after):
+            old = self.key(before)
+            deleted = self.delete(before, source, self._key_header("newkey", key))
+            if "c" in self._skipped:
+                return deleted
+            return [*deleted, self._record("c", key, None, after, source, self._key_header("oldkey", old))]
+        if "u" in self._skipped:
+            return []
+        if self._skips_unchanged and before is not None and all(before[f.at] == after[f.at] for f in self.fields):
+            return []
+        return [self._record("u", key, before, after, source)]
+
+    def changes_key(self, before: Row, after: Row) -> bool:
+        return any(before[each.at] != after[each.at] for each in self.key_fields)
+
+    def delete(self, row: Row, source: Source, *headers: tuple[str, bytes]) -> list[SourceRecord]:
+        if "d" in self._skipped:
+            return []
+        record = self._record("d", self.key(row), row, None, source, *headers)
+        return [record, structs.replace(record, value=None, value_schema=None)] if self._tombstones else [record]
+
+    def truncate(self, source: Source) -> list[SourceRecord]:
+        return [] if "t" in self._skipped else [self._record("t", None, None, None, source)]
+
+    def _key_header(self, name: str, key: dict[str, Any] | None) -> tuple[str, bytes]:
+        return f"__debezium.{name}", to_json(key, True, self.key_schema)
+
+    def _record(
+        self, op: str, key: Any, before: Row | None, after: Row | None, source: Source, *headers: tuple[str, bytes]
+    ) -> SourceRecord:
+        now_ns = time.time_ns()
+        value = {
+            "before": None if before is None else _values(self.fields, before),
+            "after": None if after is None else _values(self.fields, after),
+            "source": source,
+            "transaction": None if self._transactions is None or op == "r" else self._transactions.count(self.table),
+            "op": op,
+            "ts_ms": now_ns // 1_000_000,
+            "ts_us": now_ns // 1000,
+            "ts_ns": now_ns,
+        }
+        key_schema = None if key is None else self.key_schema
+        return SourceRecord(
+            self.topic,
+            value,
+            key,
+            None,
+            (*headers, *self.headers) if headers else self.headers,
+            self.value_schema,
+            key_schema,
+        )
+
+
+def _values(fields: Sequence[Field], row: Row) -> dict[str, Any]:
+    found = {}
+    for name, at, _, mask, absent in fields:
+        value = row[at]
+        if value is None:
+            value = absent
+        found[name] = value if mask is None else mask(value)
+    return found

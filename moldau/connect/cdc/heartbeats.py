@@ -1,0 +1,29 @@
+"""The records of `heartbeat.interval.ms`."""
+
+from __future__ import annotations
+
+import time
+
+from moldau.connect.cdc.connector import CaptureSource
+from moldau.connect.cdc.schemas import INT64, STRING, common_struct
+from moldau.connect.records import SourceRecord
+
+_KEY = common_struct("ServerNameKey", {"serverName": STRING})
+_VALUE = common_struct("Heartbeat", {"ts_ms": INT64})
+
+
+class Heartbeats:
+    """Decides when a heartbeat is due. The connector runs `heartbeat.action.query` with each one."""
+
+    def __init__(self, connector: CaptureSource) -> None:
+        self._connector = connector
+        self._interval_s = connector.heartbeat_ms / 1000
+        self._topic = connector.heartbeat_name or f"{connector.heartbeat_prefix}{connector.delimiter}{connector.prefix}"
+        self._due_s = 0.0
+
+    def due(self) -> SourceRecord | None:
+        if not self._interval_s or time.monotonic() < self._due_s:
+            return None
+        self._due_s = time.monotonic() + self._interval_s
+        value, key = {"ts_ms": time.time_ns() // 1_000_000}, {"serverName": self._connector.prefix}
+        return SourceRecord(self._topic, value, key, None, self._connector.headers, _VALUE, _KEY)

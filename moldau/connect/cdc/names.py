@@ -1,0 +1,75 @@
+"""The names of tables, topics and schemas, and the lists of regular expressions that select them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import NamedTuple
+
+# A comma inside braces is a quantifier's, and one after a backslash is literal.
+_SEPARATOR = re.compile(r"(?<!\\),(?![0-9]*\})")
+_NOT_IN_TOPIC = re.compile(r"[^a-zA-Z0-9._-]")
+
+
+class TableId(NamedTuple):
+    """`namespace` is PostgreSQL's schema or MySQL's database."""
+
+    namespace: str
+    name: str
+
+    def __str__(self) -> str:
+        return f"{self.namespace}.{self.name}"
+
+
+class Patterns:
+    """Comma-separated regular expressions. Each must match a whole name, in any case."""
+
+    def __init__(self, listed: str | Iterable[str] | None) -> None:
+        """Raises ValueError."""
+        parts = _SEPARATOR.split(listed) if isinstance(listed, str) else listed or ()
+        self._patterns = [_compiled(part.strip()) for part in parts if part.strip()]
+
+    def __bool__(self) -> bool:
+        return bool(self._patterns)
+
+    def match(self, name: str) -> bool:
+        return any(pattern.fullmatch(name) for pattern in self._patterns)
+
+
+def _compiled(pattern: str) -> re.Pattern[str]:
+    try:
+        return re.compile(pattern, re.IGNORECASE)
+    except re.error as error:
+        raise ValueError(f"{pattern!r} is not a regular expression: {error}") from None
+
+
+class Selection(NamedTuple):
+    """An include list and an exclude list. Without either, every name is selected."""
+
+    include: Patterns
+    exclude: Patterns
+
+    def match(self, name: str) -> bool:
+        return self.include.match(name) if self.include else not self.exclude.match(name)
+
+
+def topic_name(name: str) -> str:
+    """`name` with an underscore for each character that Kafka does not allow."""
+    return _NOT_IN_TOPIC.sub("_", name)
+
+
+def adjusted(name: str, mode: str, *, is_field: bool = False) -> str:
+    """A schema's or field's name under `schema.name.adjustment.mode` or `field.name.adjustment.mode`."""
+    if mode == "none":
+        return name
+    if is_field and mode == "avro" and name[:1].isdigit():
+        name = f"_{name}"
+    parts = [name] if is_field else name.split(".")
+    if mode == "avro":
+        return ".".join(re.sub(r"^[0-9]|[^a-zA-Z0-9_]", "_", part) for part in parts)
+    return ".".join(re.sub(r"^[0-9]|[^a-zA-Z0-9]", _escaped, part) for part in parts)
+
+
+def _escaped(found: re.Match[str]) -> str:
+    units = found[0].encode("utf-16-be").hex()
+    return "".join(f"_u{units[at : at + 4]}" for at in range(0, len(units), 4))

@@ -1,0 +1,158 @@
+"""Debezium's semantic types, and the schemas that all its connectors share."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Callable, Iterable, Mapping
+from datetime import UTC, date, datetime, time
+from decimal import Decimal
+from typing import Any
+
+from msgspec import structs
+
+from moldau.connect.converters.logical_types import PRECISION, scale_of, unscaled
+from moldau.connect.records import Schema, SchemaType
+
+STRING, BYTES, BOOLEAN = Schema("string"), Schema("bytes"), Schema("boolean")
+INT16, INT32, INT64 = Schema("int16"), Schema("int32"), Schema("int64")
+FLOAT, DOUBLE = Schema("float"), Schema("double")
+
+
+def optional(schema: Schema) -> Schema:
+    return structs.replace(schema, optional=True)
+
+
+def semantic(carrier: SchemaType, name: str, **parameters: str) -> Schema:
+    """The type `io.debezium.NAME`."""
+    return Schema(carrier, name=f"io.debezium.{name}", version=1, parameters=parameters)
+
+
+DATE = semantic("int32", "time.Date")
+TIME = semantic("int32", "time.Time")
+MICRO_TIME = semantic("int64", "time.MicroTime")
+NANO_TIME = semantic("int64", "time.NanoTime")
+TIMESTAMP = semantic("int64", "time.Timestamp")
+MICRO_TIMESTAMP = semantic("int64", "time.MicroTimestamp")
+NANO_TIMESTAMP = semantic("int64", "time.NanoTimestamp")
+ZONED_TIME = semantic("string", "time.ZonedTime")
+ZONED_TIMESTAMP = semantic("string", "time.ZonedTimestamp")
+ISO_DATE = semantic("string", "time.IsoDate")
+ISO_TIME = semantic("string", "time.IsoTime")
+ISO_TIMESTAMP = semantic("string", "time.IsoTimestamp")
+MICRO_DURATION = semantic("int64", "time.MicroDuration")
+INTERVAL = semantic("string", "time.Interval")
+YEAR = semantic("int32", "time.Year")
+JSON = semantic("string", "data.Json")
+XML = semantic("string", "data.Xml")
+UUID = semantic("string", "data.Uuid")
+VARIABLE_DECIMAL = structs.replace(
+    semantic("struct", "data.VariableScaleDecimal"),
+    doc="Variable scaled decimal",
+    fields={"scale": INT32, "value": BYTES},
+)
+_WKB = {"wkb": BYTES, "srid": optional(INT32)}
+GEOMETRY = structs.replace(semantic("struct", "data.geometry.Geometry"), doc="Geometry", fields=_WKB)
+GEOGRAPHY = structs.replace(semantic("struct", "data.geometry.Geography"), doc="Geography", fields=_WKB)
+POINT = structs.replace(
+    semantic("struct", "data.geometry.Point"),
+    doc="Geometry (POINT)",
+    fields={"x": DOUBLE, "y": DOUBLE, "wkb": optional(BYTES), "srid": optional(INT32)},
+)
+
+
+def bits(length: int) -> Schema:
+    return semantic("bytes", "data.Bits", length=str(length))
+
+
+def enum(allowed: Iterable[str]) -> Schema:
+    return semantic("string", "data.Enum", allowed=",".join(allowed))
+
+
+def enum_set(allowed: Iterable[str]) -> Schema:
+    return semantic("string", "data.EnumSet", allowed=",".join(allowed))
+
+
+def decimal(mode: str, precision: int | None, scale: int | None) -> tuple[Schema, Callable[[Decimal], Any]]:
+    """The schema under `decimal.handling.mode`, and the function that gives its value for a finite number."""
+    if mode == "double":
+        return DOUBLE, float
+    if mode == "string":
+        return STRING, lambda value: format(value, "f")
+    if scale is None:
+        return VARIABLE_DECIMAL, _variable_decimal
+    parameters = {} if precision is None else {PRECISION: str(precision)}
+    return Schema("decimal", scale=scale, parameters=parameters), lambda value: value
+
+
+def _variable_decimal(value: Decimal) -> dict[str, Any]:
+    scale = scale_of(value)
+    return {"scale": scale, "value": unscaled(value, scale)}
+
+
+def binary(mode: str) -> tuple[Schema, Callable[[bytes], Any]]:
+    """The schema under `binary.handling.mode`, and the function that gives its value."""
+    if mode == "bytes":
+        return BYTES, bytes
+    if mode == "hex":
+        return STRING, bytes.hex
+    encode = base64.b64encode if mode == "base64" else base64.urlsafe_b64encode
+    return STRING, lambda value: encode(value).decode()
+
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_ZEROS: dict[str | None, Any] = {
+    **dict.fromkeys(("int8", "int16", "int32", "int64"), 0),
+    "float": 0.0, "double": 0.0, "boolean": False, "string": "", "bytes": b"", "array": [], "map": {},
+    "date": date(1970, 1, 1), "time": time(), "timestamp": _EPOCH,
+    ZONED_TIMESTAMP.name: "1970-01-01T00:00:00.000000Z",
+    ZONED_TIME.name: "00:00:00Z",
+    ISO_DATE.name: "1970-01-01Z",
+    ISO_TIME.name: "00:00:00Z",
+    ISO_TIMESTAMP.name: "1970-01-01T00:00:00Z",
+    VARIABLE_DECIMAL.name: {"scale": 0, "value": b"\0"},
+}
+
+
+def stand_in(schema: Schema) -> Any:
+    """What a field has if the database gave no value: null if that is allowed, else its default or a zero."""
+    if schema.optional:
+        return None
+    if schema.default is not None:
+        return schema.default
+    if schema.type == "decimal":
+        return Decimal(0).scaleb(-(schema.scale or 0))
+    if schema.name in _ZEROS:
+        return _ZEROS[schema.name]
+    if schema.type == "struct":
+        return {name: stand_in(each) for name, each in schema.fields.items()}
+    return _ZEROS[schema.type]
+
+
+_SNAPSHOT = enum(
+    ["true", "first", "first_in_data_collection", "last_in_data_collection", "last", "false", "incremental"]
+)
+
+
+def source_schema(connector: str, own: Mapping[str, Schema]) -> Schema:
+    """The `source` block of `io.debezium.connector.CONNECTOR`: the common fields, then `own`."""
+    common = {
+        "version": STRING,
+        "connector": STRING,
+        "name": STRING,
+        "ts_ms": INT64,
+        "snapshot": structs.replace(_SNAPSHOT, optional=True, default="false"),
+        "db": STRING,
+        "sequence": optional(STRING),
+        "ts_us": optional(INT64),
+        "ts_ns": optional(INT64),
+    }
+    return Schema("struct", name=f"io.debezium.connector.{connector}.Source", version=1, fields={**common, **own})
+
+
+def common_struct(name: str, fields: Mapping[str, Schema]) -> Schema:
+    return Schema("struct", name=f"io.debezium.connector.common.{name}", version=1, fields=fields)
+
+
+TRANSACTION_BLOCK = Schema(
+    "struct", True, "event.block", {"id": STRING, "total_order": INT64, "data_collection_order": INT64}, version=1
+)

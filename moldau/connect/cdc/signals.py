@@ -1,0 +1,141 @@
+"""Debezium's signals, from a row of the signal table or a record of the signal topic."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+import msgspec
+from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
+
+from moldau.client.config import from_java
+from moldau.connect.cdc.connector import CaptureSource
+from moldau.connect.cdc.names import Patterns, TableId
+from moldau.connect.records import Position
+
+logger = logging.getLogger("moldau.connect")
+
+_TYPES = ("execute-snapshot", "stop-snapshot", "pause-snapshot", "resume-snapshot", "log")
+_OFFSET = "moldau_signal_offset"
+
+
+class _Condition(msgspec.Struct, rename="kebab"):
+    data_collection: str
+    filter: str
+
+
+class _Data(msgspec.Struct, rename="kebab"):
+    data_collections: list[str] = []
+    type: str = "incremental"
+    additional_conditions: list[_Condition] = []
+    additional_condition: str | None = None
+    surrogate_key: str | None = None
+    message: str = ""
+
+
+class _Message(msgspec.Struct):
+    type: str
+    data: msgspec.Raw = msgspec.Raw(b"{}")
+
+
+class Signal(NamedTuple):
+    """`conditions` are SQL from whoever may write signals, as in Debezium."""
+
+    type: str
+    tables: Patterns
+    blocking: bool
+    conditions: Sequence[tuple[Patterns, str]]
+    surrogate_key: str | None
+
+    def names(self, table: TableId) -> bool:
+        return _names(self.tables, table)
+
+    def condition(self, table: TableId) -> str | None:
+        return next((condition for tables, condition in self.conditions if _names(tables, table)), None)
+
+
+def _names(patterns: Patterns, table: TableId) -> bool:
+    namespace, name = table
+    return any(map(patterns.match, (str(table), f'"{namespace}"."{name}"', f'{namespace}."{name}"')))
+
+
+def parse_signal(connector: CaptureSource, kind: str, data: str | bytes | None) -> Signal | None:
+    """None if nothing is left to do. An invalid signal is logged and counted: it would come again after a restart."""
+    try:
+        if kind not in _TYPES:
+            raise ValueError(f"the types are {', '.join(_TYPES)}")
+        given = msgspec.json.decode(data or "{}", type=_Data)
+        if given.type.lower() not in ("incremental", "blocking"):
+            raise ValueError("the type of a snapshot is incremental or blocking")
+        if kind == "execute-snapshot" and not given.data_collections:
+            raise ValueError("data-collections names no table")
+        conditions = [(Patterns([each.data_collection]), each.filter) for each in given.additional_conditions]
+        if given.additional_condition:
+            conditions.append((Patterns(".*"), given.additional_condition))
+        tables = Patterns(given.data_collections)
+    except ValueError as error:
+        _skip(connector, kind, error)
+        return None
+    if kind == "log":
+        logger.info("%s: signal: %s", connector.name, given.message)
+        return None
+    return Signal(kind, tables, given.type.lower() == "blocking", conditions, given.surrogate_key or None)
+
+
+def _skip(connector: CaptureSource, kind: str, error: ValueError) -> None:
+    connector.counts["invalid_signals"] += 1
+    logger.warning("%s skips an invalid %s signal: %s", connector.name, kind, error)
+
+
+class SignalTopic:
+    """The kafka channel: partition 0 of a topic. Its offset is part of the connector's position."""
+
+    def __init__(self, connector: CaptureSource, position: Position | None) -> None:
+        self._connector = connector
+        stored = (position or {}).get(_OFFSET)
+        self._offset = stored if isinstance(stored, int) else None
+        self._due_s = 0.0
+        self._consumer: Consumer | None = None
+        if "kafka" in connector.signal_channels:
+            settings: dict[str, Any] = {
+                "bootstrap.servers": connector.signal_servers,
+                "group.id": "kafka-signal",
+                **from_java(connector.signal_consumer),
+                "enable.auto.commit": False,
+                "auto.offset.reset": "earliest",
+                "topic.metadata.refresh.interval.ms": max(1000, connector.signal_poll_ms),  # it may not exist yet
+                "logger": logger,
+            }
+            self._consumer = Consumer(settings)
+            topic = connector.signal_topic or f"{connector.prefix}-signal"
+            self._consumer.assign([TopicPartition(topic, 0, self._offset or OFFSET_BEGINNING)])
+
+    @property
+    def position(self) -> Position:
+        return {} if self._offset is None else {_OFFSET: self._offset}
+
+    def poll(self) -> list[Signal]:
+        """The new signals whose key is the connector's topic prefix. Does not wait."""
+        if self._consumer is None or time.monotonic() < self._due_s:
+            return []
+        self._due_s = time.monotonic() + self._connector.signal_poll_ms / 1000
+        found = []
+        for message in self._consumer.consume(100, 0):
+            if error := message.error():
+                logger.warning("%s cannot read its signal topic: %s", self._connector.name, error.str())
+                continue
+            self._offset = (message.offset() or 0) + 1
+            if message.key() == self._connector.prefix.encode():
+                try:
+                    given = msgspec.json.decode(message.value() or b"", type=_Message)
+                except ValueError as invalid:
+                    _skip(self._connector, "kafka", invalid)
+                else:
+                    found.append(parse_signal(self._connector, given.type, bytes(given.data)))
+        return [each for each in found if each is not None]
+
+    def close(self) -> None:
+        if self._consumer is not None:
+            self._consumer.close()

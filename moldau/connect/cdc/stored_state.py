@@ -1,0 +1,34 @@
+"""Structured state inside a source position, which holds only scalars: JSON, compressed if it is long."""
+
+from __future__ import annotations
+
+import base64
+import zlib
+from typing import TypeVar
+
+import msgspec
+
+from moldau.connect.records import Scalar
+from moldau.core.base.errors import ConfigError
+
+T = TypeVar("T")
+
+_PLAIN_BYTES_MAX = 1000
+_COMPRESSED = "zlib:"
+
+
+def pack(state: object) -> str:
+    content = msgspec.json.encode(state)
+    if len(content) <= _PLAIN_BYTES_MAX:
+        return content.decode()
+    return _COMPRESSED + base64.b64encode(zlib.compress(content)).decode()
+
+
+def unpack(stored: Scalar, kind: type[T]) -> T:
+    """Raises ConfigError."""
+    text = str(stored)
+    try:
+        content = zlib.decompress(base64.b64decode(text[len(_COMPRESSED) :])) if text.startswith(_COMPRESSED) else text
+        return msgspec.json.decode(content, type=kind)
+    except (ValueError, zlib.error) as error:
+        raise ConfigError(f"the stored offset is invalid ({error}); correct or reset the connector's offsets") from None
