@@ -67,7 +67,12 @@ class StoredGroups:
 
     def prepare(self, groups: Sequence[GroupChange], rows: GroupedRows) -> PreparedBatch:
         """All that may raise because of a record. It changes nothing."""
-        changes = [tally.changes(rows) for tally in self._tallies]
+        return self.prepare_changes(groups, self.changes(rows))
+
+    def changes(self, rows: GroupedRows) -> list[Mapping[int, Any]]:
+        return [tally.changes(rows) for tally in self._tallies]
+
+    def prepare_changes(self, groups: Sequence[GroupChange], changes: list[Mapping[int, Any]]) -> PreparedBatch:
         stored = self._store.get_many([_GROUP + each.group for each in groups])
         old = [None if each is None else _decode(each) for each in stored]
         empty = [None] * len(self._tallies)

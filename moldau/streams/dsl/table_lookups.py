@@ -8,6 +8,7 @@ from datetime import timedelta
 from typing import Any
 
 from moldau.streams.dsl.merging import registered_name
+from moldau.streams.dsl.row_versions import row_versions
 from moldau.streams.dsl.stream_joins import JoinKey, join_key
 from moldau.streams.dsl.topology import (
     HISTORY,
@@ -43,11 +44,15 @@ class GlobalTable:
 
 @dataclass(frozen=True, eq=False)
 class TableLookupNode(OperatorNode):
-    """The join with a table that the program computes. `has_event_time`: that of the table's results."""
+    """The join with a table that the program computes. `has_event_time`: that of the table's results.
+
+    `has_versions`: they come from a `RowVersionsNode`.
+    """
 
     on: Sequence[Expr]
     keeps_unmatched: bool
     has_event_time: bool
+    has_versions: bool
     history_ms: int
     history_rows: int
     combine: Callable[[Any, Any], Any]
@@ -143,10 +148,12 @@ def join_computed_table(
     if kinds and by and len(by) != len(kinds):
         raise ValueError(f"the key of {table.label} has {len(kinds)} fields, but on= has {len(by)}")
     name = registered_name(name, f"{stream.label}-{table.label}-join"[-140:], register)
-    node = TableLookupNode(name, by, how == "left", table.has_event_time and not table.is_table, *limits, combine)
+    versions = row_versions(table, f"{name}-versions", register)
+    has_event_time = table.has_event_time and not table.is_table
+    node = TableLookupNode(name, by, how == "left", has_event_time, versions is not None, *limits, combine)
     inputs = [
         OperatorInput(stream, by, keeps_null_keys=how == "left", is_timed=False),
-        OperatorInput(table, is_timed=False),
+        OperatorInput(versions or table, is_timed=False),
     ]
     step = add_operator(node, value, inputs, is_updating=stream.is_updating)
     step.has_event_time, step.becomes_final = stream.has_event_time, stream.becomes_final

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import timedelta
 from itertools import count
 from typing import Any, NamedTuple
@@ -40,6 +40,8 @@ TIMELESS = "the results of a table without windows, or of an outer join with ttl
 # These names become part of topic names.
 _NAME = re.compile(r"[A-Za-z0-9._-]{1,150}")
 
+_step_number = count().__next__
+
 
 @dataclass(eq=False)
 class Step:
@@ -55,8 +57,9 @@ class Step:
     is_updating: bool = False
     is_keyed: bool = True
     input_count: int = 1
-    number: int = field(default_factory=count().__next__)
+    number: int = field(default_factory=_step_number)
     follows: str = ""  # the `label` of the step before it
+    previous: Step | None = field(default=None, repr=False)  # whose records it takes; an operator's first input
     has_source_keys: bool = False  # only stateless steps that keep the key lie between a source and this one
     has_event_time: bool = True  # and a retraction has the timestamp of the record that it takes back
     becomes_final: bool = False  # a record is never retracted once the watermark has passed its stream time
@@ -79,8 +82,14 @@ class Step:
             if not (isinstance(what, MapNode) and what.many):
                 step.is_table, step.has_deletes = self.is_table, self.has_deletes
         step.has_event_time, step.becomes_final = self.has_event_time, self.becomes_final
+        step.previous = self
         self.next.append(step)
         return step
+
+    def then_copy(self, step: Step) -> Step:
+        """Add a copy of a stateless step, without the steps after it."""
+        self.next.append(replace(step, next=[], number=_step_number(), follows=self.label, previous=self))
+        return self.next[-1]
 
 
 @dataclass(frozen=True, eq=False)
@@ -349,6 +358,7 @@ TopologyNode = (
 def add_operator(what: OperatorNode, value: ValueType, inputs: Sequence[OperatorInput], *, is_updating: bool) -> Step:
     """A step that reads `inputs`. It follows the first of them in `next`, so that a traversal finds it once."""
     operator = Step(what, value, is_updating=is_updating, is_keyed=False, input_count=len(inputs))
+    operator.previous = inputs[0].step
     operator.has_event_time = all(each.step.has_event_time for each in inputs)
     for index, (step, *options) in enumerate(inputs):
         sending = step.then(InputNode(operator, index, *options), step.value)  # type: ignore[arg-type]

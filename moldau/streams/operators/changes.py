@@ -7,7 +7,7 @@ from typing import Any
 import polars as pl
 
 from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, TIME, ChangeKind
-from moldau.streams.operators.operator import AS_OF, OperatorContext
+from moldau.streams.operators.operator import OperatorContext
 
 _SCHEMA = {KEY: pl.Binary, TIME: pl.Int64, CHANGE: pl.Int8, HEADERS: pl.Binary}
 _INSERT, _UPDATE_BEFORE = int(ChangeKind.INSERT), int(ChangeKind.UPDATE_BEFORE)
@@ -19,7 +19,6 @@ class RowChanges:
 
     def __init__(self, context: OperatorContext, removal: ChangeKind = ChangeKind.DELETE) -> None:
         self._removal = int(removal)
-        self.as_of: dict[bytes, int] = {}  # AS_OF by key
         self._context = context
         self._records: list[tuple[bytes, int, int, bytes | None]] = []
         self._values: list[Any] = []
@@ -39,6 +38,4 @@ class RowChanges:
         records, values, self._records, self._values = self._records, self._values, [], []
         if records:
             frame = pl.DataFrame(dict(zip(_SCHEMA, zip(*records, strict=True), strict=True)), _SCHEMA)
-            if self.as_of:
-                frame = frame.with_columns(pl.Series(AS_OF, [self.as_of.get(key) for key, *_ in records], pl.Int64))
             self._context.emit(frame.drop(HEADERS) if frame[HEADERS].null_count() == frame.height else frame, values)

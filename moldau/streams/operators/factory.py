@@ -9,6 +9,7 @@ from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.merging import DeduplicationNode, MergeNode
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.regrouping import StoredAggregationNode
+from moldau.streams.dsl.row_versions import RowVersionsNode
 from moldau.streams.dsl.stream_joins import StreamJoinNode
 from moldau.streams.dsl.table_lookups import JoinedRowsNode, TableLookupNode
 from moldau.streams.dsl.tables import ForeignKeyJoinNode, LatestRowsNode, MatchNode, TableJoinNode
@@ -20,6 +21,7 @@ from moldau.streams.operators.joined_rows import JoinedRows
 from moldau.streams.operators.merge import MergeOperator
 from moldau.streams.operators.operator import Operator, OperatorContext
 from moldau.streams.operators.processor import ProcessOperator
+from moldau.streams.operators.row_versions import RowVersions
 from moldau.streams.operators.stored_aggregation import StoredAggregation
 from moldau.streams.operators.stream_join import StreamJoinOperator
 from moldau.streams.operators.table_lookup import TableLookupOperator
@@ -37,6 +39,7 @@ OPERATORS: dict[type[OperatorNode], Callable[[Any, OperatorContext], Operator]] 
     MatchNode: MatchFinder,
     MergeNode: MergeOperator,
     ProcessNode: ProcessOperator,
+    RowVersionsNode: RowVersions,
     SessionNode: Sessions,
     SlidingNode: SlidingWindows,
     StoredAggregationNode: StoredAggregation,

@@ -33,7 +33,6 @@ from moldau.streams.state.keyed_store import KeyedStore
 GROUP_KEY = "\0group"
 VALUE = "\0value"
 TOPIC = "\0topic"
-AS_OF = "\0as_of"  # of a change to a table without windows: the latest event time among its causes, if known
 
 
 class Sender(NamedTuple):

@@ -35,14 +35,13 @@ from moldau.streams.columnar.batch import (
 )
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.dsl.regrouping import StoredAggregationNode
-from moldau.streams.dsl.topology import is_awaited
 from moldau.streams.dsl.windows import Hopping
 from moldau.streams.engine.error_handling import EXPIRED, LATE
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.engine.tables.result_headers import EARLY, revision_headers
 from moldau.streams.engine.tables.window_assignment import assign_panes, pane_bounds
 from moldau.streams.operators.changes import RowChanges
-from moldau.streams.operators.operator import AS_OF, GROUP_KEY, InputProgress, OperatorContext, Sender
+from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.table_queries import CommittedStore
 from moldau.streams.state.keyed_store import KeyedStore, key_time, prefix_end, time_key
 
@@ -69,7 +68,6 @@ class StoredAggregation:
         self._new: list[tuple[Sender, pl.DataFrame]] = []
         self._changed: dict[bytes, tuple[Any, Any]] = {}  # in this commit: the first old and the last new result
         self._final_before, self._evicted_before = _decode(self._store.get(_TIMES) or _encode((UNKNOWN, UNKNOWN)))
-        self._is_looked_up = what.group.window is None and is_awaited(context.plan.step)
         self._early_due_ms = UNKNOWN
         self._is_idle = False
         self._watermark = UNKNOWN  # of the last commit: a retraction may come with the one that passes it
@@ -93,11 +91,8 @@ class StoredAggregation:
             expired = self._groups.expire(now_ms, self._watermark, expires_ms)
             self._changed.update((group, (old, None)) for group, old in expired)
         self._watermark = progress.combined.shown
-        self._results.as_of = {}
         if self._new:
-            frame = self._with_signs(progress)
-            self._results.as_of = self._latest_times(frame) if self._is_looked_up else {}
-            self._take(frame, times, expires_ms)
+            self._take(self._with_signs(progress), times, expires_ms)
         if self._node.becomes_final:
             self._groups.finalize(progress.combined.shown, expires_ms)
         self._emit_changed(now_ms)
@@ -135,12 +130,6 @@ class StoredAggregation:
         # A retraction may arrive together with the watermark that has passed it.
         is_open = (time >= watermarks) | time.is_in(frame[STREAM_TIME].filter(frame[SIGN] < 0).unique().to_list())
         return frame.with_columns(pl.when(is_open).then(time).alias(FINAL_AT))
-
-    def _latest_times(self, frame: pl.DataFrame) -> dict[bytes, int]:
-        if not self._node.has_event_time and AS_OF not in frame.columns:
-            return {}
-        time = pl.min_horizontal(TIME, STREAM_TIME) if self._node.has_event_time else pl.col(AS_OF)
-        return dict(frame.group_by(GROUP_KEY).agg(time.max()).iter_rows())
 
     def _take(self, frame: pl.DataFrame, times: TimeProgress, expires_ms: int | None) -> None:
         if self._group.window is not None and self._group.window.by_clock:

@@ -18,7 +18,7 @@ from moldau.streams.dsl.table_lookups import TableLookupNode
 from moldau.streams.engine.error_handling import UNMATCHED
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.operators.joined_rows import RetractionMarker
-from moldau.streams.operators.operator import AS_OF, GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.state.row_history import RowHistory
 from moldau.streams.state.row_queue import RowQueue
 
@@ -49,7 +49,7 @@ class TableLookupOperator:
         for sender, frames in updates.items():
             frame = concat_rows(frames)
             added += frame.height
-            if not self._node.has_event_time:
+            if not (self._node.has_event_time or self._node.has_versions):
                 frame = self._stamped(frame, sender.partition, progress.senders.get(sender, TimeProgress()))
             self._update(frame)
         self._context.in_pieces(partial(self._release, progress.inputs[_TABLE]))
@@ -59,12 +59,11 @@ class TableLookupOperator:
         return time
 
     def _stamped(self, frame: pl.DataFrame, partition: int, sender: TimeProgress) -> pl.DataFrame:
-        """The results of a table without windows hold from AS_OF, or from the event time that its input had reached."""
+        """Results without times of their own hold from the event time that their table's input had reached."""
         time = max(self._times.get(partition, UNKNOWN), sender.shown if sender.idle else sender.closing)
         self._times[partition] = time
         self._context.store.put(_TIMES_KEY, msgspec.msgpack.encode(self._times))
-        reached = pl.lit(time, pl.Int64)
-        return frame.with_columns((pl.col(AS_OF).fill_null(reached) if AS_OF in frame.columns else reached).alias(TIME))
+        return frame.with_columns(pl.lit(time, pl.Int64).alias(TIME))
 
     def _update(self, frame: pl.DataFrame) -> None:
         changes = frame[CHANGE].to_list() if CHANGE in frame.columns else [ChangeKind.INSERT] * frame.height

@@ -11,6 +11,7 @@ from confluent_kafka import KafkaException
 from moldau.client.admin.admin_client import Admin
 from moldau.core.base.errors import ErrorCode
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, OperatorPlan, TablePlan
+from moldau.streams.dsl.row_versions import RowVersionsNode
 from moldau.streams.errors import KeysMoved, MissedRows, MissingSourceTopic, NotCopartitioned, StateMismatch
 
 logger = logging.getLogger("moldau.streams")
@@ -58,15 +59,17 @@ def prepare_topics(cluster: Admin, plan: ExecutionPlan) -> dict[str, int]:
 def _check_no_rows_missed(cluster: Admin, plan: ExecutionPlan, operator: OperatorPlan) -> None:
     """A step that is added after a table would get only its changes, including retractions of rows it never saw."""
     changelogs = {stage.step: stage.changelog for stage in plan.stages if not isinstance(stage, JoinPlan)}
-    for each in operator.inputs.values():
-        is_table = each.step.is_updating and not each.step.has_event_time and each.root in changelogs
-        if not is_table or cluster.has_topic(operator.changelog):
+    tables = [each.root for each in operator.inputs.values() if each.step.is_updating and not each.step.has_event_time]
+    if isinstance(operator.what, RowVersionsNode):
+        tables.insert(0, operator.what.table)
+    for step in tables:
+        if step not in changelogs or cluster.has_topic(operator.changelog):
             continue
-        (table,) = cluster.new_topics([changelogs[each.root]])
+        (table,) = cluster.new_topics([changelogs[step]])
         ends = cluster.offsets([(table.name, partition.id) for partition in table.partitions], latest=True)
         # Asked again: another process may have created the topic meanwhile, and written these rows after that.
         if any(ends.values()) and not cluster.has_topic(operator.changelog):
-            raise MissedRows(operator.what.name, each.root.label)
+            raise MissedRows(operator.what.name, step.label)
 
 
 def topic_ids(cluster: Admin, plan: ExecutionPlan) -> dict[str, str]:

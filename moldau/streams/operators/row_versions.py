@@ -1,0 +1,158 @@
+"""Aggregates records in timestamp order, and emits a group's row once for each time at which it changes.
+
+Its store has the keys of `OrderedBuffer` and of `StoredGroups`; for a `reduce` instead of the latter:
+
+    "r" + key    the reduced value
+
+The table that it repeats gets the same records, and counts and reports those that are dropped.
+"""
+
+from __future__ import annotations
+
+from functools import partial, reduce
+from typing import Any
+
+import polars as pl
+
+from moldau.streams.aggregation.elements import GROUP, SIGN, GroupedRows
+from moldau.streams.aggregation.stored_groups import GroupChange, StoredGroups, group_id, key_of_group
+from moldau.streams.aggregation.summaries import stored_values
+from moldau.streams.aggregation.tallies import FINAL_AT, NEVER
+from moldau.streams.columnar.batch import CHANGE, ROW, STREAM_TIME, ColumnBatch, evaluated, row_numbers
+from moldau.streams.columnar.polars_expressions import to_polars
+from moldau.streams.columnar.serde import ValueSerde
+from moldau.streams.dsl.row_versions import RowVersionsNode
+from moldau.streams.dsl.table_lookups import TableLookupNode
+from moldau.streams.dsl.topology import REDUCED, InputNode
+from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
+from moldau.streams.operators.changes import RowChanges
+from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
+from moldau.streams.operators.ordered_buffer import OrderedBuffer
+
+_SINCE = "\0since"  # the time from which a record counts
+_REDUCED = b"r"
+
+
+class RowVersions:
+    def __init__(self, node: RowVersionsNode, context: OperatorContext) -> None:
+        self._node = node.stored
+        self._what = what = node.stored.aggregation
+        self._context = context
+        self._store = context.store
+        self._buffer = OrderedBuffer(context)
+        self._groups = None if what.reduces else StoredGroups(node.stored, context.store)
+        self._serde = ValueSerde(node.stored.row)
+        self._results = RowChanges(context)
+        self._by = [to_polars(expr, what.of.schema) for expr in what.group.by.values()]
+        self._by = self._by or [pl.col(GROUP_KEY).cast(pl.String)]
+        # A lookup needs no retraction of a row that is replaced.
+        self._retracts = not all(
+            isinstance(each.what, InputNode) and isinstance(each.what.operator.what, TableLookupNode)
+            for each in context.plan.step.next
+        )
+        self._expires_ms: int | None = None
+        self._reached = TimeProgress()  # at the last commit
+
+    def add(self, sender: Sender, frame: pl.DataFrame) -> None:
+        if (frame := frame.drop_nulls(GROUP_KEY)).height:
+            self._buffer.add(sender, frame)
+
+    def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
+        with stored_values(self._node.name):
+            if self._what.group.ttl_ms is not None:
+                self._expires_ms = now_ms + self._what.group.ttl_ms
+                if self._reached.closing != UNKNOWN:
+                    self._expire(now_ms, self._expires_ms)
+            self._context.in_pieces(partial(self._release, progress))
+            self._reached = self._buffer.save(progress)
+            if self._groups is not None and self._node.becomes_final:
+                self._groups.finalize(self._reached.shown, self._expires_ms)
+        return self._reached
+
+    def _expire(self, now_ms: int, renewed_ms: int) -> None:
+        if self._groups is None:
+            rows = [(key[1:], self._serde.decode([data])[0]) for key, data in self._store.expire(now_ms)]
+        else:
+            expired = self._groups.expire(now_ms, self._reached.shown, renewed_ms)
+            rows = [(key_of_group(group), row) for group, row in expired]
+        for key, row in rows:
+            self._results.add(key, self._reached.closing, row, None)
+        self._results.flush()
+
+    def _release(self, progress: InputProgress, most: int) -> int:
+        rows = self._buffer.peek(progress, most)
+        if rows is None:
+            return 0
+        frame = rows.frame.with_columns(pl.Series(_SINCE, rows.times))
+        if self._groups is None:
+            self._reduce(frame)
+        else:
+            self._aggregate(self._groups, self._with_signs(frame))
+        self._results.flush()
+        self._buffer.consume(frame.height)
+        return frame.height
+
+    def _reduce(self, frame: pl.DataFrame) -> None:
+        function, decode = self._what.aggregates[REDUCED].function, self._serde.decode
+        assert function is not None
+        rows = zip(frame[GROUP_KEY].to_list(), frame[_SINCE].to_list(), self._context.values(0, frame), strict=True)
+        for at, (key, time, value) in enumerate(rows):
+            stored = self._store.get(_REDUCED + key)
+            known = [] if stored is None else decode([stored])
+            try:
+                data = self._serde.encode(reduce(function, [*known, value]))
+                (new,) = decode([data])
+            except Exception as error:  # noqa: BLE001 - a user's function may raise anything
+                self._skip(frame[at], error)
+                continue
+            self._store.put(_REDUCED + key, data, self._expires_ms)
+            self._results.add(key, time, decode([stored])[0] if stored and self._retracts else None, new)
+
+    def _with_signs(self, frame: pl.DataFrame) -> pl.DataFrame:
+        signs = frame[CHANGE].sign().cast(pl.Int64) if CHANGE in frame.columns else pl.lit(1, pl.Int64)
+        never = pl.lit(NEVER if self._node.takes_retractions else None, pl.Int64)
+        final_at = pl.col(STREAM_TIME) if self._node.becomes_final else never
+        return frame.with_columns(signs.alias(SIGN), final_at.alias(FINAL_AT))
+
+    def _aggregate(self, groups: StoredGroups, frame: pl.DataFrame) -> None:
+        """The records of one group and time are one version. Their changes are computed for all versions at once."""
+        values = self._context.values(0, frame) if self._what.fields is None else ()
+        try:
+            versions, rows = self._versions(frame, values)
+            changes = groups.changes(rows)
+        except Exception as error:  # noqa: BLE001 - a user's function may raise anything
+            self._bisect(groups, frame, error)
+            return
+        for version, key, time in versions:
+            try:
+                batch = groups.prepare_changes([version], changes)
+            except Exception as error:  # noqa: BLE001 - as above
+                self._bisect(groups, frame.filter(rows.frame[GROUP] == version.number), error)
+                continue
+            is_deleted = batch.new[0][1] <= 0
+            old = groups.result(version.group, batch.old[0]) if self._retracts or is_deleted else None
+            groups.apply(batch, self._expires_ms)
+            self._results.add(key, time, old, groups.result(version.group, batch.new[0]))
+
+    def _versions(self, frame: pl.DataFrame, values: Any) -> tuple[list[tuple[GroupChange, bytes, int]], GroupedRows]:
+        batch = ColumnBatch(frame.with_columns(row_numbers(ROW, frame.height)), self._what.of, values)
+        frame = batch.with_fields(self._what.columns)
+        frame = frame.with_row_index(GROUP).with_columns(pl.first(GROUP).over(GROUP_KEY, _SINCE))
+        totals = frame.group_by(GROUP).agg(pl.sum(SIGN), pl.max(FINAL_AT).fill_null(UNKNOWN)).sort(GROUP)
+        firsts = frame[totals[GROUP]]
+        keys, times = firsts[GROUP_KEY].to_list(), firsts[_SINCE].to_list()
+        cells = evaluated(firsts, [expr.alias(str(at)) for at, expr in enumerate(self._by)]).iter_rows()
+        numbers, signs, finals = (column.to_list() for column in totals)
+        changes = map(GroupChange, (group_id(0, key) for key in keys), numbers, cells, signs, finals)
+        return list(zip(changes, keys, times, strict=True)), GroupedRows(frame, batch)
+
+    def _bisect(self, groups: StoredGroups, frame: pl.DataFrame, error: Exception) -> None:
+        if frame.height == 1:
+            self._skip(frame, error)
+            return
+        self._aggregate(groups, frame[: frame.height // 2])
+        self._aggregate(groups, frame[frame.height // 2 :])
+
+    def _skip(self, record: pl.DataFrame, error: Exception) -> None:
+        if not self._context.is_tolerant(0):
+            self._context.fail(0, record.row(0, named=True), error)
