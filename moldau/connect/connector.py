@@ -39,6 +39,7 @@ class Connector:
 
     version: ClassVar[str] = "1"
     once = False  # the worker exits at the end of the input, so emit anything that is held back
+    previewing = False  # `moldau connect preview` runs it: read a few records, and create or change nothing
 
     def __init__(self, name: str, settings: Mapping[str, str]) -> None:
         """Raises BadSettings."""
@@ -65,7 +66,8 @@ class Connector:
 class SourceConnector(Connector, ABC):
     """Reads records from an external system."""
 
-    gives_same_keys = False  # all batches are `SameKeyRecords`, which enables the worker's fast path
+    gives_same_keys = False  # all batches are `SameKeyRecords`; this implies `prefers_bulk`
+    prefers_bulk = False  # use the bulk producer, which is faster but restarts the source after any error
     fixed_schemas = False  # set by the worker: a registry checks schemas, so they must not depend on the values
     record_bytes: int | None = None  # set by the worker: room for a key and a value in `split_topic`, if it is small
     share: Mapping[str, str] = {}  # set by the worker: this task's element of what `divide` returned

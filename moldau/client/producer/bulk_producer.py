@@ -1,4 +1,4 @@
-"""A transactional producer in our own codec, for long runs of records that share a key.
+"""A transactional producer in our own codec, for sources with many records.
 
 It exists for speed: librdkafka needs a call and several objects per record, which costs more than reading a line of a
 file. Encoding whole batches makes such sources about twice as fast. It has no recovery: any failure ends it, and the
@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import math
 import time
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from operator import attrgetter, length_hint
 from typing import Any, TypeVar
 
 from moldau.client.admin.transactions import coordinator
@@ -21,6 +22,7 @@ from moldau.client.net.authentication import CONNECTION_SETTINGS, can_log_in
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.net.client_protocol import PendingResponse
 from moldau.client.net.leader_cache import LeaderCache
+from moldau.client.producer.open_batch import OpenBatch, OutgoingRecord
 from moldau.client.producer.same_key_encoder import RECORDS_MAX, SameKeyEncoder
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.batch import ProducerSequence, pack_batch
@@ -37,12 +39,11 @@ from moldau.core.protocol.messages.produce import (
     ProduceResponse,
     TopicProduceData,
 )
-from moldau.core.protocol.partitioner import partition_of
+from moldau.core.protocol.partitioner import partition_of, partitions_of
 
 R = TypeVar("R")
 
-BATCH_BYTES = 512 << 10  # a batch is sent at this uncompressed size
-LINGER_S = 1.0  # or, when more is appended, if its first record is so old
+LINGER_S = 1.0  # a batch that is not full is sent, when more is appended, if its first record is so old
 IN_FLIGHT = 5  # requests per broker: the limit for an idempotent producer
 RECORD_BYTES = 1_000_000  # larger values are rejected, as in librdkafka
 _RETRY_TIMEOUT_S = 60.0
@@ -68,15 +69,6 @@ def supports_settings(settings: Mapping[str, Any]) -> bool:
     return settings.keys() <= CONNECTION_SETTINGS | {"compression.type"} and can_log_in(settings)
 
 
-class _Batch:
-    __slots__ = ("began_s", "count", "parts", "size")
-
-    def __init__(self) -> None:
-        self.parts: list[bytes] = []
-        self.count = self.size = 0
-        self.began_s = time.monotonic()
-
-
 class BulkProducer:
     """Call `open`, then `append` and `commit` as often as needed.
 
@@ -95,9 +87,10 @@ class BulkProducer:
         self._sequences: dict[PartitionKey, int] = {}
         self._writers: dict[bytes, SameKeyEncoder] = {}
         self._partitions: dict[tuple[str, bytes], PartitionKey] = {}
-        self._batches: dict[PartitionKey, _Batch] = {}
+        self._batches: dict[PartitionKey, OpenBatch] = {}
         self._sent: dict[Address, deque[PendingResponse]] = {}
         self._added: set[PartitionKey] = set()  # partitions in the transaction
+        self._keyless_runs = 0  # each goes to the next partition
         self._known_s = self._used_s = time.monotonic()
 
     def open(self) -> None:
@@ -122,9 +115,21 @@ class BulkProducer:
             some = values[at : at + RECORDS_MAX - batch.count]
             written = writer.write(batch.count, some)
             if len(written) > RECORD_BYTES and max(map(len, some)) > RECORD_BYTES:
-                raise KafkaError(ErrorCode.MESSAGE_TOO_LARGE, f"a record of more than {RECORD_BYTES} bytes for {topic}")
+                raise _too_large(topic)
             self._add(place, written, len(some))
             at += len(some)
+        self._send_lingering()
+
+    def append_records(self, topic: str, records: Sequence[OutgoingRecord]) -> None:
+        """Any records of one topic, in order. They are partitioned as by Java's producer."""
+        for partition, own in self._partitioned(topic, records).items():
+            place, left = (topic, partition), iter(own)
+            while length_hint(left):
+                batch = self._batch(place)
+                if batch.fill(left) > RECORD_BYTES:
+                    raise _too_large(topic)
+                if batch.is_full:
+                    self._send(place)
         self._send_lingering()
 
     def delete(self, topic: str, key: bytes) -> None:
@@ -167,18 +172,16 @@ class BulkProducer:
             writer = self._writers[key] = SameKeyEncoder(key)
         return writer
 
-    def _batch(self, place: PartitionKey) -> _Batch:
+    def _batch(self, place: PartitionKey) -> OpenBatch:
         batch = self._batches.get(place)
         if batch is None:
-            batch = self._batches[place] = _Batch()
+            batch = self._batches[place] = OpenBatch()
         return batch
 
     def _add(self, place: PartitionKey, written: bytes, count: int) -> None:
         batch = self._batches[place]
-        batch.parts.append(written)
-        batch.count += count
-        batch.size += len(written)
-        if batch.size >= BATCH_BYTES or batch.count == RECORDS_MAX:
+        batch.add_encoded(written, count)
+        if batch.is_full:
             self._send(place)
 
     def _send(self, place: PartitionKey) -> None:
@@ -192,7 +195,8 @@ class BulkProducer:
         packed = pack_batch(
             b"".join(batch.parts),
             count=batch.count,
-            timestamp=time.time_ns() // 1_000_000,
+            timestamp=batch.timestamp,
+            max_timestamp=batch.max_timestamp,
             compression=self._compression,
             producer=ProducerSequence(self._producer_id, self._epoch, sequence),
             transactional=True,
@@ -232,16 +236,36 @@ class BulkProducer:
     # -- partitioning
 
     def _partition_of(self, topic: str, key: bytes) -> PartitionKey:
-        if not self._added and not self._batches:
-            self._refresh_between_transactions()
+        count = self._partition_count(topic)
         place = self._partitions.get((topic, key))
         if place is None:
-            if topic not in self._leaders.partitions:
-                _with_retries(lambda: self._find(topic), _TOPIC_NOT_READY, _TOPIC_CREATION_S)
             if len(self._partitions) >= _CACHED_KEYS_MAX:
                 self._partitions.clear()
-            place = self._partitions[topic, key] = topic, partition_of(key, self._leaders.partitions[topic])
+            place = self._partitions[topic, key] = topic, partition_of(key, count)
         return place
+
+    def _partitioned(self, topic: str, records: Sequence[OutgoingRecord]) -> Mapping[int, list[OutgoingRecord]]:
+        count = self._partition_count(topic)
+        chosen = set(map(attrgetter("partition"), records)) - {None}
+        if missing := [each for each in chosen if not 0 <= each < count]:
+            raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic {topic} has no partition {missing[0]}")
+        if count == 1:
+            return {0: list(records)}
+        self._keyless_runs += 1
+        keyless = self._keyless_runs % count
+        by_key = iter(partitions_of([each.key for each in records if each.key is not None], count))
+        found: defaultdict[int, list[OutgoingRecord]] = defaultdict(list)
+        for record in records:
+            partition = keyless if record.key is None else next(by_key)
+            found[partition if record.partition is None else record.partition].append(record)
+        return found
+
+    def _partition_count(self, topic: str) -> int:
+        if not self._added and not self._batches:
+            self._refresh_between_transactions()
+        if topic not in self._leaders.partitions:
+            _with_retries(lambda: self._find(topic), _TOPIC_NOT_READY, _TOPIC_CREATION_S)
+        return self._leaders.partitions[topic]
 
     def _find(self, topic: str) -> int:
         self._leaders.refresh({*self._leaders.partitions, topic}, create=True)
@@ -297,6 +321,10 @@ class BulkProducer:
 
     def _ask_coordinator(self, request: Any, response: type[R], version: int) -> R:
         return self._brokers.node(self._coordinator).ask(request, response, version)
+
+
+def _too_large(topic: str) -> KafkaError:
+    return KafkaError(ErrorCode.MESSAGE_TOO_LARGE, f"a record of more than {RECORD_BYTES} bytes for {topic}")
 
 
 def _with_retries(ask: Callable[[], int], retriable: Collection[int], longest_s: float = _RETRY_TIMEOUT_S) -> None:

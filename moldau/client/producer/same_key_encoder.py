@@ -15,7 +15,7 @@ from moldau.core.protocol.primitives import zigzag
 # The most records in one batch. The encoding of each offset delta is precomputed.
 RECORDS_MAX = 1 << 14
 
-_OFFSET_DELTAS = [zigzag(place) for place in range(RECORDS_MAX)]
+OFFSET_DELTAS = [zigzag(place) for place in range(RECORDS_MAX)]
 # The offset deltas at which the varint grows by a byte.
 _VARINT_BOUNDS = (0, 1 << 6, 1 << 13, RECORDS_MAX)
 _CACHED_LENGTHS_MAX = 1 << 12  # value lengths whose pieces are cached
@@ -62,12 +62,12 @@ class SameKeyEncoder:
             for piece, (begin, end) in zip(self._before_place, pairwise(_VARINT_BOUNDS), strict=True)
         )
         pieces = chain.from_iterable(
-            zip(before_place, _OFFSET_DELTAS[first:last], map(self._before_value, sizes), values, strict=True)
+            zip(before_place, OFFSET_DELTAS[first:last], map(self._before_value, sizes), values, strict=True)
         )
         start = next(pieces)[len(_NO_HEADERS) :]
         return b"".join(chain((start,), pieces, (_NO_HEADERS,)))
 
     def write_tombstone(self, place: int) -> bytes:
         """A record without a value."""
-        record = _BEFORE_PLACE + _OFFSET_DELTAS[place] + self._key + b"\1" + _NO_HEADERS
+        record = _BEFORE_PLACE + OFFSET_DELTAS[place] + self._key + b"\1" + _NO_HEADERS
         return zigzag(len(record)) + record

@@ -10,8 +10,9 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from operator import attrgetter
 
 import confluent_kafka
 
@@ -80,7 +81,7 @@ def can_use_bulk_producer(
         worker.exactly_once == "enabled"
         and tracer is None
         and issubclass(config.kind, SourceConnector)
-        and config.kind.gives_same_keys
+        and (config.kind.prefers_bulk or config.kind.gives_same_keys)
         and supports_settings({**connection.settings, **config.client})
     )
 
@@ -106,14 +107,17 @@ class BulkSourceTask(SourceTask):
     def _produce(self, records: Sequence[SourceRecord]) -> None:
         if not records:
             return
-        if not isinstance(records, SameKeyRecords):
-            raise BulkInterrupted("its records differ in more than their values")
-        key, values = records.key, records.values
-        if key is None or (not all(values) and None in values):  # `all` is several times faster
-            raise BulkInterrupted("a record has no key or no value")
-        with self._producing():
-            self._bulk.append(records.topic, key, values)
-        self._count(records.topic, len(values))
+        if isinstance(records, SameKeyRecords) and records.key is not None:
+            values = records.values
+            if all(values) or None not in values:  # `all` is several times faster
+                with self._producing():
+                    self._bulk.append(records.topic, records.key, values)
+                self._count(records.topic, len(values))
+                return
+        for topic, own in _by_topic(records).items():
+            with self._producing():
+                self._bulk.append_records(topic, own)
+            self._count(topic, len(own))
 
     def _skip(self, what: str, value: object) -> None:
         del value
@@ -139,3 +143,13 @@ class BulkSourceTask(SourceTask):
             if isinstance(error, KafkaError) and error.code in _FENCED:
                 raise self._fenced(str(error)) from error
             raise BulkInterrupted(str(error)) from error
+
+
+def _by_topic(records: Sequence[SourceRecord]) -> Mapping[str, Sequence[SourceRecord]]:
+    topics = set(map(attrgetter("topic"), records))
+    if len(topics) == 1:
+        return {topics.pop(): records}
+    found: dict[str, list[SourceRecord]] = {topic: [] for topic in topics}
+    for record in records:
+        found[record.topic].append(record)
+    return found

@@ -145,7 +145,7 @@ class SourceTask:
             "enable.idempotence": True,
             "acks": "all",
             "compression.type": "lz4",
-            "linger.ms": 5,
+            "linger.ms": 2,
             "queue.buffering.max.messages": 1_000_000,
             "queue.buffering.max.kbytes": 65_536,
         }

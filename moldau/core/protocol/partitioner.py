@@ -6,6 +6,7 @@ librdkafka calls it `partitioner=murmur2_random` (null keys go to any partition)
 from __future__ import annotations
 
 import struct
+from collections.abc import Sequence
 
 _SEED = 0x9747B28C
 _M = 0x5BD1E995
@@ -15,17 +16,34 @@ _POSITIVE = 0x7FFF_FFFF
 
 def murmur2(data: bytes) -> int:
     """Kafka's 32-bit murmur2, unsigned."""
-    size = len(data)
-    whole = size & ~3
-    hashed = _SEED ^ size
-    for (block,) in struct.iter_unpack("<I", data[:whole]):
-        block = block * _M & _ALL
-        hashed = hashed * _M & _ALL ^ (block ^ block >> 24) * _M & _ALL
-    if size > whole:
-        hashed = (hashed ^ int.from_bytes(data[whole:], "little")) * _M & _ALL
-    hashed = (hashed ^ hashed >> 13) * _M & _ALL
-    return hashed ^ hashed >> 15
+    return _finished(_SEED ^ len(data), data)
 
 
 def partition_of(key: bytes, partitions: int) -> int:
     return (murmur2(key) & _POSITIVE) % partitions if partitions > 1 else 0
+
+
+def partitions_of(keys: Sequence[bytes], partitions: int) -> list[int]:
+    """`partition_of` each key. Their common start, such as a JSON schema, is hashed once per key length."""
+    if not keys:
+        return []
+    first, last = min(keys), max(keys)
+    shared = next((at for at, byte in enumerate(first) if byte != last[at]), len(first)) & ~3
+    starts = {size: _mixed(_SEED ^ size, first[:shared]) for size in set(map(len, keys))}
+    return [(_finished(starts[len(key)], key[shared:]) & _POSITIVE) % partitions for key in keys]
+
+
+def _mixed(hashed: int, blocks: bytes) -> int:
+    for (block,) in struct.iter_unpack("<I", blocks):
+        block = block * _M & _ALL
+        hashed = hashed * _M & _ALL ^ (block ^ block >> 24) * _M & _ALL
+    return hashed
+
+
+def _finished(hashed: int, rest: bytes) -> int:
+    whole = len(rest) & ~3
+    hashed = _mixed(hashed, rest[:whole])
+    if len(rest) > whole:
+        hashed = (hashed ^ int.from_bytes(rest[whole:], "little")) * _M & _ALL
+    hashed = (hashed ^ hashed >> 13) * _M & _ALL
+    return hashed ^ hashed >> 15

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import time
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from dataclasses import replace
 from itertools import count
+from random import Random
 
 import pytest
 from confluent_kafka.admin import AdminClient, NewPartitions
@@ -14,9 +17,10 @@ from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.errors import Unreachable
 from moldau.client.model import LATEST
-from moldau.client.producer import bulk_producer
+from moldau.client.producer import bulk_producer, open_batch
 from moldau.client.producer.bulk_producer import RECORD_BYTES, BulkProducer, supports_settings
 from moldau.client.producer.same_key_encoder import RECORDS_MAX
+from moldau.connect import SourceRecord
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.partitioner import partition_of
 from tests.support.wire.topic_admin import make_topic
@@ -168,3 +172,83 @@ def test_a_record_that_is_too_large_is_refused(topic: str, producer: BulkProduce
 )
 def test_it_knows_which_settings_it_follows(settings: dict[str, str], served: bool) -> None:
     assert supports_settings(settings) is served
+
+
+def _any_records(topic: str, seed: int) -> list[SourceRecord]:
+    random = Random(seed)
+
+    def one(number: int) -> SourceRecord:
+        key = b'{"schema":"long and shared","id":%d}' % random.randrange(10 ** random.randrange(1, 6))
+        return SourceRecord(
+            topic,
+            random.choice([None, b"", b"%d" % number, random.randbytes(random.choice([63, 64, 200]))]),
+            random.choice([key] * 9 + [b""] * (seed % 2)),
+            random.choice([1, 1_700_000_000_000, time.time_ns() // 1_000_000 + 1000]),
+            random.choice([(), (), [("a", b"1"), ("ä", None), ("a", b"")]]),
+            partition=random.choice([None] * 9 + [2]),
+        )
+
+    return [one(number) for number in range(1500)]
+
+
+def _stored(connection: Connection, topic: str) -> list[tuple[object, ...]]:
+    with BulkReader(connection) as reader:
+        places = [(topic, partition) for partition in range(3)]
+        ends = reader.offsets(places, LATEST)
+        reader.seek(dict.fromkeys(places, 0))
+        found = []
+        while reader.forget_finished(ends):
+            found += [
+                (part.partition, each.key, each.value, each.timestamp, list(each.headers))
+                for part in reader.read(1.0)
+                for each in part.records()
+            ]
+        return sorted(found, key=lambda each: each[0])
+
+
+@pytest.mark.parametrize("seed", [1, 2])
+def test_any_records_are_stored_as_librdkafka_stores_them(
+    shared_connection: Connection, topic: str, producer: BulkProducer, seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(open_batch, "BATCH_BYTES", 20_000)
+    records = _any_records(topic, seed)
+    producer.append_records(topic, records[:100])
+    producer.append_records(topic, records[100:])
+    producer.commit()
+    make_topic(shared_connection.bootstrap, f"{topic}-plain", 3)
+    plain = shared_connection.producer({"partitioner": "murmur2_random", "enable.idempotence": True})
+    plain.list_topics(f"{topic}-plain")
+    for each in records:
+        partition = -1 if each.partition is None else each.partition
+        plain.produce(
+            f"{topic}-plain", each.value, each.key, partition, timestamp=each.timestamp, headers=each.headers or None
+        )
+    assert plain.flush(30) == 0
+    assert _stored(shared_connection, topic) == _stored(shared_connection, f"{topic}-plain")
+
+
+def test_records_without_keys_use_all_partitions_and_get_the_current_time(
+    shared_connection: Connection, topic: str, producer: BulkProducer
+) -> None:
+    before = time.time_ns() // 1_000_000
+    for _ in range(3):
+        producer.append_records(topic, [SourceRecord(topic, b"")] * (RECORDS_MAX + 1))
+    producer.commit()
+    found = _stored(shared_connection, topic)
+    assert Counter(each[0] for each in found) == dict.fromkeys(range(3), RECORDS_MAX + 1)
+    assert all(before <= each[3] <= before + 120_000 for each in found)
+
+
+@pytest.mark.parametrize(
+    ("record", "code"),
+    [
+        (SourceRecord("", b"", partition=3), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
+        (SourceRecord("", bytes(RECORD_BYTES + 1)), ErrorCode.MESSAGE_TOO_LARGE),
+    ],
+)
+def test_a_record_that_fits_nowhere_is_rejected(
+    topic: str, producer: BulkProducer, record: SourceRecord, code: ErrorCode
+) -> None:
+    with pytest.raises(KafkaError) as raised:
+        producer.append_records(topic, [record])
+    assert raised.value.code == code

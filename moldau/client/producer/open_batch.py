@@ -1,0 +1,112 @@
+"""A record batch that is being filled, for the bulk producer."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+from typing import Protocol
+
+from moldau.client.producer.same_key_encoder import OFFSET_DELTAS, RECORDS_MAX
+from moldau.core.protocol.primitives import zigzag
+
+BATCH_BYTES = 512 << 10  # a batch is sent at this uncompressed size
+
+_CACHED_VARINTS_MAX = 1 << 14
+_NULL, _ZERO = b"\1", b"\0"
+_PLAIN_START = b"\0\0"  # no attributes, and the batch's timestamp
+
+
+class OutgoingRecord(Protocol):
+    """What the bulk producer reads of a record. None as the timestamp means now."""
+
+    @property
+    def key(self) -> bytes | None: ...
+    @property
+    def value(self) -> bytes | None: ...
+    @property
+    def timestamp(self) -> int | None: ...
+    @property
+    def headers(self) -> Sequence[tuple[str, bytes | None]]: ...
+    @property
+    def partition(self) -> int | None: ...
+
+
+class _Varints(dict[int, bytes]):
+    def __missing__(self, number: int) -> bytes:
+        if len(self) >= _CACHED_VARINTS_MAX:
+            self.clear()
+        written = self[number] = zigzag(number)
+        return written
+
+
+_VARINTS = _Varints()
+
+
+class OpenBatch:
+    """Encoded records of one partition. Those without a timestamp of their own have `timestamp`."""
+
+    __slots__ = ("began_s", "count", "max_timestamp", "parts", "size", "timestamp")
+
+    def __init__(self) -> None:
+        self.parts: list[bytes] = []
+        self.count = self.size = 0
+        self.began_s = time.monotonic()
+        self.timestamp = time.time_ns() // 1_000_000
+        self.max_timestamp = -1
+
+    @property
+    def is_full(self) -> bool:
+        return self.size >= BATCH_BYTES or self.count == RECORDS_MAX
+
+    def add_encoded(self, written: bytes, count: int) -> None:
+        """Records with the batch's timestamp."""
+        self.parts.append(written)
+        self.count += count
+        self.size += len(written)
+        self.max_timestamp = max(self.max_timestamp, self.timestamp)
+
+    def fill(self, records: Iterator[OutgoingRecord]) -> int:
+        """Take records until the batch is full or they end. Returns the size of the largest one."""
+        varints, join, parts, room = _VARINTS, b"".join, self.parts, BATCH_BYTES - self.size
+        before, largest, timed = len(parts), 0, 0
+        # The deltas come first, so that no record is taken without one.
+        for delta, record in zip(map(OFFSET_DELTAS.__getitem__, range(self.count, RECORDS_MAX)), records, strict=False):
+            key, value, start = record.key, record.value, _PLAIN_START
+            if timestamp := record.timestamp:  # librdkafka reads 0 as now, too
+                start = _ZERO + varints[timestamp - self.timestamp]
+                self.max_timestamp = max(self.max_timestamp, timestamp)
+                timed += 1
+            body = join(
+                (
+                    start,
+                    delta,
+                    _NULL if key is None else varints[len(key)] + key,
+                    _NULL if value is None else varints[len(value)],
+                    value or b"",
+                    _headers(record.headers) if record.headers else _ZERO,
+                )
+            )
+            size = len(body)
+            parts += varints[size], body
+            if size > largest:
+                largest = size
+            room -= size
+            if room <= 0:
+                break
+        taken = (len(parts) - before) // 2
+        self.count += taken
+        self.size = BATCH_BYTES - room
+        if taken > timed:
+            self.max_timestamp = max(self.max_timestamp, self.timestamp)
+        return largest
+
+
+def _headers(headers: Sequence[tuple[str, bytes | None]]) -> bytes:
+    parts = [_VARINTS[len(headers)]]
+    for name, value in headers:
+        written = name.encode()
+        parts += _VARINTS[len(written)], written
+        if isinstance(value, str):  # librdkafka accepts text too
+            value = value.encode()
+        parts += (_NULL,) if value is None else (_VARINTS[len(value)], value)
+    return b"".join(parts)
