@@ -1,0 +1,101 @@
+"""`topic.creation.*`: a source creates its topics with the settings of the first group that matches (KIP-158)."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+from confluent_kafka import KafkaException
+
+from moldau.client.admin.admin_client import Admin
+from moldau.connect.settings import BadSettings, under
+from moldau.core.base.errors import ErrorCode
+
+_PREFIX = "topic.creation."
+_DEFAULT = "default"
+_NUMBERS = ("partitions", "replication.factor")
+
+
+class _Group(NamedTuple):
+    include: list[re.Pattern[str]]
+    exclude: list[re.Pattern[str]]
+    partitions: int
+    replicas: int
+    configs: dict[str, str]
+
+    def matches(self, topic: str) -> bool:
+        return any(each.fullmatch(topic) for each in self.include) and not any(
+            each.fullmatch(topic) for each in self.exclude
+        )
+
+
+def check(settings: Mapping[str, str]) -> None:
+    """`settings` are without their prefix. Raises BadSettings."""
+    _groups(settings)
+
+
+class TopicCreation:
+    """Creates each topic before the first record for it. Existing topics are not changed."""
+
+    def __init__(self, settings: Mapping[str, str], cluster: Admin) -> None:
+        self._groups = _groups(settings)
+        self._cluster = cluster
+        self._known: set[str] = set()
+
+    def ensure(self, topics: Iterable[str]) -> None:
+        """Raises KafkaException."""
+        if not self._groups:
+            return
+        for topic in set(topics) - self._known:
+            if not self._cluster.has_topic(topic):
+                self._create(topic, next(group for group in self._groups if group.matches(topic)))
+            self._known.add(topic)
+
+    def _create(self, topic: str, group: _Group) -> None:
+        try:
+            self._cluster.create_topic(topic, group.partitions, group.replicas, group.configs)
+        except KafkaException as error:
+            if error.args[0].code() != ErrorCode.TOPIC_ALREADY_EXISTS:
+                raise
+
+
+def _groups(settings: Mapping[str, str]) -> list[_Group]:
+    """The groups in order, ending with the default one. There are none if no group has a setting."""
+    # Connector files often repeat the worker's switch, which Kafka Connect does not read there.
+    given = {name: value for name, value in settings.items() if name != "enable"}
+    if not given:
+        return []
+    names = [name for name in _items(given.pop("groups", "")) if name != _DEFAULT]
+    problems = {
+        name: f"names no group of {_PREFIX}groups, and not the group {_DEFAULT}"
+        for name in given
+        if not name.startswith(tuple(f"{group}." for group in (*names, _DEFAULT)))
+    }
+    default = _group(_DEFAULT, given, (-1, -1), problems)._replace(include=[re.compile(".*")], exclude=[])
+    groups = [_group(name, given, (default.partitions, default.replicas), problems) for name in names]
+    if problems:
+        raise BadSettings({_PREFIX + name: why for name, why in problems.items()})
+    return [*groups, default]
+
+
+def _group(name: str, given: Mapping[str, str], defaults: tuple[int, int], problems: dict[str, str]) -> _Group:
+    own = under(given, f"{name}.")
+    numbers = []
+    for key, default in zip(_NUMBERS, defaults, strict=True):
+        text = own.pop(key, str(default)).strip()
+        if not re.fullmatch(r"-1|[1-9][0-9]{0,8}", text):
+            problems[f"{name}.{key}"] = f"Invalid value {text!r}: must be at least 1, or -1 for the broker's default"
+            text = "-1"
+        numbers.append(int(text))
+    patterns: dict[str, list[re.Pattern[str]]] = {"include": [], "exclude": []}
+    for key, found in patterns.items():
+        try:
+            found += map(re.compile, _items(own.pop(key, "")))
+        except re.error as error:
+            problems[f"{name}.{key}"] = f"not a list of regular expressions: {error}"
+    return _Group(patterns["include"], patterns["exclude"], numbers[0], numbers[1], own)
+
+
+def _items(text: str) -> list[str]:
+    return [item.strip() for item in text.split(",") if item.strip()]
