@@ -31,6 +31,7 @@ COMMANDS = {
     "consume": ("moldau.cli.records.produce_consume", "consume", "Consume and print records from topics."),
     "group": ("moldau.cli.admin.groups", "group", "List, describe, reset and delete consumer groups."),
     "connect": ("moldau.cli.services.connect", "connect", "Run connectors that copy data into and out of topics."),
+    "connector": ("moldau.cli.services.connector", "connector", "List, create, restart and delete connectors."),
     "console": ("moldau.cli.services.console", "console", "Run the web console."),
     "registry": ("moldau.cli.services.registry", "registry", "Run the schema registry."),
     "schema": ("moldau.cli.services.schema", "schema", "List, register, check, compare and delete schemas."),

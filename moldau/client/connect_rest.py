@@ -128,6 +128,9 @@ class ConnectClient:
             return [self.connector(name) for name in sorted(found)]
         return [_status(found[name]["status"], found[name]["info"]) for name in sorted(found)]
 
+    def names(self) -> list[str]:
+        return sorted(map(str, self.ask("GET", "/connectors")))
+
     def connector(self, name: str) -> ConnectorStatus:
         one = f"/connectors/{_part(name)}"
         return _status(self.ask("GET", f"{one}/status"), self.ask("GET", one))
@@ -136,6 +139,10 @@ class ConnectClient:
         """The connector's offsets: `partition` and `offset`, each an object in the connector's own format."""
         found: list[dict[str, Any]] = self.ask("GET", f"/connectors/{_part(name)}/offsets")["offsets"]
         return found
+
+    def alter_offsets(self, name: str, offsets: list[dict[str, Any]]) -> None:
+        """Set offsets of a stopped connector, in the form that `offsets` returns."""
+        self.ask("PATCH", f"/connectors/{_part(name)}/offsets", {"offsets": offsets})
 
     def delete_offsets(self, name: str) -> None:
         """Reset the offsets of a stopped connector."""
@@ -152,6 +159,11 @@ class ConnectClient:
             raise ConfigError("connector.class is missing: set it to the connector's class")
         answer = self.ask("PUT", f"/connector-plugins/{_part(plugin)}/config/validate", dict(config))
         return [_check(each) for each in answer["configs"]]
+
+    def create(self, name: str, config: Mapping[str, str], *, stopped: bool = False) -> None:
+        """Create a connector that does not exist yet."""
+        state = {"initial_state": "STOPPED"} if stopped else {}  # Kafka Connect before 3.7 rejects the field
+        self.ask("POST", "/connectors", {"name": name, "config": dict(config), **state})
 
     def change(self, name: str, config: Mapping[str, str]) -> None:
         """Create the connector, or replace its config."""

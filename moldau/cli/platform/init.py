@@ -9,9 +9,9 @@ from pathlib import Path
 
 import click
 
-from moldau.cli.common.errors import CliError
 from moldau.cli.common.invocation import command_prefix, python_command
 from moldau.cli.common.output import message
+from moldau.cli.common.project_files import write_project
 from moldau.core.base.extras import install_command
 
 TEMPLATES = Path(__file__).with_name("templates")
@@ -51,13 +51,7 @@ def init(kind: str, directory: Path | None) -> None:
     # A repository may have these two already, and the project works without them.
     kept = [name for name in (".gitignore", "README.md") if os.path.lexists(directory / name)]
     files = {name: content for name, content in files.items() if name not in kept}
-    if existing := [name for name in files if os.path.lexists(directory / name)]:
-        raise CliError(
-            f"{directory.absolute()} already contains {', '.join(existing)}; nothing was written",
-            hint=f"name a new directory: `moldau init {kind} my-{kind}`",
-        )
-    _write(directory, files)
-    click.echo(f"Wrote {', '.join(files)} to {directory.absolute()}")
+    write_project(directory, files, f"name a new directory: `moldau init {kind} my-{kind}`")
     for name in kept:
         message(f"{name} exists and was not changed" + ("; add data/ to it" if name == ".gitignore" else ""))
     _print_next_steps(kind, directory)
@@ -71,22 +65,6 @@ def _project_files(kind: str) -> dict[str, bytes]:
     ]
     files = {path.relative_to(folder).as_posix(): path.read_bytes() for path in sorted(paths)}
     return {**files, ".gitignore": b"data/\n__pycache__/\n.pytest_cache/\n"}
-
-
-def _write(directory: Path, files: dict[str, bytes]) -> None:
-    """Write all files or none. Raises CliError."""
-    written: list[Path] = []
-    try:
-        for name, content in files.items():
-            path = directory / name
-            path.parent.mkdir(parents=True, exist_ok=True)
-            with path.open("xb") as file:
-                written.append(path)
-                file.write(content)
-    except OSError as error:
-        for path in written:
-            path.unlink()
-        raise CliError(f"cannot write {error.filename or directory}: {error.strerror}") from None
 
 
 def _print_next_steps(kind: str, directory: Path) -> None:

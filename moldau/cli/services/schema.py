@@ -13,9 +13,10 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import KEY_VALUE, NumberRange, output_option, validate_text_params
+from moldau.cli.common.options import KEY_VALUE, output_option, validate_text_params
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message
-from moldau.cli.common.profile_files import REGISTRY_VARIABLE, VARIABLE, Profile, active_profile
+from moldau.cli.common.profile_files import REGISTRY_VARIABLE
+from moldau.cli.common.rest_options import LOGIN_HINT, client_settings, login_options, profile_for
 from moldau.core.base.text import decode_text
 
 if TYPE_CHECKING:
@@ -41,23 +42,7 @@ def registry_options(command: Callable[..., Any]) -> Callable[..., Any]:
     @click.option(
         "--registry", "url", envvar=REGISTRY_VARIABLE, metavar="URL", help=f"The registry.  [default: {DEFAULT_URL}]"
     )
-    @click.option("--profile", envvar=VARIABLE, metavar="NAME", help="A profile with a registry URL and credentials.")
-    @click.option(
-        "--command-config",
-        envvar="MOLDAU_COMMAND_CONFIG",
-        type=click.Path(exists=True, dir_okay=False),
-        metavar="FILE",
-        help="Client settings: sasl.username and sasl.password as credentials, ssl.ca.location for https.",
-    )
-    @click.option("-X", "settings", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="A client setting.")
-    @click.option(
-        "--timeout",
-        "timeout_s",
-        type=NumberRange(0.1, 3600.0),
-        default=10.0,
-        show_default=True,
-        help="Seconds to wait.",
-    )
+    @login_options("A profile with a registry URL and credentials.")
     @functools.wraps(command)
     def with_client(
         *args: Any,
@@ -93,18 +78,10 @@ def client_of(
     timeout_s: float,
 ) -> RegistryClient:
     """A client for the registry that the options or the profile select."""
-    from moldau.client.config import from_java
-    from moldau.core.base.properties import decode_properties, parse_properties
     from moldau.serialization.registry_client import RegistryClient
 
-    # Never send the current profile's credentials to a URL that was given explicitly.
-    chosen = Profile() if url and profile is None else active_profile(Path.cwd(), profile)
-    file = command_config or chosen.command_config
-    try:
-        read = from_java(parse_properties(decode_properties(Path(file).read_bytes(), file))) if file else {}
-    except ValueError as error:
-        raise CliError(f"{file}: {error}", code=Exit.USAGE) from None
-    settings = {**read, **chosen.settings, **dict(given)}
+    chosen = profile_for(url, profile)
+    settings = client_settings(chosen, command_config, given)
     user, password = settings.get("sasl.username", ""), settings.get("sasl.password", "")
     token = ""
     if settings.get("sasl.mechanism", settings.get("sasl.mechanisms", "")) == "OAUTHBEARER":
@@ -126,8 +103,7 @@ def registry_error(error: Any) -> CliError:
     if error.status == _NOT_FOUND:
         return CliError(str(error), code=Exit.NOT_FOUND, hint="`moldau schema list` lists the subjects")
     if error.status in _DENIED:
-        hint = "pass the credentials of a cluster user with --command-config FILE, a profile, or -X"
-        return CliError(str(error), code=Exit.DENIED, hint=hint)
+        return CliError(str(error), code=Exit.DENIED, hint=LOGIN_HINT)
     if error.status == _INCOMPATIBLE:
         from moldau.serialization.compatibility import plain_lines
 

@@ -1,4 +1,4 @@
-"""Resolves `connector.class`: a built-in connector's name or alias, or a user's MODULE:CLASS.
+"""Resolves `connector.class`: a built-in connector's name or alias, an entry point, or a user's MODULE:CLASS.
 
 Add new built-in connectors to BUILT_IN. Their modules are imported on first use.
 """
@@ -8,12 +8,15 @@ from __future__ import annotations
 import importlib
 from collections.abc import Iterator
 from contextlib import suppress
+from importlib.metadata import entry_points
 from typing import NamedTuple
 
 from moldau.connect.connector import Connector, SinkConnector, SourceConnector
 from moldau.connect.settings import BadSettings
 from moldau.core.base.errors import MoldauError
 from moldau.worker.user_code import describe_user_error
+
+ENTRY_POINTS = "moldau.connectors"
 
 
 class Plugin(NamedTuple):
@@ -70,20 +73,34 @@ def find(name: str, built_in: tuple[Plugin, ...] = BUILT_IN) -> type[Connector]:
             return load(plugin.target)
     if ":" in name:
         return load(name)
-    known = ", ".join(plugin.name for plugin in built_in)
+    packaged = installed()
+    targets = [plugin.target for plugin in packaged if name in (plugin.name, *plugin.aliases)]
+    if len(targets) > 1:
+        raise _bad(f"several installed packages have a connector {name}; name one of {', '.join(targets)}")
+    if targets:
+        return load(targets[0])
+    known = ", ".join(plugin.name for plugin in (*built_in, *packaged))
     raise _bad(f"unknown connector {name!r}; available: {known or 'none'}, or your own as MODULE:CLASS")
 
 
+def installed() -> list[Plugin]:
+    """The connectors of installed packages. Further entry points for the same class are its aliases."""
+    names: dict[str, list[str]] = {}
+    for entry in entry_points(group=ENTRY_POINTS):
+        names.setdefault(f"{entry.module}:{entry.attr}", []).append(entry.name)
+    return [Plugin(min(own, key=len), target, tuple(own)) for target, own in sorted(names.items())]
+
+
 def loadable() -> Iterator[tuple[Plugin, type[Connector]]]:
-    """The connectors that can run here. One whose extra is missing says so when it is used."""
-    for plugin in BUILT_IN:
+    """The connectors that can run here. One that cannot be imported says why when it is used."""
+    for plugin in (*BUILT_IN, *installed()):
         with suppress(MoldauError):
             yield plugin, load(plugin.target)
 
 
 def is_same_plugin(one: str, other: str) -> bool:
     """Whether two values of `connector.class` mean the same connector."""
-    return one == other or any({one, other} <= {plugin.name, *plugin.aliases} for plugin in BUILT_IN)
+    return one == other or any({one, other} <= {plugin.name, *plugin.aliases} for plugin in (*BUILT_IN, *installed()))
 
 
 def load(target: str) -> type[Connector]:

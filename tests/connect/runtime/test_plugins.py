@@ -56,3 +56,18 @@ def test_a_module_that_cannot_be_imported_is_the_users(
 def test_every_connector_of_ours_can_be_had() -> None:
     for plugin in BUILT_IN:
         find(plugin.name)
+
+
+def test_a_name_that_two_packages_claim_is_rejected(tmp_path, monkeypatch):
+    for package, kind in (("one", "Lines"), ("two", "JsonLines")):
+        info = tmp_path / f"{package}-1.dist-info"
+        info.mkdir()
+        (info / "METADATA").write_text(f"Name: {package}\nVersion: 1\n")
+        target = f"tests.support.apps.connectors:{kind}"
+        (info / "entry_points.txt").write_text(
+            f"[moldau.connectors]\nShared = {target}\ncom.example.{kind} = {target}\n"
+        )
+    monkeypatch.syspath_prepend(tmp_path)
+    assert find("com.example.JsonLines").__name__ == "JsonLines"
+    with pytest.raises(BadSettings, match="several installed packages have a connector Shared"):
+        find("Shared")

@@ -1,0 +1,276 @@
+"""`moldau connector`: manage the connectors of any Connect cluster through its REST API."""
+
+from __future__ import annotations
+
+import functools
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.options import output_option, validate_text_params
+from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
+from moldau.cli.common.rest_options import LOGIN_HINT, client_settings, login_options, profile_for
+
+if TYPE_CHECKING:
+    from moldau.client.connect_rest import ConnectClient, ConnectorStatus, ConnectRejected
+
+DEFAULT_URL = "http://localhost:8083"
+_TIMEOUT_S = 60.0  # a worker responds after the connector's tasks have stopped
+_INVALID, _NOT_FOUND = 400, 404
+_DENIED = (401, 403)
+
+yes_option = click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
+
+
+@click.group()
+def connector() -> None:
+    """Manage the connectors of a Moldau or Kafka Connect cluster."""
+
+
+def connect_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Turns the connection options into `client`, and the worker's errors into messages and exit codes."""
+
+    @click.option(
+        "--connect", "url", envvar="MOLDAU_CONNECT", metavar="URL", help=f"Any worker.  [default: {DEFAULT_URL}]"
+    )
+    @login_options("A profile with credentials.", _TIMEOUT_S)
+    @functools.wraps(command)
+    def with_client(
+        *args: Any,
+        url: str | None,
+        profile: str | None,
+        command_config: str | None,
+        settings: tuple[tuple[str, str], ...],
+        timeout_s: float,
+        **kwargs: Any,
+    ) -> Any:
+        from moldau.client.connect_rest import ConnectClient, ConnectRejected, ConnectUnreachable
+
+        validate_text_params(click.get_current_context())
+        login = client_settings(profile_for(url, profile), command_config, settings)
+        try:
+            return command(*args, client=ConnectClient.for_user(url or DEFAULT_URL, login, timeout_s), **kwargs)
+        except ConnectUnreachable as error:
+            hint = "`moldau connect run` starts a worker; --connect URL selects another address"
+            raise CliError(str(error), hint=hint, code=Exit.TIMEOUT) from None
+        except ConnectRejected as error:
+            raise _rejected(error) from None
+
+    return with_client
+
+
+def _rejected(error: ConnectRejected) -> CliError:
+    if error.status == _NOT_FOUND:
+        return CliError(str(error), code=Exit.NOT_FOUND, hint="`moldau connector list` lists the connectors")
+    if error.status in _DENIED:
+        return CliError(str(error), code=Exit.DENIED, hint=LOGIN_HINT)
+    return CliError(str(error), code=Exit.USAGE if error.status == _INVALID else Exit.ERROR)
+
+
+@connector.command("list")
+@output_option
+@connect_options
+def list_connectors(client: ConnectClient, output: str) -> None:
+    """List the connectors and their states."""
+    rows = [
+        {
+            "name": each.name,
+            "type": each.kind,
+            "state": each.state,
+            "tasks": len(each.tasks),
+            "running": sum(task.state == "RUNNING" for task in each.tasks),
+            "failed": sum(task.state == "FAILED" for task in each.tasks),
+            "class": each.config.get("connector.class"),
+        }
+        for each in client.connectors()
+    ]
+    emit_rows(output, ("name", "type", "state", "tasks", "running", "failed", "class"), rows)
+
+
+@connector.command()
+@click.argument("files", nargs=-1, required=True, type=click.Path(exists=True, dir_okay=False, allow_dash=True))
+@click.option("--replace", is_flag=True, help="Replace the settings of connectors that exist.")
+@click.option("--stopped", is_flag=True, help="Do not start new connectors, so that their offsets can be set first.")
+@connect_options
+def create(client: ConnectClient, files: tuple[str, ...], replace: bool, stopped: bool) -> None:
+    """Create the connectors defined in FILES: JSON, properties or TOML, as for `moldau connect run`.
+
+    \b
+    Example:
+      moldau connector create orders.json --connect https://connect.example:8083
+    """
+    from moldau.connect.runtime import config_files
+
+    found = config_files.read({name: _content(name) for name in files})
+    if found.worker or not found.connectors:
+        raise CliError("a file has settings without connector.class; only connectors can be created", code=Exit.USAGE)
+    existing = set(client.names())
+    if not replace and (taken := [each["name"] for each in found.connectors if each["name"] in existing]):
+        raise CliError(
+            f"already exists: {', '.join(taken)}; nothing was changed", hint="--replace replaces the settings"
+        )
+    if len(found.connectors) > 1:
+        _validate(client, found.connectors)
+    for config in found.connectors:
+        name = config["name"]
+        if name in existing:
+            client.change(name, config)
+            message(f"replaced the settings of connector {name}")
+        else:
+            client.create(name, config, stopped=stopped)
+            message(f"created connector {name}")
+
+
+def _validate(client: ConnectClient, configs: list[dict[str, str]]) -> None:
+    """One invalid connector must not leave half of a pipeline running. Raises CliError."""
+    wrong = [
+        f"connector {config['name']}: {check.name}: {why}"
+        for config in configs
+        for check in client.validate(config)
+        for why in check.errors
+    ]
+    if wrong:
+        raise CliError("\n       ".join(wrong), code=Exit.USAGE)
+
+
+def _content(name: str) -> bytes:
+    return sys.stdin.buffer.read() if name == "-" else Path(name).read_bytes()
+
+
+@connector.command()
+@click.argument("name")
+@output_option
+@connect_options
+def status(client: ConnectClient, name: str, output: str) -> int:
+    """Show a connector's tasks, their workers and their errors. Exits with 6 if any has failed."""
+    found = client.connector(name)
+    tasks = [{"task": each.id, "state": each.state, "worker": each.worker, "trace": each.trace} for each in found.tasks]
+    shown = {"name": name, "type": found.kind, "state": found.state, "worker": found.worker, "trace": found.trace}
+    emit_object(output, {**shown, "tasks": tasks}, lambda: _status_lines(found, tasks))
+    return Exit.CHECK_FAILED if found.failed else Exit.OK
+
+
+def _status_lines(found: ConnectorStatus, tasks: list[dict[str, Any]]) -> Iterator[str]:
+    yield f"{found.kind} connector {found.name} is {found.state}"
+    if tasks:
+        yield from ("", *table(("task", "state", "worker"), tasks))
+    for who, trace in [("the connector", found.trace), *((f"task {each.id}", each.trace) for each in found.tasks)]:
+        if trace:
+            yield from ("", f"{who}:", *(f"  {line}" for line in trace.rstrip().splitlines()))
+
+
+@connector.command()
+@click.argument("name")
+@click.option("--task", type=click.IntRange(min=0), metavar="ID", help="Restart only this task.")
+@click.option("--only-failed", is_flag=True, help="Restart only what has failed.")
+@connect_options
+def restart(client: ConnectClient, name: str, task: int | None, only_failed: bool) -> None:
+    """Restart a connector and its tasks."""
+    if task is None:
+        client.restart(name, only_failed=only_failed)
+    elif only_failed:
+        raise click.UsageError("--task and --only-failed cannot be combined")
+    else:
+        client.restart_task(name, task)
+    message(f"restarting connector {name}" if task is None else f"restarting task {task} of connector {name}")
+
+
+@connector.command()
+@click.argument("name")
+@connect_options
+def pause(client: ConnectClient, name: str) -> None:
+    """Pause a connector. Its tasks keep their connections."""
+    client.pause(name)
+    message(f"pausing connector {name}")
+
+
+@connector.command()
+@click.argument("name")
+@connect_options
+def resume(client: ConnectClient, name: str) -> None:
+    """Resume a paused or stopped connector."""
+    client.resume(name)
+    message(f"resuming connector {name}")
+
+
+@connector.command()
+@click.argument("name")
+@connect_options
+def stop(client: ConnectClient, name: str) -> None:
+    """Stop a connector's tasks, so that its offsets can be changed."""
+    client.stop(name)
+    message(f"stopping connector {name}")
+
+
+@connector.command()
+@click.argument("name")
+@click.option(
+    "--set",
+    "file",
+    type=click.Path(exists=True, dir_okay=False, allow_dash=True),
+    metavar="FILE",
+    help="Set the offsets in FILE, which has the form of --output json. An offset of null is deleted.",
+)
+@click.option("--reset", is_flag=True, help="Delete all offsets, so that the connector starts from the beginning.")
+@yes_option
+@output_option
+@connect_options
+def offsets(client: ConnectClient, name: str, file: str | None, reset: bool, yes: bool, output: str) -> None:
+    """Show a connector's offsets, or change those of a stopped connector.
+
+    \b
+    Example:
+      moldau connector offsets orders --output json > offsets.json
+      moldau connector stop orders
+      moldau connector offsets orders --set offsets.json --yes
+    """
+    if file is not None and reset:
+        raise click.UsageError("--set and --reset cannot be combined")
+    if file is None and not reset:
+        emit_rows(output, ("partition", "offset"), client.offsets(name))
+        return
+    changes = None if file is None else _offsets_in(file)
+    if client.connector(name).state != "STOPPED":
+        raise CliError(f"connector {name} is not stopped", hint=f"run `moldau connector stop {name}` first")
+    if changes is None:
+        confirm(f"Reset the offsets of {name}, so that it processes everything again?", yes=yes)
+        client.delete_offsets(name)
+    else:
+        confirm(f"Set {len(changes)} offsets of {name}? Records may be skipped or repeated.", yes=yes)
+        client.alter_offsets(name, changes)
+    message(f"{'reset' if reset else 'set'} the offsets; `moldau connector resume {name}` starts the connector")
+
+
+def _offsets_in(file: str) -> list[dict[str, Any]]:
+    """A list of offsets, or the REST API's response with one. Raises CliError."""
+    import msgspec
+
+    from moldau.core.base.text import decode_text
+
+    try:
+        found = msgspec.json.decode(decode_text(_content(file), file))
+    except msgspec.DecodeError as error:
+        raise CliError(f"{file} is not valid JSON: {error}", code=Exit.USAGE) from None
+    found = found.get("offsets") if isinstance(found, dict) else found
+    fields = {"partition", "offset"}
+    if not (
+        found and isinstance(found, list) and all(isinstance(each, dict) and each.keys() == fields for each in found)
+    ):
+        raise CliError(f"{file} is not a list of objects with partition and offset", code=Exit.USAGE)
+    return found
+
+
+@connector.command()
+@click.argument("name")
+@yes_option
+@connect_options
+def delete(client: ConnectClient, name: str, yes: bool) -> None:
+    """Delete a connector. Its offsets and topics remain."""
+    client.connector(name)  # do not ask about one that does not exist
+    confirm(f"Delete connector {name} and its settings?", yes=yes)
+    client.delete(name)
+    message(f"deleted connector {name}; a new connector with this name continues from its offsets")
