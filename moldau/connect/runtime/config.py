@@ -6,9 +6,10 @@ An unsupported setting is an error, never ignored.
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from moldau.client.config import from_java
@@ -18,12 +19,23 @@ from moldau.connect.converters import Converter
 from moldau.connect.runtime.plugins import find
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.settings import BadSettings, Setting, declared, parse_settings, under
+from moldau.connect.transforms import registry
+from moldau.connect.transforms.chain import Chain
 from moldau.core.base import config_providers
 from moldau.core.base.options import HIDDEN
 
 # Java's name -> librdkafka's, of producers and consumers.
 _RENAMED = {"max.request.size": "message.max.bytes", "fetch.max.wait.ms": "fetch.wait.max.ms"}
 MAX_POLL_RECORDS = "max.poll.records"  # librdkafka has no such setting: the sink task enforces it
+
+# Headers are bytes here, and transforms write text: these converters agree with that.
+HEADER_CONVERTERS = (
+    "org.apache.kafka.connect.storage.SimpleHeaderConverter",
+    "org.apache.kafka.connect.storage.StringConverter",
+    "org.apache.kafka.connect.converters.ByteArrayConverter",
+)
+_CLIENTS = ("producer.override.", "consumer.override.", "admin.override.")
+_PLUGIN_VERSION = re.compile(r"(connector|(key|value|header)\.converter|(transforms|predicates)\..+)\.plugin\.version")
 
 _QUOTED_VALUE = re.compile(r"Invalid value .*(?<=['\"\d]): ", re.DOTALL)
 
@@ -43,6 +55,25 @@ class _CommonSettings:
     )
     log_errors = Setting("errors.log.enable", bool, False, doc="Whether each skipped record is logged.")
     log_records = Setting("errors.log.include.messages", bool, False, doc="Whether keys and values are logged with it.")
+    transforms = Setting("transforms", list[str], [], doc="The names of the transforms, in the order that they apply.")
+    predicates = Setting("predicates", list[str], [], doc="The names of the predicates that transforms use.")
+    header_converter = Setting(
+        "header.converter", str, None, doc="SimpleHeaderConverter, StringConverter or ByteArrayConverter."
+    )
+    retry_ms = Setting(
+        "errors.retry.timeout", int, 0, least=-1, doc="No effect: what can be retried is retried without a limit."
+    )
+    retry_delay_ms = Setting(
+        "errors.retry.delay.max.ms", int, 60_000, least=0, doc="No effect: moldau.restart.delay.max.ms applies."
+    )
+    reload = Setting(
+        "config.action.reload",
+        str,
+        "restart",
+        allowed=["none", "restart"],
+        doc="No effect: the values of the file, directory and env providers do not expire.",
+    )
+    enforces_tasks_max = Setting("tasks.max.enforce", bool, True, doc="No effect: tasks.max is never exceeded.")
 
     def __init__(self, settings: Mapping[str, Any]) -> None:
         self.settings = settings
@@ -66,6 +97,7 @@ class SourceSettings(_CommonSettings):
         doc="Whether a transaction has the batches of an interval, or a single one.",
     )
     interval_ms = Setting("transaction.boundary.interval.ms", int, 100, least=1, doc="The length of the interval.")
+    topic_creation: Mapping[str, str] = {}  # the settings topic.creation.*, without that prefix
 
 
 class SinkSettings(_CommonSettings):
@@ -100,6 +132,9 @@ class ConnectorConfig:
     key_converter: Converter
     value_converter: Converter
     client: Mapping[str, str]  # of its producer or consumer, in librdkafka's names
+    admin_client: Mapping[str, str] = field(default_factory=dict)  # of the client that creates its topics
+    dead_letter_client: Mapping[str, str] = field(default_factory=dict)  # of a sink's producer
+    transform_settings: Mapping[str, str] = field(default_factory=dict)  # with those of the predicates
 
     @property
     def is_source(self) -> bool:
@@ -119,6 +154,10 @@ class ConnectorConfig:
 
     def make(self) -> Connector:
         return self.kind(self.name, self.own)
+
+    def make_chain(self, counts: Counter[str] | None = None) -> Chain:
+        """New instances of the transforms, for one run of a task."""
+        return Chain(registry.build_steps(self.transform_settings), counts)
 
 
 def validate_config(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorConfig:
@@ -140,12 +179,13 @@ def _validated(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorCon
         raise BadSettings({"connector.class": "missing required setting"})
     if not given.get("name"):
         raise BadSettings({"name": "missing required setting"})
-    resolved = worker.resolve(given)
+    # There is one version of each plugin, and the numbers of Java's say nothing about it.
+    resolved = {name: value for name, value in worker.resolve(given).items() if not _PLUGIN_VERSION.fullmatch(name)}
     kind = find(resolved["connector.class"])
     is_source = issubclass(kind, SourceConnector)
     group: type[SourceSettings | SinkSettings] = SourceSettings if is_source else SinkSettings
     client = "producer.override." if is_source else "consumer.override."
-    prefixes = ("key.converter.", "value.converter.", client)
+    prefixes = ("key.converter.", "value.converter.", *_CLIENTS, *registry.PREFIXES, *(["topic.creation."] * is_source))
     known = declared(group)
     common = {name: value for name, value in resolved.items() if name in known}
     own = {name: value for name, value in resolved.items() if name not in known and not name.startswith(prefixes)}
@@ -159,6 +199,14 @@ def _validated(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorCon
         kind(resolved["name"], own).stop()
     except BadSettings as bad:
         problems |= {name: _explain_unsupported(name, why) for name, why in bad.problems.items()}
+    of_chain = {name: value for name, value in resolved.items() if f"{name}.".startswith(registry.PREFIXES)}
+    try:
+        registry.build_steps(of_chain)
+    except BadSettings as bad:
+        problems |= bad.problems
+    if isinstance(settings, SourceSettings):
+        settings.topic_creation = under(resolved, "topic.creation.")
+    problems |= _check_support(resolved, is_source)
     made: dict[str, Converter] = {}
     for side in ("key", "value"):
         try:
@@ -172,8 +220,20 @@ def _validated(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorCon
     if problems or settings is None:
         raise BadSettings(problems)
     overrides = {**(worker.producer if is_source else worker.consumer), **under(resolved, client)}
-    librdkafka = _client_settings(overrides, client)
-    return ConnectorConfig(resolved["name"], dict(given), kind, settings, own, made["key"], made["value"], librdkafka)
+    clients = {start: _client_settings(under(resolved, start), start) for start in _CLIENTS if start != client}
+    return ConnectorConfig(
+        resolved["name"],
+        dict(given),
+        kind,
+        settings,
+        own,
+        made["key"],
+        made["value"],
+        _client_settings(overrides, client),
+        clients["admin.override."],
+        clients.get("producer.override.", {}),
+        of_chain,
+    )
 
 
 def _client_settings(overrides: Mapping[str, str], start: str) -> dict[str, str]:
@@ -195,16 +255,32 @@ def _client_settings(overrides: Mapping[str, str], start: str) -> dict[str, str]
     return found
 
 
-# Settings that every Kafka Connect connector has and that Moldau does not support.
-_UNSUPPORTED = (
-    *("transforms", "predicates", "header.converter", "config.action.reload", "errors.retry.", "topic.creation."),
-    *("offsets.storage.topic", "admin.override.", "producer.override.", "consumer.override.", "tasks.max.enforce"),
-    *("connector.plugin.version", "key.converter.plugin.version", "value.converter.plugin.version"),
-)
+# Settings of Kafka Connect that are not supported, or not for this type of connector, by how they begin.
+_UNSUPPORTED = {
+    "offsets.storage.topic": "Moldau does not support an offsets topic per connector; remove it, or set the worker's "
+    "offset.storage.topic",
+    "header.converter.": "Moldau does not support settings of header converters; remove it",
+    "topic.creation.": "only sources create topics; remove it",
+    "errors.deadletterqueue.": "only sinks have a dead letter queue; remove it",
+}
 
 
 def _explain_unsupported(name: str, why: str) -> str:
-    return "Moldau does not support this Kafka Connect setting; remove it" if name.startswith(_UNSUPPORTED) else why
+    if name in declared(SinkSettings) or not name.startswith("errors."):
+        return next((reason for start, reason in _UNSUPPORTED.items() if name.startswith(start)), why)
+    return why
+
+
+def _check_support(settings: Mapping[str, str], is_source: bool) -> dict[str, str]:
+    problems = {}
+    short = [name.rpartition(".")[2] for name in HEADER_CONVERTERS]
+    if settings.get("header.converter", short[0]).strip() not in (*HEADER_CONVERTERS, *short):
+        problems["header.converter"] = f"Moldau does not support this header converter; use one of {', '.join(short)}"
+    if is_source and settings.get("transaction.boundary", "").strip().lower() == "connector":
+        problems["transaction.boundary"] = "no connector defines its own transactions; use poll or interval"
+    if is_source and "consumer.override.bootstrap.servers" in settings:
+        problems["consumer.override.bootstrap.servers"] = "a source reads its offsets from the worker's cluster"
+    return problems
 
 
 def _check_combination(settings: SourceSettings | SinkSettings, worker: WorkerSettings) -> dict[str, str]:

@@ -7,9 +7,11 @@ headers give their origin and the error.
 from __future__ import annotations
 
 import logging
+from collections.abc import Mapping
 from contextlib import suppress
+from dataclasses import replace
 from enum import Enum
-from typing import Any
+from typing import Any, NamedTuple
 
 from confluent_kafka import KafkaError, KafkaException, Message, Producer
 
@@ -32,7 +34,17 @@ class FailureStage(Enum):
 
     KEY_CONVERTER = "key"
     VALUE_CONVERTER = "value"
+    TRANSFORMATION = "transform"
     TASK_PUT = "put"
+
+
+class Failure(NamedTuple):
+    """Why a message is not written."""
+
+    stage: FailureStage
+    error: Exception
+    why: str
+    class_name: str | None = None  # of the transform that failed
 
 
 class DeadLetterQueue:
@@ -48,8 +60,9 @@ class DeadLetterQueue:
         self._producer: Producer | None = None
         self._rejected: list[KafkaError] = []
 
-    def take(self, message: Message, stage: FailureStage, error: Exception, why: str) -> None:
+    def take(self, message: Message, failure: Failure) -> None:
         """Skip a record if errors.tolerance allows it. Raises ConnectorTaskFailed otherwise."""
+        why = failure.why
         place = f"{message.topic()}-{message.partition()}, offset {message.offset()}"
         record = RecordPosition(message.topic() or "", message.partition() or 0, message.offset() or 0)
         if self._settings.tolerance == "none":
@@ -65,7 +78,7 @@ class DeadLetterQueue:
                 "%s skips %s; errors.log.enable=true logs each such record and why", self._config.name, place
             )
         if self._settings.dead_letters is not None:
-            self._keep(self._settings.dead_letters, message, self._headers(message, stage, error, why))
+            self._keep(self._settings.dead_letters, message, self._headers(message, failure))
 
     def flush(self) -> None:
         """Wait for the dead letters to be stored. Call it before committing offsets. Raises KafkaException."""
@@ -94,8 +107,13 @@ class DeadLetterQueue:
                 self._producer.poll(0.1)
 
     def _open(self, topic: str) -> Producer:
-        require_permissions(self._connection, [RequiredAcl("write,create", TOPIC, topic)])
-        cluster = Admin(self._connection)
+        writer = _overridden(self._connection, self._config.dead_letter_client)
+        admin = _overridden(self._connection, self._config.admin_client)
+        if self._config.dead_letter_client or self._config.admin_client:  # they may log in as different users
+            require_permissions(writer, [RequiredAcl("write", TOPIC, topic)])
+        else:
+            require_permissions(writer, [RequiredAcl("write,create", TOPIC, topic)])
+        cluster = Admin(admin)
         if not cluster.has_topic(topic):
             cluster.create_replicated_topic(topic, 1, self._settings.dead_replicas, {})
         settings = {
@@ -104,13 +122,13 @@ class DeadLetterQueue:
             "message.max.bytes": 1_000_000_000,  # any record that was consumed must fit
             "on_delivery": self._delivered,
         }
-        return self._connection.producer(settings)
+        return writer.producer(settings)
 
     def _delivered(self, error: KafkaError | None, _message: object) -> None:
         if error is not None:
             self._rejected.append(error)
 
-    def _headers(self, message: Message, stage: FailureStage, error: Exception, why: str) -> list[tuple[str, Any]]:
+    def _headers(self, message: Message, failure: Failure) -> list[tuple[str, Any]]:
         headers: list[tuple[str, Any]] = list(headers_of(message))
         if self._settings.dead_headers:
             context = {
@@ -119,10 +137,15 @@ class DeadLetterQueue:
                 "offset": message.offset(),
                 "connector.name": self._config.name,
                 "task.id": self._task.name.rpartition("-")[2],
-                "stage": stage.name,
-                "class.name": self._config.given["connector.class"],
-                "exception.class.name": type(error).__qualname__,
-                "exception.message": why,
+                "stage": failure.stage.name,
+                "class.name": failure.class_name or self._config.given["connector.class"],
+                "exception.class.name": type(failure.error).__qualname__,
+                "exception.message": failure.why,
             }
             headers += [(f"__connect.errors.{name}", str(value).encode()) for name, value in context.items()]
         return headers
+
+
+def _overridden(connection: Connection, overrides: Mapping[str, str]) -> Connection:
+    servers = overrides.get("bootstrap.servers", connection.bootstrap)
+    return replace(connection, bootstrap=servers, settings={**connection.settings, **overrides})

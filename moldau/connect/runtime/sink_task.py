@@ -12,7 +12,6 @@ import re
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from operator import itemgetter
 from typing import Any, NamedTuple
 
 from confluent_kafka import OFFSET_INVALID, Consumer, KafkaError, KafkaException, Message
@@ -20,16 +19,15 @@ from confluent_kafka import TopicPartition as KafkaPartition
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
-from moldau.client.consumer.headers import all_headers, headers_of
 from moldau.client.diagnostics.authorization_errors import GROUP, authorization_error
 from moldau.client.errors import NotFound
 from moldau.connect.connector import BadRecords, SinkConnector
-from moldau.connect.converters import ConversionFailed, Converter
-from moldau.connect.records import RowRecords, SinkRecord, TopicPartition
+from moldau.connect.records import SinkRecord, TopicPartition
 from moldau.connect.runtime.acls import require_sink_rights
 from moldau.connect.runtime.config import MAX_POLL_RECORDS, ConnectorConfig, SinkSettings
-from moldau.connect.runtime.dead_letter_queue import DeadLetterQueue, FailureStage
+from moldau.connect.runtime.dead_letter_queue import DeadLetterQueue, Failure, FailureStage
 from moldau.connect.runtime.registry_outage import RegistryOutage
+from moldau.connect.runtime.sink_conversion import SinkConversion
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, TaskState, WorkerTask
 from moldau.connect.runtime.topic_ids import SinkTopicIds
 from moldau.connect.runtime.worker_settings import WorkerSettings
@@ -85,11 +83,6 @@ class _InFlightBatch(NamedTuple):
     finish: Callable[[], None]
 
 
-class _Unreadable(NamedTuple):
-    stage: FailureStage
-    error: ConversionFailed
-
-
 class SinkTask:
     """One run of a sink, from joining the group to a stop or a failure."""
 
@@ -131,9 +124,10 @@ class SinkTask:
         self._held: list[Message] = []  # read, but not converted because the schema registry is unavailable
         self._held_until_s = 0.0
         self._held_partitions: set[TopicPartition] = set()  # paused for that reason
-        self._has_joined = False
+        self._assignments = 0  # how many it has had
         self._failure: BaseException | None = None  # from a rebalance callback, which must not raise
         self._sink: SinkConnector
+        self._conversion: SinkConversion
         self._consumer: Consumer
 
     def run(self) -> None:
@@ -141,6 +135,7 @@ class SinkTask:
         sink = self._config.make()
         assert isinstance(sink, SinkConnector)
         sink.counts = self._task.counts
+        sink.gauges = self._task.gauges
         sink.once = self._task.once
         sink.skips_bad_records = self._settings.tolerance == "all"
         self._config.key_converter.exact_numbers = self._config.value_converter.exact_numbers = sink.exact_numbers
@@ -149,6 +144,10 @@ class SinkTask:
             topics, dead_letters = self._settings.topics, self._settings.dead_letters
             require_sink_rights(self._connection, self._config, group_of(self._config.name), topics, dead_letters)
             sink.start()
+            chain = self._config.make_chain(self._task.counts)
+            self._conversion = SinkConversion(
+                self._config, chain, takes_rows=sink.takes_rows, tolerates=sink.skips_bad_records
+            )
             self._consumer = self._connection.consumer(
                 {
                     "group.id": group_of(self._config.name),
@@ -227,7 +226,7 @@ class SinkTask:
             if time.monotonic() >= due:
                 self._commit()
                 due = time.monotonic() + self._commit_s
-            if self._task.once and self._has_joined and self._at_end >= self._assigned and not self._held:
+            if self._task.once and self._assignments and self._at_end >= self._assigned and not self._held:
                 break
 
     def _put_or_hold(self, messages: list[Message]) -> None:
@@ -267,9 +266,12 @@ class SinkTask:
         if first is None:
             self._await_in_flight()  # nothing to do meanwhile
             return []
+        assignments = self._assignments
         messages = [first, *self._consumer.consume(self._batch - 1, 0)] if self._batch > 1 else [first]
         if self._failure is not None:
             raise self._failure
+        if self._assignments != assignments:
+            del messages[0]  # read before a rebalance: the new assignment decides where to resume
         if not any(map(Message.error, messages)):
             return messages
         return [message for message in messages if message.error() is None or self._is_record(message)]
@@ -295,38 +297,17 @@ class SinkTask:
         self._task.topics.update(place.topic for place in after)
         # A producer that is faster than the sink would keep --once from ever seeing the end.
         self._at_end.update(place for place, offset in after.items() if offset >= self._ends.get(place, math.inf))
-        records: Sequence[SinkRecord]
-        try:
-            records, sources = self._rows(messages, after) or self._converted(messages), messages
-        except ConversionFailed:  # retry record by record
-            self._await_in_flight()  # this may be the end of the task, and the records before are good
-            records, sources = self._converted_one_by_one(messages)
+        records, sources, failures = self._conversion.convert(messages, after)
         self._await_in_flight()
-        if records:
-            self._send(records, sources)
-        self._in_flight_offsets = after
-
-    def _converted_one_by_one(self, messages: Sequence[Message]) -> tuple[list[SinkRecord], list[Message]]:
-        # All are converted first: after RegistryUnavailable the batch comes again, and must not be skipped twice.
-        results: list[SinkRecord | _Unreadable] = []
-        for message in messages:
-            results.append(self._converted_alone(message))
-            if isinstance(results[-1], _Unreadable) and not self._sink.skips_bad_records:
-                break
-        records: list[SinkRecord] = []
-        sources: list[Message] = []
         try:
-            for message, result in zip(messages, results, strict=False):
-                if isinstance(result, _Unreadable):
-                    stage, error = result
-                    self._dead.take(message, stage, error, f"its {stage.value} cannot be read: {error}")
-                else:
-                    records.append(result)
-                    sources.append(message)
+            for message, failure in failures:
+                self._dead.take(message, failure)
         except ConnectorTaskFailed:
             self._write_before_failure(records, sources)
             raise
-        return records, sources
+        if records:
+            self._send(records, sources)
+        self._in_flight_offsets = after
 
     def _write_before_failure(self, records: Sequence[SinkRecord], sources: Sequence[Message]) -> None:
         """Write the records before a bad one, so that the target does not depend on where the batch began.
@@ -366,16 +347,20 @@ class SinkTask:
         self._written |= beyond
 
     def _send_without(self, bad: BadRecords, records: Sequence[SinkRecord], sources: Sequence[Message]) -> None:
-        if bad.reasons and not self._sink.skips_bad_records:
-            first = min(bad.reasons)
-            self._write_before_failure(records[:first], sources[:first])
-        for index, why in sorted(bad.reasons.items()):
-            self._dead.take(sources[index], FailureStage.TASK_PUT, bad, f"the target rejects it: {why}")
-        rest = [record for index, record in enumerate(records) if index not in bad.reasons]
-        if len(rest) == len(records):
+        """Skip the messages of the bad records, with all other records that transforms made of them."""
+        if not bad.reasons:
             raise ConnectorTaskFailed(f"{self._config.name} rejects records without saying which") from bad
+        reasons: dict[int, tuple[Message, str]] = {}  # by the message's identity
+        for index, why in sorted(bad.reasons.items()):
+            reasons.setdefault(id(sources[index]), (sources[index], why))
+        if not self._sink.skips_bad_records:
+            first = next(index for index, message in enumerate(sources) if id(message) in reasons)
+            self._write_before_failure(records[:first], sources[:first])
+        for message, why in reasons.values():
+            self._dead.take(message, Failure(FailureStage.TASK_PUT, bad, f"the target rejects it: {why}"))
+        rest = [index for index, message in enumerate(sources) if id(message) not in reasons]
         if rest:
-            self._send(rest, [each for index, each in enumerate(sources) if index not in bad.reasons])
+            self._send([records[index] for index in rest], [sources[index] for index in rest])
 
     def _trace(self, tracer: Tracer, records: Sequence[SinkRecord]) -> None:
         parents = (value for record in records for name, value in record.headers if name == HEADER)
@@ -386,67 +371,6 @@ class SinkTask:
             span.end(error)
             raise
         span.end()
-
-    def _rows(self, messages: Sequence[Message], after: dict[TopicPartition, int]) -> RowRecords | None:
-        """The records as rows, if the sink wants that and they are rows. Raises ConversionFailed."""
-        topics = {place.topic for place in after}
-        if not self._sink.takes_rows or len(topics) != 1:
-            return None
-        rows = self._config.value_converter.decode_rows(list(map(Message.value, messages)))
-        if rows is None:
-            return None
-        self._config.key_converter.decode_all(self._keys(messages))  # a bad key is an error here too
-
-        def record(index: int) -> SinkRecord:
-            (found,) = self._converted(messages[index : index + 1])
-            return found
-
-        return RowRecords(topics.pop(), rows, after, record)
-
-    def _keys(self, messages: Sequence[Message]) -> list[bytes | None]:
-        return _contents(self._config.key_converter, list(map(Message.key, messages)), messages)
-
-    def _values(self, messages: Sequence[Message]) -> list[bytes | None]:
-        return _contents(self._config.value_converter, list(map(Message.value, messages)), messages)
-
-    def _converted(self, messages: Sequence[Message]) -> list[SinkRecord]:
-        """Convert a batch without a Python loop. Raises ConversionFailed."""
-        keys, key_schemas = self._config.key_converter.decode_all(self._keys(messages))
-        values, value_schemas = self._config.value_converter.decode_all(self._values(messages))
-        return list(
-            map(
-                SinkRecord,
-                map(Message.topic, messages),
-                map(Message.partition, messages),
-                map(Message.offset, messages),
-                keys,
-                values,
-                map(itemgetter(1), map(Message.timestamp, messages)),
-                all_headers(messages),
-                value_schemas,
-                key_schemas,
-            )
-        )
-
-    def _converted_alone(self, message: Message) -> SinkRecord | _Unreadable:
-        stage = FailureStage.KEY_CONVERTER
-        try:
-            key, key_schema = self._config.key_converter.decode(*self._keys([message]))
-            stage = FailureStage.VALUE_CONVERTER
-            value, value_schema = self._config.value_converter.decode(*self._values([message]))
-        except ConversionFailed as error:
-            return _Unreadable(stage, error)
-        return SinkRecord(
-            message.topic() or "",
-            message.partition() or 0,
-            message.offset() or 0,
-            key,
-            value,
-            message.timestamp()[1],
-            headers_of(message),
-            value_schema,
-            key_schema,
-        )
 
     def _commit(self) -> None:
         """Flush the sink and commit the offsets that it returns."""
@@ -499,7 +423,7 @@ class SinkTask:
             # After a crash the group's offsets may be before the sink's own, and would show lag until the next record.
             self._written |= {place: own[place] for place in places if place in own}
             self._assigned = set(places)
-            self._has_joined = True
+            self._assignments += 1
             self._at_end.clear()
         except Exception as error:  # noqa: BLE001 - raised again outside of the callback
             self._failure = error
@@ -531,10 +455,6 @@ class SinkTask:
             self._committed.pop(place, None)
         if places:
             self._sink.close(places)
-
-
-def _contents(converter: Converter, contents: list[bytes | None], messages: Sequence[Message]) -> list[bytes | None]:
-    return list(map(converter.with_schema_id, contents, all_headers(messages))) if converter.reads_headers else contents
 
 
 def _matches(pattern: str, topic: str) -> bool:

@@ -1,4 +1,4 @@
-"""Turns the records of a source into records with bytes as keys and values."""
+"""Turns the records of a source into records with bytes as keys and values: first transforms, then converters."""
 
 from __future__ import annotations
 
@@ -6,12 +6,16 @@ from collections.abc import Sequence
 from contextlib import suppress
 from itertools import groupby
 from operator import attrgetter
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from moldau.connect.converters import ConversionFailed, Converter
-from moldau.connect.records import EncodedRecords, SameKeyRecords, SourceRecord
+from moldau.connect.records import TOPIC_NAME, EncodedRecords, SameKeyRecords, SourceRecord
 from moldau.connect.runtime.config import ConnectorConfig
 from moldau.connect.runtime.tasks import WorkerTask
+from moldau.connect.transforms.base import Record
+
+_FIELDS = attrgetter(*SourceRecord.__struct_fields__)  # a Record begins with the same
+_ONLY_VALUE = attrgetter("topic", "timestamp", "headers", "value_schema", "key_schema", "partition")
 
 
 class FailedRecord(NamedTuple):
@@ -21,38 +25,105 @@ class FailedRecord(NamedTuple):
     value: object
 
 
+class _Transformed(NamedTuple):
+    """`origins` is the same for the records that one record of the source became."""
+
+    records: Sequence[SourceRecord] | Sequence[Record]
+    origins: Sequence[int]
+    failed: Sequence[FailedRecord]
+
+
+def to_record(record: SourceRecord) -> Record:
+    return Record(*_FIELDS(record))
+
+
 class SourceConversion:
     """The steps between a source task's connector and its producer."""
 
     def __init__(self, config: ConnectorConfig, task: WorkerTask) -> None:
         self._config = config
-        self._task = task
+        self._chain = config.make_chain(task.counts)
+        self._pending: tuple[Sequence[SourceRecord], _Transformed] | None = None  # transformed, but not yet converted
 
     @property
     def direct_converters(self) -> tuple[Converter, Converter] | None:
         """The key and value converters, if nothing else touches the records."""
-        return self._config.key_converter, self._config.value_converter
+        return None if self._chain else (self._config.key_converter, self._config.value_converter)
 
     def convert(self, records: Sequence[SourceRecord]) -> tuple[Sequence[SourceRecord], list[FailedRecord]]:
-        """Raises RegistryUnavailable, after which the same records come again."""
+        """Raises RegistryUnavailable, after which the same records come again. Transforms see them only once."""
         if isinstance(records, EncodedRecords):
+            assert not self._chain or not records, "a source must not encode its records while `converters` is None"
             return records, []
-        key_converter, value_converter = self._config.key_converter, self._config.value_converter
+        if not self._chain or not records:
+            return self._encoded(_Transformed(records, range(len(records)), ()))
+        if self._pending is None or self._pending[0] is not records:
+            self._pending = records, self._transformed(records)
+        result = self._encoded(self._pending[1])
+        self._pending = None
+        return result
+
+    def _transformed(self, given: Sequence[SourceRecord]) -> _Transformed:
+        if isinstance(given, SameKeyRecords):
+            given, result = self._chain.apply_same_key(given)
+            if result is None:
+                return _Transformed(given, range(len(given)), ())
+        else:
+            result = self._chain.apply([Record(*each) for each in map(_FIELDS, given)])
+        failed = [
+            FailedRecord(f"a record for topic {given[index].topic}: {rejection.why}", given[index].value)
+            for index, rejection in sorted(result.rejected.items())
+        ]
+        same_key = _as_same_key(result.records) if isinstance(given, SameKeyRecords) else None
+        return _Transformed(same_key or result.records, result.origins, failed)
+
+    def _encoded(self, batch: _Transformed) -> tuple[Sequence[SourceRecord], list[FailedRecord]]:
+        records: Sequence[Any] = batch.records
         if isinstance(records, SameKeyRecords):
             with suppress(ConversionFailed):  # retry record by record
-                key = key_converter.for_topic(records.topic).encode(records.key, None)
-                values = value_converter.for_topic(records.topic).encode_all(records.values)
-                return SameKeyRecords(records.topic, key, values), []
-        converted, failed = [], []
+                key_converter, value_converter = self._converters(records.topic)
+                key, values = key_converter.encode(records.key, None), value_converter.encode_all(records.values)
+                return SameKeyRecords(records.topic, key, values), list(batch.failed)
+        converted: list[Any] = []
+        failed: dict[int, FailedRecord] = {}  # by origin
+
+        def fail(record: SourceRecord, error: ConversionFailed) -> None:
+            why = f"a record for topic {record.topic} cannot be converted: {error}"
+            failed.setdefault(batch.origins[len(converted)], FailedRecord(why, record.value))
+            converted.append(None)
+
         for topic, of_topic in groupby(records, attrgetter("topic")):
-            encode_key, encode_value = key_converter.for_topic(topic).encode, value_converter.for_topic(topic).encode
+            try:
+                encode_key, encode_value = (each.encode for each in self._converters(topic))
+            except ConversionFailed as error:
+                for each in of_topic:
+                    fail(each, error)
+                continue
             for each in of_topic:
                 try:
                     key, value = encode_key(each.key, each.key_schema), encode_value(each.value, each.value_schema)
                 except ConversionFailed as error:
-                    failed.append(FailedRecord(f"a record for topic {topic} cannot be converted: {error}", each.value))
+                    fail(each, error)
                 else:
                     converted.append(
                         SourceRecord(topic, value, key, each.timestamp, each.headers, None, None, each.partition)
                     )
-        return converted, failed
+        if failed:
+            converted = [each for each, origin in zip(converted, batch.origins, strict=True) if origin not in failed]
+        return converted, [*batch.failed, *failed.values()]
+
+    def _converters(self, topic: str) -> tuple[Converter, Converter]:
+        if self._chain and not TOPIC_NAME.fullmatch(topic):
+            raise ConversionFailed("the transforms gave it a topic name that is not valid")
+        return self._config.key_converter.for_topic(topic), self._config.value_converter.for_topic(topic)
+
+
+def _as_same_key(records: Sequence[Record]) -> SameKeyRecords | None:
+    """The records in the form that converters and producers take fastest, if they differ only in their values."""
+    if not records:
+        return None
+    topic, key = records[0].topic, records[0].key
+    plain = (topic, None, (), None, None, None)
+    if all(each.key is key and _ONLY_VALUE(each) == plain for each in records):
+        return SameKeyRecords(topic, key, [each.value for each in records])
+    return None

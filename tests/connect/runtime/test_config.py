@@ -42,14 +42,14 @@ def test_converters_of_the_worker_and_of_a_connector() -> None:
 @pytest.mark.parametrize(
     ("more", "name", "why"),
     [
-        ({"transforms": "x", "transforms.x.type": "y"}, "transforms", "does not support"),
+        ({"transforms": "x", "transforms.x.type": "y"}, "transforms.x.type", "unknown type y"),
         ({"header.converter": "x"}, "header.converter", "does not support"),
         ({"fiel": "x"}, "fiel", "did you mean file?"),
         ({"tasks.max": "0"}, "tasks.max", "must be at least 1"),
         ({"value.converter": "Avro"}, "value.converter", "unknown converter"),
         ({"value.converter.odd": "1"}, "value.converter.odd", "no such setting"),
         ({"producer.override.odd": "1"}, "producer.override.odd", "No such configuration property"),
-        ({"consumer.override.linger.ms": "1"}, "consumer.override.linger.ms", "does not support"),
+        ({"offsets.storage.topic": "own"}, "offsets.storage.topic", "does not support"),
         ({"topics": "1"}, "topics", "no such setting"),
         ({"file": "${file:/no/such:x}"}, "file", "No such file"),
     ],

@@ -1,0 +1,177 @@
+"""Turns the messages of a topic into the records of a sink: first converters, then transforms."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from operator import itemgetter
+from typing import NamedTuple
+
+from confluent_kafka import Message
+
+from moldau.client.consumer.headers import all_headers, headers_of
+from moldau.connect.converters import ConversionFailed, Converter
+from moldau.connect.records import Offsets, RowRecords, SinkRecord
+from moldau.connect.runtime.config import ConnectorConfig
+from moldau.connect.runtime.dead_letter_queue import Failure, FailureStage
+from moldau.connect.transforms.base import Record
+from moldau.connect.transforms.chain import Chain
+
+
+class SinkBatch(NamedTuple):
+    """`sources` has each record's message. The records that one message became are adjacent."""
+
+    records: Sequence[SinkRecord]
+    sources: Sequence[Message]
+    failures: Sequence[tuple[Message, Failure]] = ()  # in the order of the messages
+
+
+def to_record(record: SinkRecord) -> Record:
+    return Record(
+        record.topic,
+        record.value,
+        record.key,
+        None if record.timestamp < 0 else record.timestamp,
+        record.headers,
+        record.value_schema,
+        record.key_schema,
+        record.partition,
+        record.offset,
+    )
+
+
+class SinkConversion:
+    """The steps between a sink task's consumer and its connector.
+
+    Unless it `tolerates` bad records, a batch ends with its first failure.
+    """
+
+    def __init__(self, config: ConnectorConfig, chain: Chain, *, takes_rows: bool, tolerates: bool) -> None:
+        self._config = config
+        self._chain = chain
+        self._takes_rows = takes_rows and not chain
+        self._tolerates = tolerates
+
+    def convert(self, messages: Sequence[Message], after: Offsets) -> SinkBatch:
+        """Raises RegistryUnavailable before any transform has seen the batch, which then comes again."""
+        failures: dict[int, Failure] = {}
+        records: Sequence[SinkRecord]
+        places: Sequence[int] = range(len(messages))  # of each record's message
+        try:
+            records = self._rows(messages, after) or self._decoded(messages)
+        except ConversionFailed:  # retry record by record
+            records, places = self._decoded_one_by_one(messages, failures)
+        if self._chain:
+            records, places = self._transformed(records, places, failures)
+        elif not failures:
+            return SinkBatch(records, messages)
+        if failures and not self._tolerates:
+            first = min(failures)
+            places = [place for place in places if place < first]
+            records, failures = records[: len(places)], {first: failures[first]}
+        failed = [(messages[place], failures[place]) for place in sorted(failures)]
+        return SinkBatch(records, [messages[place] for place in places], failed)
+
+    def _transformed(
+        self, given: Sequence[SinkRecord], places: Sequence[int], failures: dict[int, Failure]
+    ) -> tuple[list[SinkRecord], list[int]]:
+        result = self._chain.apply(list(map(to_record, given)))
+        for index, rejection in result.rejected.items():
+            stage = FailureStage.TRANSFORMATION
+            failures[places[index]] = Failure(stage, rejection.error, rejection.why, rejection.step.type)
+        records = [
+            SinkRecord(
+                record.topic,
+                before.partition,
+                before.offset,
+                record.key,
+                record.value,
+                -1 if record.timestamp is None else record.timestamp,
+                record.headers,
+                record.value_schema,
+                record.key_schema,
+                None if record.topic == before.topic else before.topic,
+            )
+            for record, before in zip(result.records, map(given.__getitem__, result.origins), strict=True)
+        ]
+        return records, [places[index] for index in result.origins]
+
+    def _rows(self, messages: Sequence[Message], after: Offsets) -> RowRecords | None:
+        """The records as rows, if the sink wants that and they are rows. Raises ConversionFailed."""
+        topics = {place.topic for place in after}
+        if not self._takes_rows or len(topics) != 1:
+            return None
+        rows = self._config.value_converter.decode_rows(list(map(Message.value, messages)))
+        if rows is None:
+            return None
+        self._config.key_converter.decode_all(self._keys(messages))  # a bad key is an error here too
+
+        def record(index: int) -> SinkRecord:
+            (found,) = self._decoded(messages[index : index + 1])
+            return found
+
+        return RowRecords(topics.pop(), rows, after, record)
+
+    def _keys(self, messages: Sequence[Message]) -> list[bytes | None]:
+        return _contents(self._config.key_converter, list(map(Message.key, messages)), messages)
+
+    def _values(self, messages: Sequence[Message]) -> list[bytes | None]:
+        return _contents(self._config.value_converter, list(map(Message.value, messages)), messages)
+
+    def _decoded(self, messages: Sequence[Message]) -> list[SinkRecord]:
+        """Convert a batch without a Python loop. Raises ConversionFailed."""
+        keys, key_schemas = self._config.key_converter.decode_all(self._keys(messages))
+        values, value_schemas = self._config.value_converter.decode_all(self._values(messages))
+        return list(
+            map(
+                SinkRecord,
+                map(Message.topic, messages),
+                map(Message.partition, messages),
+                map(Message.offset, messages),
+                keys,
+                values,
+                map(itemgetter(1), map(Message.timestamp, messages)),
+                all_headers(messages),
+                value_schemas,
+                key_schemas,
+            )
+        )
+
+    def _decoded_one_by_one(
+        self, messages: Sequence[Message], failures: dict[int, Failure]
+    ) -> tuple[list[SinkRecord], list[int]]:
+        records, places = [], []
+        for place, message in enumerate(messages):
+            result = self.decoded_alone(message)
+            if isinstance(result, SinkRecord):
+                records.append(result)
+                places.append(place)
+            else:
+                failures[place] = result
+                if not self._tolerates:
+                    break
+        return records, places
+
+    def decoded_alone(self, message: Message) -> SinkRecord | Failure:
+        """One message after the converters. Raises RegistryUnavailable."""
+        stage = FailureStage.KEY_CONVERTER
+        try:
+            key, key_schema = self._config.key_converter.decode(*self._keys([message]))
+            stage = FailureStage.VALUE_CONVERTER
+            value, value_schema = self._config.value_converter.decode(*self._values([message]))
+        except ConversionFailed as error:
+            return Failure(stage, error, f"its {stage.value} cannot be read: {error}")
+        return SinkRecord(
+            message.topic() or "",
+            message.partition() or 0,
+            message.offset() or 0,
+            key,
+            value,
+            message.timestamp()[1],
+            headers_of(message),
+            value_schema,
+            key_schema,
+        )
+
+
+def _contents(converter: Converter, contents: list[bytes | None], messages: Sequence[Message]) -> list[bytes | None]:
+    return list(map(converter.with_schema_id, contents, all_headers(messages))) if converter.reads_headers else contents

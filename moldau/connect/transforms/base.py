@@ -1,0 +1,92 @@
+"""The record that transforms work on, and the base classes of transforms and predicates."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import msgspec
+
+from moldau.connect.records import SameKeyRecords, Schema
+from moldau.connect.settings import declared, parse_settings
+
+
+class TransformFailed(ValueError):
+    """A record that a transform cannot handle. errors.tolerance decides what happens to it."""
+
+
+class Record(msgspec.Struct, gc=False):
+    """A record of a source or for a sink. A struct is a dict; `moldau.connect.records` lists the other types."""
+
+    topic: str
+    value: Any  # None: a tombstone
+    key: Any = None
+    timestamp: int | None = None  # milliseconds since 1970; most sources leave it to the producer
+    headers: Sequence[tuple[str, bytes | None]] = ()
+    value_schema: Schema | None = None
+    key_schema: Schema | None = None
+    partition: int | None = None  # in a source, None means by the key; in a sink, a change has no effect
+    offset: int | None = None  # None in a source; a change has no effect
+
+    def replace(self, **changes: Any) -> Record:
+        """A new record with these attributes changed. It shares the others with this one."""
+        return msgspec.structs.replace(self, **changes)
+
+    def header(self, name: str) -> bytes | None:
+        """The value of the last header with this name, or None."""
+        return next((value for each, value in reversed(self.headers) if each == name), None)
+
+
+Outcome = Record | list[Record] | None
+
+
+class _Configured:
+    def __init__(self, settings: Mapping[str, str]) -> None:
+        """Raises BadSettings."""
+        self.settings: Mapping[str, Any] = parse_settings(declared(type(self)), settings, type(self).__name__)
+
+    def prepare(self) -> None:
+        """Check the settings and set up state. Raises BadSettings. Also called for validation, so open nothing."""
+
+
+class Transform(_Configured, ABC):
+    """One step of a chain. It declares its settings with `Setting`.
+
+    Each run of a task has its own instance, which sees each record of that run once, in order.
+    """
+
+    def __init__(self, settings: Mapping[str, str], *, on_key: bool = False) -> None:
+        super().__init__(settings)
+        self.on_key = on_key  # whether its type ends with $Key
+        self.counts: Counter[str] = Counter()  # exported as the task's counters `transforms.NAME.COUNTER`
+        self.prepare()
+
+    @abstractmethod
+    def apply(self, record: Record) -> Outcome:
+        """Return a record, a list of records, or None to drop it. Any exception rejects the record.
+
+        Assign to the record's attributes freely. Replace its key, value and headers instead of changing them in place:
+        other records may share them.
+        """
+
+    def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords | None:
+        """A shortcut for `apply` on records that have only a topic, a key and values. It may drop some, but add none.
+
+        If it returns None or raises, `apply` gets each record, so it must not have changed any state by then.
+        """
+        del records
+        return None
+
+
+class Predicate(_Configured, ABC):
+    """Selects the records that a transform applies to."""
+
+    def __init__(self, settings: Mapping[str, str]) -> None:
+        super().__init__(settings)
+        self.prepare()
+
+    @abstractmethod
+    def test(self, record: Record) -> bool:
+        """Whether the record matches. Any exception rejects the record."""

@@ -1,0 +1,146 @@
+"""Runs the transforms of a connector over a batch, one step after the other.
+
+The records that one input became share its fate: if a step rejects one of them, none comes out.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Sequence
+from itertools import repeat
+from typing import NamedTuple
+
+from moldau.connect.records import SameKeyRecords
+from moldau.connect.transforms.base import Outcome, Predicate, Record, Transform, TransformFailed
+from moldau.worker.user_code import describe_user_error
+
+
+class Step(NamedTuple):
+    """A configured transform. `name` is its alias in `transforms`, and `type` is as the user wrote it."""
+
+    name: str
+    type: str
+    transform: Transform
+    predicate: Predicate | None = None
+    negate: bool = False
+
+    def applies_to(self, record: Record) -> bool:
+        return self.predicate is None or bool(self.predicate.test(record)) is not self.negate
+
+    def apply(self, record: Record) -> Outcome:
+        return self.transform.apply(record) if self.applies_to(record) else record
+
+
+class Rejection(NamedTuple):
+    """Why a step rejected an input."""
+
+    step: Step
+    error: Exception
+
+    @property
+    def why(self) -> str:
+        cause = str(self.error) if isinstance(self.error, TransformFailed) else describe_user_error(self.error)
+        return f"transform {self.step.name} failed: {cause}"
+
+
+class Transformed(NamedTuple):
+    """`origins` has the index of each record's input, in ascending order. `rejected` is by that index too."""
+
+    records: list[Record]
+    origins: Sequence[int]
+    rejected: dict[int, Rejection]
+
+
+class Chain:
+    """The transforms of one run of a task.
+
+    In `counts`, transform_records_in = transform_records_out + transform_records_dropped + transform_records_rejected.
+    An input that became several records is out once, and the others are transform_records_added.
+    """
+
+    def __init__(self, steps: Sequence[Step], counts: Counter[str] | None = None) -> None:
+        self.steps = steps
+        self.counts: Counter[str] = Counter() if counts is None else counts
+
+    def __bool__(self) -> bool:
+        return bool(self.steps)
+
+    def apply(self, records: list[Record]) -> Transformed:
+        """Transform records, which it may change."""
+        return self._apply(self.steps, records)
+
+    def apply_same_key(self, records: SameKeyRecords) -> tuple[SameKeyRecords, Transformed | None]:
+        """The records after the leading steps that take them as a whole, and what the other steps made of those."""
+        given, done = len(records), 0
+        for step in self.steps:
+            try:
+                result = step.transform.apply_same_key(records) if step.predicate is None else None
+            except Exception:  # noqa: BLE001 - `apply` will raise it again for the records that cause it
+                result = None
+            if result is None:
+                break
+            records, done = result, done + 1
+        self._count(given - len(records), 0, 0, 0)
+        if done == len(self.steps):
+            self._count(len(records), len(records), 0, 0)
+            return records, None
+        return records, self._apply(
+            self.steps[done:], list(map(Record, repeat(records.topic), records.values, repeat(records.key)))
+        )
+
+    def _apply(self, steps: Sequence[Step], records: list[Record]) -> Transformed:
+        given = len(records)
+        result = Transformed(records, range(given), {})
+        for step in steps:
+            result = _run(step, result)
+        out = len(result.origins) if isinstance(result.origins, range) else len(set(result.origins))
+        self._count(given, out, len(result.rejected), len(result.records) - out)
+        return result
+
+    def _count(self, given: int, out: int, rejected: int, added: int) -> None:
+        self.counts["transform_records_in"] += given
+        self.counts["transform_records_out"] += out
+        self.counts["transform_records_dropped"] += given - out - rejected
+        self.counts["transform_records_rejected"] += rejected
+        self.counts["transform_records_added"] += added
+        for step in self.steps:
+            for name, number in step.transform.counts.items():
+                self.counts[f"transforms.{step.name}.{name}"] += number
+            step.transform.counts.clear()
+
+
+def _run(step: Step, before: Transformed) -> Transformed:
+    outcomes = _outcomes(step.transform.apply if step.predicate is None else step.apply, before.records)
+    if set(map(type, outcomes)) == {Record}:
+        return Transformed(outcomes, before.origins, before.rejected)  # type: ignore[arg-type]
+    records: list[Record] = []
+    origins: list[int] = []
+    rejected = before.rejected
+    for origin, outcome in zip(before.origins, outcomes, strict=True):
+        if outcome is None or origin in rejected:
+            continue
+        if isinstance(outcome, Record):
+            records.append(outcome)
+            origins.append(origin)
+        elif isinstance(outcome, list) and all(isinstance(each, Record) for each in outcome):
+            records += [each.replace() for each in outcome]  # the list may have one object twice
+            origins += repeat(origin, len(outcome))
+        else:
+            if not isinstance(outcome, Exception):
+                outcome = TransformFailed(
+                    f"it returned a {type(outcome).__name__}, not a Record, a list or None"
+                )
+            rejected[origin] = Rejection(step, outcome)
+            while origins and origins[-1] == origin:
+                del origins[-1], records[-1]
+    return Transformed(records, origins, rejected)
+
+
+def _outcomes(apply: Callable[[Record], Outcome], records: list[Record]) -> list[Outcome | Exception]:
+    outcomes: list[Outcome | Exception] = []
+    for record in records:
+        try:
+            outcomes.append(apply(record))
+        except Exception as error:  # noqa: BLE001 - a user's transform may raise anything
+            outcomes.append(error)
+    return outcomes

@@ -1,0 +1,161 @@
+"""Users' functions as transforms and predicates: `python:MODULE:FUNCTION`.
+
+A function gets its own copy of the record's key, value and headers, so it may change them in place. What it returns is
+checked here, where the error can name the function's mistake.
+"""
+
+from __future__ import annotations
+
+import importlib
+import inspect
+from collections.abc import Callable, Mapping
+from types import GeneratorType
+from typing import Any
+
+from moldau.connect.records import TOPIC_NAME, Schema
+from moldau.connect.settings import BadSettings
+from moldau.connect.transforms.base import Outcome, Predicate, Record, Transform, TransformFailed
+from moldau.connect.transforms.data import parsed
+from moldau.connect.transforms.schemas import SchemaFitter
+from moldau.worker.user_code import describe_user_error, require_sync, sync_result
+
+_CONTAINERS = frozenset({dict, list})
+
+
+def load_user_object(target: str) -> Any:
+    """The object MODULE:NAME. Raises BadSettings."""
+    module, _, name = target.partition(":")
+    if not module or not name or module.startswith("."):
+        raise _bad(f"python:{target} is not python:MODULE:FUNCTION")
+    try:
+        found = getattr(importlib.import_module(module), name, None)
+    except ModuleNotFoundError as error:
+        if error.name is None or not f"{module}.".startswith(f"{error.name}."):
+            raise _bad(f"{module} needs {error.name or error}, which is not installed") from None
+        raise _bad(f"module {module} was not found in the current directory or among installed packages") from None
+    except (Exception, SystemExit) as error:  # noqa: BLE001 - a user's module may raise anything
+        raise _bad(f"{module} cannot be imported: {describe_user_error(error)}") from None
+    if not callable(found):
+        raise _bad(f"module {module} has no function {name}")
+    return found
+
+
+class FunctionTransform(Transform):
+    """Calls a function with each record."""
+
+    def __init__(self, function: Callable[[Record], Any], settings: Mapping[str, str]) -> None:
+        _check(function, settings, Transform)
+        super().__init__({})
+        self._function = function
+        self._fitter = SchemaFitter()
+        self._valid_topic: object = object()  # the last that was checked
+
+    def apply(self, record: Record) -> Outcome:
+        given = _private(record)
+        result = self._function(given)
+        if isinstance(result, Record):
+            return self._checked(result if result is given else result.replace(), record)
+        if result is None:
+            return None
+        if isinstance(result, list | tuple | GeneratorType):
+            # Each is copied at once: a generator may change a record and yield it again.
+            return [self._checked(_private(_require_record(each)), record) for each in result]
+        return _require_record(sync_result(result, "the function"))
+
+    def _checked(self, record: Record, before: Record) -> Record:
+        if record.topic != self._valid_topic:
+            # A sink's "topic" is only a name, such as that of a table.
+            is_name = isinstance(record.topic, str) and record.topic
+            if not is_name or (before.offset is None and not TOPIC_NAME.fullmatch(record.topic)):
+                raise TransformFailed(f"{record.topic!r} is not a valid topic name")
+            self._valid_topic = record.topic
+        for name, number in (("timestamp", record.timestamp), ("partition", record.partition)):
+            if number is not None and (type(number) is not int or not 0 <= number < 1 << 63):
+                raise TransformFailed(f"a record's {name} must be None or an int of at least 0, not {number!r}")
+        record.headers = _headers(record.headers) if record.headers else ()
+        record.offset = before.offset
+        if before.offset is not None:
+            record.partition = before.partition
+        if record.value_schema is not None:
+            record.value_schema = self._schema(record.value_schema, record.value, before.value)
+        if record.key_schema is not None:
+            record.key_schema = self._schema(record.key_schema, record.key, before.key)
+        return record
+
+    def _schema(self, schema: object, data: Any, before: Any) -> Schema | None:
+        if not isinstance(schema, Schema):
+            raise TransformFailed(f"a record's schema must be a Schema or None, not a {type(schema).__name__}")
+        if data is None:
+            return schema if before is None else None  # with a schema, JsonConverter would not write a tombstone
+        return self._fitter.fit(schema, data)
+
+
+class FunctionPredicate(Predicate):
+    """Matches the records for which a function returns a true value."""
+
+    def __init__(self, function: Callable[[Record], Any], settings: Mapping[str, str]) -> None:
+        _check(function, settings, Predicate)
+        super().__init__({})
+        self._function = function
+
+    def test(self, record: Record) -> bool:
+        return bool(sync_result(self._function(_private(record)), "the predicate"))
+
+
+def _check(function: Callable[..., Any], settings: Mapping[str, str], base: type) -> None:
+    if isinstance(function, type):
+        raise _bad(f"the class {function.__name__} is not a moldau.connect.transforms.{base.__name__}")
+    try:
+        require_sync(function, "it")
+    except TypeError as error:
+        raise _bad(str(error)) from None
+    try:
+        inspect.signature(function).bind(None)
+    except (TypeError, ValueError):
+        raise _bad("the function must take one argument, the record") from None
+    if settings:
+        why = f"a function has no settings; a subclass of moldau.connect.transforms.{base.__name__} can declare some"
+        raise BadSettings(dict.fromkeys(settings, why))
+
+
+def _bad(why: str) -> BadSettings:
+    return BadSettings({"type": why})
+
+
+def _require_record(result: object) -> Record:
+    if not isinstance(result, Record):
+        raise TransformFailed(
+            f"the function returned a {type(result).__name__}; assign to record.value and return the record, "
+            "a list of records, or None"
+        )
+    return result
+
+
+def _private(record: Record) -> Record:
+    headers = record.headers
+    return record.replace(
+        value=_copied(parsed(record.value)),
+        key=_copied(parsed(record.key)),
+        headers=list(headers.items() if isinstance(headers, dict) else headers or ()),
+    )
+
+
+def _copied(value: Any) -> Any:
+    if type(value) is dict:
+        if _CONTAINERS.isdisjoint(map(type, value.values())):
+            return value.copy()
+        return {name: _copied(each) for name, each in value.items()}
+    return list(map(_copied, value)) if type(value) is list else value
+
+
+def _headers(given: Any) -> list[tuple[str, bytes | None]]:
+    headers = []
+    for header in given.items() if isinstance(given, dict) else given:
+        match header:
+            case (str(name), str(text)):
+                headers.append((name, text.encode()))
+            case (str(name), bytes() | None as value):
+                headers.append((name, value))  # type: ignore[arg-type]
+            case _:
+                raise TransformFailed("each header must be a pair of a str and bytes, a str or None")
+    return headers

@@ -1,0 +1,161 @@
+"""Resolves `transforms.NAME.type` and `predicates.NAME.type`, and builds the steps of a chain from settings.
+
+Add new built-in transforms to TRANSFORMS. Their modules are imported on first use.
+"""
+
+from __future__ import annotations
+
+import difflib
+import importlib
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple, TypeVar
+
+from moldau.connect.settings import BadSettings, Setting, declared
+from moldau.connect.transforms.base import Predicate, Transform
+from moldau.connect.transforms.chain import Step
+from moldau.connect.transforms.python_function import FunctionPredicate, FunctionTransform, load_user_object
+from moldau.worker.user_code import describe_user_error
+
+T = TypeVar("T")
+
+PREFIXES = ("transforms.", "predicates.")
+
+
+class TransformPlugin(NamedTuple):
+    """`name` is the full type, and its last part is an alias. `module` has the class that the alias names."""
+
+    name: str
+    module: str  # in this package
+
+    @property
+    def alias(self) -> str:
+        return self.name.rpartition(".")[2]
+
+    def load(self) -> Any:
+        return getattr(importlib.import_module(f"{__package__}.{self.module}"), self.alias.partition("$")[0])
+
+
+def _kafka(module: str, *names: str, sides: Sequence[str] = ("$Key", "$Value")) -> list[TransformPlugin]:
+    package = "org.apache.kafka.connect.transforms"
+    return [TransformPlugin(f"{package}.{name}{side}", module) for name in names for side in sides]
+
+
+TRANSFORMS: tuple[TransformPlugin, ...] = (
+    *_kafka("kafka.cast", "Cast"),
+    *_kafka("kafka.fields", "InsertField", "MaskField", "ReplaceField"),
+    *_kafka("kafka.headers", "HeaderFrom"),
+    *_kafka("kafka.headers", "DropHeaders", "InsertHeader", sides=[""]),
+    *_kafka("kafka.routing", "Filter", "RegexRouter", "TimestampRouter", sides=[""]),
+    *_kafka("kafka.structure", "ExtractField", "Flatten", "HoistField", "SetSchemaMetadata"),
+    *_kafka("kafka.structure", "ValueToKey", sides=[""]),
+    *_kafka("kafka.timestamps", "TimestampConverter"),
+    TransformPlugin("io.debezium.transforms.ByLogicalTableRouter", "debezium.table_router"),
+    TransformPlugin("io.debezium.transforms.ExtractNewRecordState", "debezium.new_record_state"),
+    TransformPlugin("io.debezium.transforms.outbox.EventRouter", "debezium.outbox"),
+)
+
+PREDICATES: tuple[TransformPlugin, ...] = tuple(
+    TransformPlugin(f"org.apache.kafka.connect.transforms.predicates.{name}", "kafka.predicates")
+    for name in ("HasHeaderKey", "RecordIsTombstone", "TopicNameMatches")
+)
+
+_TYPE = Setting("type", str, doc="A built-in type, or python:MODULE:FUNCTION.")
+_PREDICATE = Setting("predicate", str, None, doc="The predicate that selects the records to transform.")
+_NEGATE = Setting("negate", bool, False, doc="Whether to transform the records that the predicate does not match.")
+
+
+def build_steps(settings: Mapping[str, str]) -> list[Step]:
+    """New instances of a connector's transforms. Raises BadSettings with all problems, under their full names."""
+    problems: dict[str, str] = {}
+    of_predicates = _by_alias("predicates", settings, problems)
+    predicates = {name: _built(f"predicates.{name}.", problems, _predicate, own) for name, own in of_predicates.items()}
+    steps = [
+        _built(f"transforms.{name}.", problems, _step, name, own, predicates)
+        for name, own in _by_alias("transforms", settings, problems).items()
+    ]
+    if problems:
+        raise BadSettings(problems)
+    return [step for step in steps if step is not None]
+
+
+def chain_settings(settings: Mapping[str, str]) -> dict[str, Setting[Any]]:
+    """The settings that a connector's transforms and predicates have, by full name."""
+    found: dict[str, Setting[Any]] = {}
+    for group, plugins in (("transforms", TRANSFORMS), ("predicates", PREDICATES)):
+        for name, own in _by_alias(group, settings, {}).items():
+            known = [_TYPE, _PREDICATE, _NEGATE] if group == "transforms" else [_TYPE]
+            with suppress(BadSettings):
+                if isinstance(kind := _find(own, plugins), type):
+                    known += declared(kind).values()
+            found |= {f"{group}.{name}.{each.name}": each for each in known}
+    return found
+
+
+def _by_alias(group: str, settings: Mapping[str, str], problems: dict[str, str]) -> dict[str, dict[str, str]]:
+    """The settings of each alias that `group` lists, in its order."""
+    aliases = [name.strip() for name in settings.get(group, "").split(",") if name.strip()]
+    found: dict[str, dict[str, str]] = {alias: {} for alias in aliases}
+    if len(found) < len(aliases):
+        problems[group] = f"{max(aliases, key=aliases.count)} is listed more than once"
+    for name, text in settings.items():
+        if name.startswith(f"{group}."):
+            rest = name.removeprefix(f"{group}.")
+            alias = max((each for each in aliases if rest.startswith(f"{each}.")), key=len, default=None)
+            if alias is None:
+                problems[name] = f"{rest.partition('.')[0]} is not listed in `{group}`; add it, or remove this setting"
+            else:
+                found[alias][rest.removeprefix(f"{alias}.")] = text
+    return found
+
+
+def _built(prefix: str, problems: dict[str, str], build: Callable[..., T], *arguments: object) -> T | None:
+    try:
+        return build(*arguments)
+    except BadSettings as bad:
+        problems |= {prefix + name: why for name, why in bad.problems.items()}
+    except Exception as error:  # noqa: BLE001 - a user's class may raise anything
+        problems[f"{prefix}type"] = f"it cannot be created: {describe_user_error(error)}"
+    return None
+
+
+def _step(name: str, own: Mapping[str, str], predicates: Mapping[str, Predicate | None]) -> Step:
+    predicate = own.get("predicate", "").strip()
+    if predicate and predicate not in predicates:
+        raise BadSettings({"predicate": f"{predicate} is not listed in `predicates`"})
+    if "negate" in own and not predicate:
+        raise BadSettings({"negate": "there is no predicate to negate"})
+    try:
+        negate = _NEGATE.parse(own.get("negate", "false"))
+    except ValueError as error:
+        raise BadSettings({"negate": str(error)}) from None
+    kind, type_name = _find(own, TRANSFORMS), own["type"].strip()
+    rest = {key: text for key, text in own.items() if key not in ("type", "predicate", "negate")}
+    transform: Transform
+    if isinstance(kind, type) and issubclass(kind, Transform):
+        transform = kind(rest, on_key=type_name.endswith("$Key"))
+    else:
+        transform = FunctionTransform(kind, rest)
+    return Step(name, type_name, transform, predicates.get(predicate), negate)
+
+
+def _predicate(own: Mapping[str, str]) -> Predicate:
+    kind = _find(own, PREDICATES)
+    rest = {key: text for key, text in own.items() if key != "type"}
+    return kind(rest) if isinstance(kind, type) and issubclass(kind, Predicate) else FunctionPredicate(kind, rest)
+
+
+def _find(own: Mapping[str, str], plugins: Sequence[TransformPlugin]) -> Any:
+    """The class or function that `type` means. Raises BadSettings."""
+    name = own.get("type", "").strip()
+    if not name:
+        raise BadSettings({"type": f"missing required setting. {_TYPE.doc}"})
+    if name.startswith("python:"):
+        return load_user_object(name.removeprefix("python:"))
+    for plugin in plugins:
+        if name in (plugin.name, plugin.alias):
+            return plugin.load()
+    aliases = [plugin.alias for plugin in plugins]
+    close = difflib.get_close_matches(name.rpartition(".")[2], aliases, 2, 0.7)
+    hint = f"did you mean {' or '.join(close)}?" if close else f"available: {', '.join(aliases)}."
+    raise BadSettings({"type": f"unknown type {name}; {hint} Your own is python:MODULE:FUNCTION"})

@@ -1,0 +1,97 @@
+"""Schemas that transforms derive from those of their records."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable
+from datetime import date, datetime, time
+from decimal import Decimal
+from typing import Any, Generic, TypeVar
+
+import msgspec
+from msgspec import structs
+
+from moldau.connect.converters.inference import infer_schema
+from moldau.connect.converters.logical_types import scale_of
+from moldau.connect.records import Schema
+
+T = TypeVar("T")
+
+_CACHE_SIZE = 1000  # bounds a source that creates a schema for each record
+
+INTEGER_BITS = {"int8": 8, "int16": 16, "int32": 32, "int64": 64}
+_PYTHON_TYPES: dict[str, tuple[type, ...]] = {
+    **dict.fromkeys(("float", "double"), (float, int)),
+    "boolean": (bool,),
+    "string": (str,),
+    "bytes": (bytes,),
+    "decimal": (Decimal,),
+    "date": (date,),
+    "time": (time,),
+    "timestamp": (datetime,),
+}
+
+
+class SchemaCache(Generic[T]):
+    """Remembers `derive(schema, *more)` by the schema's identity.
+
+    Converters and sinks also cache by identity, so equal input must give the same object.
+    """
+
+    def __init__(self, derive: Callable[..., T]) -> None:
+        self._derive = derive
+        self._known: dict[Hashable, tuple[Schema | None, T]] = {}  # holds the schema, so that its id is not reused
+
+    def get(self, schema: Schema | None, *more: Hashable) -> T:
+        key = (id(schema), more) if more else id(schema)
+        known = self._known.get(key)
+        if known is None:
+            if len(self._known) >= _CACHE_SIZE:
+                self._known.clear()
+            known = self._known[key] = (schema, self._derive(schema, *more))
+        return known[1]
+
+
+class SchemaFitter:
+    """Adapts schemas to values that a user's function changed. A stale one would lose the fields that it lacks."""
+
+    def __init__(self) -> None:
+        self._known: dict[str, Schema] = {}
+
+    def fit(self, schema: Schema, value: Any) -> Schema:
+        fitted = _fitted(schema, value)
+        return schema if fitted is schema else self.shared(fitted)
+
+    def shared(self, schema: Schema) -> Schema:
+        """The same object for equal schemas."""
+        if len(self._known) >= _CACHE_SIZE:
+            self._known.clear()
+        return self._known.setdefault(repr(schema), schema)
+
+
+def _fitted(schema: Schema, value: Any) -> Schema:
+    """`schema` itself if it describes the value."""
+    if value is None:
+        return schema if schema.optional else structs.replace(schema, optional=True, default=None)
+    if schema.type == "struct" and isinstance(value, dict):
+        known = schema.fields
+        fields = {name: _fitted(known[name], value[name]) for name in known if name in value}
+        if len(fields) == len(known) == len(value) and all(each is known[name] for name, each in fields.items()):
+            return schema
+        fields |= {name: infer_schema(each) for name, each in value.items() if name not in known}
+        return structs.replace(schema, fields=fields, default=None)
+    if schema.items is not None and isinstance(value, dict if schema.type == "map" else list | tuple):
+        items = schema.items
+        for each in value.values() if isinstance(value, dict) else value:
+            items = _fitted(items, each)
+        return schema if items is schema.items else structs.replace(schema, items=items)
+    return schema if _holds(schema, value) else infer_schema(value)
+
+
+def _holds(schema: Schema, value: Any) -> bool:
+    if bits := INTEGER_BITS.get(schema.type):
+        return type(value) is int and -(1 << bits - 1) <= value < 1 << bits - 1
+    if type(value) is Decimal and schema.type == "decimal":
+        return schema.scale is None or not value.is_finite() or scale_of(value) <= schema.scale
+    # Sources pass times that Python cannot hold, such as "infinity", as text, and JSON as it is.
+    is_verbatim = type(value) is msgspec.Raw or (type(value) is str and schema.micros)
+    return is_verbatim or type(value) in _PYTHON_TYPES.get(schema.type, ())
