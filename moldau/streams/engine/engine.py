@@ -203,7 +203,7 @@ class StreamEngine:
     def commit(self, now_ms: int) -> None:
         """Write the outputs and state changes of everything that was fed."""
         budget = self.clock.budget
-        budget.begin()
+        budget.begin(is_tight=self.memory.is_tight)
         for place, task in list(self._tasks.items()):
             had_time = budget.has_time
             task.commit(now_ms)

@@ -1,12 +1,14 @@
-"""Bounds the time that operators work in one commit, so that a backlog cannot time out the transaction."""
+"""Bounds the operators' work in one commit, so that a backlog cannot time out the transaction or exceed memory."""
 
 from __future__ import annotations
 
 import math
+import sys
 import time
 from collections.abc import Callable
 
 WORK_S = 1.0  # for all operators together
+_TIGHT_ROWS = 1 << 15  # for all operators together, because the changes of a transaction cannot spill
 _PIECE_S = 0.3
 _LARGEST_PIECE = 1 << 16  # rows
 _LARGEST_CALLING_PIECE = 4096  # a function may become slow at any time
@@ -19,11 +21,13 @@ class WorkBudget:
         self.seconds = seconds
         self.deadline_s = math.inf  # of the running piece
         self._left_s = WORK_S
+        self._left_rows = sys.maxsize
         self.calling_rows = _LARGEST_CALLING_PIECE
         self._has_called = False
 
-    def begin(self) -> None:
-        """Start the work of a commit."""
+    def begin(self, *, is_tight: bool = False) -> None:
+        """Start the work of a commit. `is_tight`: that of the memory budget."""
+        self._left_rows = _TIGHT_ROWS if is_tight else sys.maxsize
         self._left_s = WORK_S
         if self._has_called:
             self.calling_rows, self._has_called = min(2 * self.calling_rows, _LARGEST_CALLING_PIECE), False
@@ -31,7 +35,7 @@ class WorkBudget:
     @property
     def has_time(self) -> bool:
         """Whether another piece may start. Only pieces count, so that no other task can starve the operators."""
-        return self._left_s > 0
+        return self._left_s > 0 and self._left_rows > 0
 
     @property
     def is_spent(self) -> bool:
@@ -41,7 +45,13 @@ class WorkBudget:
     def spend(self, work: Callable[[int], int], rows: int, *, calls_functions: bool) -> int | None:
         """`run`, charged to this commit."""
         self.deadline_s = self.seconds() + self._left_s
-        following = self.run(work, rows, calls_functions=calls_functions)
+
+        def counted(most: int) -> int:
+            done = work(min(most, self._left_rows))
+            self._left_rows -= done
+            return done
+
+        following = self.run(counted, rows, calls_functions=calls_functions)
         if following is not None:
             self._left_s = self.deadline_s - self.seconds()
         return following
