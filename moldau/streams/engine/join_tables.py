@@ -254,8 +254,13 @@ class JoinTables:
         self._decoded = {each.topic for each in tables if each.timestamp and each.format in REGISTRY_FORMATS}
 
     def open(self, topic: str, partition: int, log: Changelog) -> JoinTable:
-        table = self.opened[topic, partition] = JoinTable(self.joins[topic], partition, *self._options)
-        table.restore(log)
+        table = JoinTable(self.joins[topic], partition, *self._options)
+        try:
+            table.restore(log)
+        except BaseException:
+            table.close()
+            raise
+        self.opened[topic, partition] = table  # only now, because other tasks commit during the restore
         return table
 
     def close(self, topic: str, partition: int) -> None:

@@ -1,30 +1,82 @@
-"""Chooses the assignor of a program's consumer group.
+"""How a program's consumer group divides its tasks.
 
-`range` spreads each topic evenly, and gives the same partitions of all topics to one member. `cooperative-sticky` moves
-the fewest partitions, but it balances only their total: a new member may get all of one topic and none of another.
+With `cooperative-sticky`, the group assigns only the *anchor*: the input with the most partitions. Whoever owns its
+partition N runs the tasks of partition N of all inputs. Given all topics, that assignor would separate the sides of a
+join, and balance only the total. With `range`, the group assigns every topic.
+
+The broker fences a member's offsets by its generation, whichever topics they are for. But it cannot tell that members
+with different anchors would run the same tasks, so each member names its anchor in its client id:
+
+    client.id  moldau+anchor=orders@10.0.0.5:8084
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import re
+from collections.abc import Iterable, Mapping
 
-from moldau.core.base.errors import ConfigError
-from moldau.streams.dsl.plan import ExecutionPlan
+from moldau.client.model import MemberDescription
+from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError
 
 STRATEGY = "partition.assignment.strategy"
 EAGER, COOPERATIVE = "range", "cooperative-sticky"
 
+_ANCHOR = re.compile(r"\+anchor=([^@+]+)@[^@]*$")
 
-def has_copartitioned_topics(plan: ExecutionPlan) -> bool:
-    """Whether it joins a stream with a table that is not global."""
-    return any(join.table in plan.inputs for join in plan.joins.values())
+Partition = tuple[str, int]
 
 
-def is_cooperative(plan: ExecutionPlan, settings: Mapping[str, str]) -> bool:
+def checked_strategy(settings: Mapping[str, str]) -> str:
     """Raises ConfigError."""
-    chosen = settings.get(STRATEGY, COOPERATIVE if len(plan.inputs) == 1 else EAGER)
+    chosen = settings.get(STRATEGY, COOPERATIVE)
     if chosen not in (EAGER, COOPERATIVE):
         raise ConfigError(f"{STRATEGY} of a stream program is {EAGER} or {COOPERATIVE}, not {chosen!r}")
-    if chosen == COOPERATIVE and has_copartitioned_topics(plan):
-        raise ConfigError(f"{STRATEGY} must be {EAGER}: {COOPERATIVE} would separate the sides of a stream-table join")
-    return chosen == COOPERATIVE
+    return chosen
+
+
+class TaskAssignor:
+    """`inputs`: the partition count of each topic that has tasks. `anchor` is empty if the group assigns them all."""
+
+    def __init__(self, strategy: str, inputs: Mapping[str, int]) -> None:
+        self.strategy = strategy
+        self.is_cooperative = strategy == COOPERATIVE
+        self.anchor = max(inputs, key=inputs.__getitem__) if self.is_cooperative and len(inputs) > 1 else ""
+        self._inputs = inputs
+
+    @property
+    def subscription(self) -> list[str]:
+        return [self.anchor] if self.anchor else list(self._inputs)
+
+    def client_id(self, given: str) -> str:
+        return f"{given}+anchor={self.anchor}" if self.anchor else given
+
+    def tasks(self, assigned: Iterable[Partition]) -> list[Partition]:
+        """The tasks that come with partitions of the subscription."""
+        if not self.anchor:
+            return list(assigned)
+        return [
+            (topic, partition)
+            for _, partition in assigned
+            for topic, count in self._inputs.items()
+            if partition < count or topic == self.anchor  # the caller must notice added partitions
+        ]
+
+    def check(self, members: Iterable[MemberDescription]) -> None:
+        """Raises KafkaError if a member divides the tasks in another way. Of two such members, the later one checks."""
+        for member in members:
+            if (other := anchor_of(member)) != self.anchor:
+                theirs, ours = (f"the partitions of {each or 'each topic'}" for each in (other, self.anchor))
+                raise KafkaError(
+                    ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
+                    f"the process at {member.host} divides the tasks by {theirs}, and this one by {ours}: "
+                    "it starts when the processes of the program's other version have stopped",
+                )
+
+
+def anchor_of(member: MemberDescription) -> str:
+    found = _ANCHOR.search(member.client_id)
+    return found[1] if found else ""
+
+
+def runs_task(member: MemberDescription, topic: str, partition: int) -> bool:
+    return (anchor_of(member) or topic, partition) in member.assignment

@@ -9,8 +9,9 @@ import logging
 import time
 from collections.abc import Mapping
 
-from confluent_kafka import Consumer, KafkaException
+from confluent_kafka import KafkaException
 
+from moldau.client.config import Connection
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.streams.dsl.plan import ExecutionPlan
 
@@ -32,8 +33,9 @@ def keyed_topics(plan: ExecutionPlan) -> list[str]:
 class PartitionWatch:
     """`partitions`: the counts with which the session began."""
 
-    def __init__(self, consumer: Consumer, plan: ExecutionPlan, partitions: Mapping[str, int]) -> None:
-        self._consumer = consumer
+    def __init__(self, connection: Connection, plan: ExecutionPlan, partitions: Mapping[str, int]) -> None:
+        # Not the group's consumer, because this also runs in its rebalance callbacks.
+        self._client = connection.admin({"allow.auto.create.topics": False})
         self._known = {topic: partitions[topic] for topic in plan.inputs if topic not in plan.internal_topics}
         self._has_state = bool(plan.stages)
         self._due_s = time.monotonic() + _QUIET_S
@@ -55,7 +57,8 @@ class PartitionWatch:
             raise more_partitions(grown)
 
     def _count(self, topic: str) -> int:
-        found = self._consumer.list_topics(topic, _TIMEOUT_S).topics.get(topic)
+        self._client.poll(0)  # renews an access token
+        found = self._client.list_topics(topic, _TIMEOUT_S).topics.get(topic)
         return 0 if found is None else len(found.partitions)
 
 

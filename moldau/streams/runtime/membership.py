@@ -3,7 +3,7 @@
 confluent-kafka's consumer runs the group protocol. Its partitions stay paused, because the bulk reader fetches them.
 
 In a rebalance, the tasks that stay keep their state, and work between the batches of the others' restore. With the
-eager `range` assignor they pause until the new assignment is known; with `cooperative-sticky` they do not.
+eager `range` assignor they pause until the new assignment is known; by default they do not. See `assignors`.
 """
 
 from __future__ import annotations
@@ -23,10 +23,11 @@ from moldau.client.diagnostics.authorization_errors import (
     GROUP,
     authorization_error,
 )
+from moldau.client.groups.group_admin import CLASSIC, describe_group
 from moldau.client.pipeline.reports import RestoreProgress
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.streams.engine.engine import Partition, StreamEngine
-from moldau.streams.runtime.assignors import COOPERATIVE, EAGER, STRATEGY, has_copartitioned_topics
+from moldau.streams.runtime.assignors import EAGER, STRATEGY, TaskAssignor
 from moldau.streams.runtime.config import StreamsConfig
 from moldau.streams.runtime.input_partitions import PartitionWatch, keyed_topics, more_partitions
 from moldau.streams.runtime.offset_metadata import OffsetMetadataCodec
@@ -42,6 +43,8 @@ _REQUEST_TIMEOUT_S = 30.0
 _SESSION_TIMEOUT_MS = 9000  # after which other processes take over from a killed one
 _RESTORE_SLICE_S = 0.3  # of restoring, after which the other tasks work for one commit interval
 _SECOND_ROUND_S = 3.0  # a new member gets its partitions only after their owners have revoked them
+_REJECTED_S = 60.0  # for members with another assignor to leave; longer than a killed one usually stays
+_RENEW_OFFSETS_S = 30.0  # less than the smallest offsets.retention.minutes
 
 
 class TaskRunner(Protocol):
@@ -75,19 +78,17 @@ class GroupMembership:
         identity: ProcessIdentity,
         runner: TaskRunner,
         *,
-        is_cooperative: bool,
+        assignor: TaskAssignor,
     ) -> None:
-        self._is_cooperative = is_cooperative
+        self._assignor = assignor
+        self._is_cooperative = assignor.is_cooperative
         self._app = app
         self._stopping = stopping
         self._snapshots = snapshots
         self._connection = connection
         self._runner = runner
-        client_id = client_id_with_address(connection.settings.get("client.id", "moldau"), options.application_server)
-        own = {
-            "client.id": client_id,
-            STRATEGY: COOPERATIVE if is_cooperative else EAGER,
-        }
+        client_id = assignor.client_id(connection.settings.get("client.id", "moldau"))
+        own = {"client.id": client_id_with_address(client_id, options.application_server), STRATEGY: assignor.strategy}
         member = replace(connection, settings={**connection.settings, **own})
         self._identity = identity
         self._consumer: Consumer = member.consumer(
@@ -108,6 +109,10 @@ class GroupMembership:
         self._assigned: list[Partition] | None = None  # a new assignment that is not initialized yet
         self._owned: set[Partition] = set()  # with cooperative rebalances
         self._joined_as = ""  # the member id of the last assignment
+        self._checked_as = ""  # the member id with which it has checked the others' anchors
+        self._rejected_s = 0.0  # since when `problem` has lasted
+        self.problem = ""  # why the group does not admit it
+        self._renew_s = time.monotonic() + _RENEW_OFFSETS_S
         self._is_revoked = False  # by an eager rebalance that is not complete
         self._is_closing = False
         self._slice_due_s = 0.0
@@ -115,7 +120,7 @@ class GroupMembership:
         self._restorer: StateRestorer | None = None
         self.open: set[Partition] = set()  # the partitions that have a task
         self.owns_partitions = False  # the open partitions are owned; false during a rebalance
-        self.stored_offsets: dict[Partition, int] = {}  # the group's offsets, as this member has found or left them
+        self._stored_offsets: dict[Partition, int] = {}  # the group's offsets, as this member has found or left them
 
     @property
     def is_running(self) -> bool:
@@ -138,11 +143,21 @@ class GroupMembership:
     def is_cooperative(self) -> bool:
         return self._is_cooperative
 
-    def subscribe(self, engine: StreamEngine, topics: list[str]) -> None:
+    @property
+    def must_renew_offsets(self) -> bool:
+        """Whether to commit even without records: a group's offsets expire for topics that it does not subscribe to."""
+        return bool(self._assignor.anchor and self.open) and time.monotonic() >= self._renew_s
+
+    def committed(self, positions: Iterable[TopicPartition]) -> None:
+        self._stored_offsets |= {(each.topic, each.partition): each.offset for each in positions}
+        self._renew_s = time.monotonic() + _RENEW_OFFSETS_S
+
+    def subscribe(self, engine: StreamEngine) -> None:
         self._engine = engine
         keyed = {topic: engine.partitions[topic] for topic in keyed_topics(engine.plan)}
         self.ids = OffsetMetadataCodec(engine.plan, engine.topic_ids, keyed)
-        self.watch = PartitionWatch(self._consumer, engine.plan, engine.partitions)
+        self.watch = PartitionWatch(self._connection, engine.plan, engine.partitions)
+        topics = self._assignor.subscription
         self._consumer.subscribe(topics, on_assign=self._assign, on_revoke=self._revoke, on_lost=self._lose)
 
     def poll(self) -> None:
@@ -167,19 +182,35 @@ class GroupMembership:
     def _poll_group(self) -> None:
         """Poll the consumer, which runs rebalances. Errors other than a denial pass, or fail a later request."""
         # Only once this process is joining: a group that became empty would wait group.initial.rebalance.delay.ms.
-        if self._identity.has_predecessor and self.member:
+        if self._identity.has_predecessor and (self.member or self.problem):
             self._identity.remove_predecessor(self._connection)
         message = self._consumer.poll(0)
         denied = message and authorization_error(message.error(), "read", GROUP, self._app)
         if denied:
             raise denied
+        if message is not None and (error := message.error()) and error.code() == ErrorCode.INCONSISTENT_GROUP_PROTOCOL:
+            self._wait_for_admission()
+
+    def _wait_for_admission(self) -> None:
+        """The consumer keeps trying to join."""
+        if not self.problem:
+            self._rejected_s = time.monotonic()
+            self.problem = (
+                f"group {self._app} has members that do not use {STRATEGY}={self._assignor.strategy}: "
+                "this process starts when they have stopped. To run beside them, set their strategy; "
+                f"earlier releases use {EAGER}"
+            )
+            logger.warning("%s", self.problem)
+        elif time.monotonic() - self._rejected_s > _REJECTED_S:
+            raise KafkaError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, self.problem)
 
     def _assign(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
         (consumer.incremental_assign if self._is_cooperative else consumer.assign)(partitions)
         joined_before, self._joined_as = self._joined_as, self.member
         self._identity.joined(self._joined_as)
+        self.problem = ""
         consumer.pause(partitions)  # the bulk reader fetches them
-        assigned = [(each.topic, each.partition) for each in partitions]
+        assigned = self._tasks(partitions)
         if self._is_cooperative:
             self._owned.update(assigned)
             self._runner.expect_work(0 if self._owned else _SECOND_ROUND_S)
@@ -192,6 +223,7 @@ class GroupMembership:
         self._release(self.open.difference(assigned if self._joined_as == joined_before else ()))
 
     def _revoke(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
+        # No blocking call of the consumer here: confluent-kafka would abort the process at this poll's next callback.
         if self.owns_partitions:
             self._runner.commit()
         if not self._is_cooperative:
@@ -199,7 +231,7 @@ class GroupMembership:
             consumer.unassign()
             return
         if not self._is_closing:  # else the state stays, for the last snapshot and for queries
-            self._owned.difference_update((each.topic, each.partition) for each in partitions)
+            self._owned.difference_update(self._tasks(partitions))
             self._assigned = list(self._owned)
             self._release(self.open - self._owned)
         consumer.incremental_unassign(partitions)
@@ -213,6 +245,9 @@ class GroupMembership:
         self.owns_partitions = False
         self._is_lost = True
 
+    def _tasks(self, partitions: list[TopicPartition]) -> list[Partition]:
+        return self._assignor.tasks((each.topic, each.partition) for each in partitions)
+
     def _release(self, gone: set[Partition]) -> None:
         self._runner.stop_reading(gone)
         for place in gone:
@@ -221,7 +256,12 @@ class GroupMembership:
 
     def _begin(self) -> None:
         """Initialize newly assigned partitions. Those that this process had already continue with their state."""
-        new, self._assigned = sorted(set(self._assigned or ()) - self.open), None
+        # A joined table opens before its stream, which may work while later partitions are restored.
+        new = sorted(set(self._assigned or ()) - self.open, key=lambda at: (not self._engine.is_replayed(at[0]), at))
+        self._assigned = None
+        if self._is_cooperative and self._checked_as != self._joined_as:
+            self._assignor.check(describe_group(self._connection, self._app, CLASSIC).members)
+            self._checked_as = self._joined_as
         if self.open and not self.owns_partitions and not self._is_cooperative:
             self._check_kept()
         if not new:
@@ -233,7 +273,7 @@ class GroupMembership:
         if self.owns_partitions:
             self._runner.commit()  # a restore may take longer than a transaction may
             self._runner.pause_backlogged()
-        elif self.open and not has_copartitioned_topics(self._engine.plan):  # else one side could be missing
+        elif self.open:
             self.owns_partitions = True
         self._check_keyed_topics()
         self._slice_due_s = time.monotonic() + _RESTORE_SLICE_S
@@ -257,7 +297,7 @@ class GroupMembership:
     def _check_kept(self) -> None:
         """A member can miss a whole generation, in which another one has advanced the partitions that it kept."""
         for each in self._consumer.committed([TopicPartition(*place) for place in self.open], _REQUEST_TIMEOUT_S):
-            if each.offset != self.stored_offsets[each.topic, each.partition]:
+            if each.offset != self._stored_offsets[each.topic, each.partition]:
                 raise KafkaError(ErrorCode.ILLEGAL_GENERATION, f"another member has read {each.topic} meanwhile")
 
     def _check_keyed_topics(self) -> None:
@@ -279,7 +319,7 @@ class GroupMembership:
             if self._engine.is_replayed(place[0]):
                 start = state[place].end
             self._runner.start_reading(place, start)
-            self.stored_offsets[place] = offset
+            self._stored_offsets[place] = offset
             self.open.add(place)
 
     def _poll_while_restoring(self) -> None:

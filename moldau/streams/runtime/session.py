@@ -23,6 +23,7 @@ from moldau.core.base.errors import ErrorCode
 from moldau.streams.columnar.records import RecordColumns, columns
 from moldau.streams.dsl.topology import calls_functions
 from moldau.streams.engine.engine import Partition, StreamEngine
+from moldau.streams.runtime.assignors import TaskAssignor
 from moldau.streams.runtime.config import StreamsConfig
 from moldau.streams.runtime.membership import GroupMembership
 from moldau.streams.runtime.process_identity import ProcessIdentity
@@ -72,7 +73,7 @@ class WorkerSession:
         registry: RegistryGate,
         tracer: Tracer | None = None,
         *,
-        is_cooperative: bool = False,
+        assignor: TaskAssignor,
         timeout: TransactionTimeout,
     ) -> None:
         self._timeout = timeout
@@ -81,9 +82,7 @@ class WorkerSession:
         self._snapshots = snapshots
         self._connection = connection
         self._registry = registry
-        self.group = GroupMembership(
-            app, connection, stopping, options, snapshots, identity, self, is_cooperative=is_cooperative
-        )
+        self.group = GroupMembership(app, connection, stopping, options, snapshots, identity, self, assignor=assignor)
         self.writer = TransactionalWriter(app, connection, identity.transactional_id, refusals, timeout, tracer)
         self._reader = BulkReader(connection)
         self._parts: deque[FetchedPartition] = deque()  # read and not yet fed
@@ -119,7 +118,7 @@ class WorkerSession:
         """Whether this session will not process the record: it has done so, or the partition is another member's."""
         return place not in self.group.open or self._processed.get(place, -1) > offset
 
-    def run(self, engine: StreamEngine, topics: list[str], committed: Any) -> None:
+    def run(self, engine: StreamEngine, committed: Any) -> None:
         """Run until a stop is requested or an error is raised. `committed` is called after each commit."""
         self._engine = engine
         self._has_functions = any(calls_functions(root) for roots in engine.plan.sources.values() for root in roots)
@@ -129,7 +128,7 @@ class WorkerSession:
         try:
             self.writer.open()
             self._global_tables.load(self._stopping)
-            self.group.subscribe(engine, topics)
+            self.group.subscribe(engine)
             due = time.monotonic()
             while not self._stopping.is_requested:
                 self.group.poll()
@@ -233,7 +232,7 @@ class WorkerSession:
         self._engine.clock.now_ms = now_ms
         with self._timeout.working():
             self._engine.commit(now_ms)
-        if not self._fed and not self.writer.in_transaction:
+        if not (self._fed or self.writer.in_transaction or self.group.must_renew_offsets):
             self._processed = reached
             self._engine.committed()
             self._timeout.committed()
@@ -253,7 +252,7 @@ class WorkerSession:
         self._add_offsets(positions)
         self.writer.commit()
         self._committed_ms = time.time_ns() // 1_000_000
-        self.group.stored_offsets |= {(each.topic, each.partition): each.offset for each in positions}
+        self.group.committed(positions)
         self._engine.committed()
         self._timeout.committed()
         self.committed = self._processed = reached

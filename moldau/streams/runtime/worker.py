@@ -30,7 +30,7 @@ from moldau.streams.engine.user_loop import UserLoop
 from moldau.streams.engine.work_budget import WorkBudget
 from moldau.streams.errors import WriteFailed
 from moldau.streams.runtime.acls import required_acls
-from moldau.streams.runtime.assignors import is_cooperative
+from moldau.streams.runtime.assignors import TaskAssignor, checked_strategy
 from moldau.streams.runtime.config import split_settings
 from moldau.streams.runtime.internal_topics import delete_retention_ms, prepare_topics, topic_ids
 from moldau.streams.runtime.process_identity import ProcessIdentity
@@ -70,7 +70,7 @@ class StreamWorker:
         if commit_interval_ms is not None:
             self.options = replace(self.options, commit_interval_ms=commit_interval_ms)
         self._plan = plan
-        self._is_cooperative = is_cooperative(plan, self.connection.settings)
+        self._strategy = checked_strategy(self.connection.settings)
         wait_s = self.options.registry_wait_ms / 1000 if once else math.inf
         self._registry = RegistryGate(plan, connection, stopping, wait_s)
         self._stopping = stopping
@@ -95,7 +95,7 @@ class StreamWorker:
     @property
     def problem(self) -> PipelineError | None:
         """Why the program makes no progress, if it knows."""
-        waiting = self._registry.problem
+        waiting = self._registry.problem or (self.session and self.session.group.problem)
         return reported_error(waiting) if waiting else self.retried_error
 
     def purgeable_offsets(self) -> dict[Partition, int]:
@@ -151,7 +151,7 @@ class StreamWorker:
                     self._refusals,
                     self._registry,
                     self._tracer,
-                    is_cooperative=self._is_cooperative,
+                    assignor=TaskAssignor(self._strategy, {topic: partitions[topic] for topic in self._plan.inputs}),
                     timeout=self._timeout,
                 )
                 session.once, session.ends_itself = self._once, self.ends_itself
@@ -175,7 +175,7 @@ class StreamWorker:
                 engine.dropped.update(session.dropped)
                 engine.recent_drops = self.recent_drops
                 self.engine = engine
-                session.run(engine, self._plan.inputs, committed)
+                session.run(engine, committed)
                 self._snapshots.take(self.engine.states, last=True)
             except (KafkaException, KafkaError, Unreachable, WriteFailed) as error:
                 self._timeout.failed()

@@ -70,7 +70,7 @@ def test_two_processes_act_as_one(tmp_path: Path) -> None:
 
         def is_shared() -> bool:
             members = Admin(Connection.build(address, "")).group("words").members
-            return [len(each.assignment) for each in members] == [4, 4]
+            return [len(each.assignment) for each in members] == [2, 2]
 
         def counts() -> list[int]:
             return [row["n"] for row in get("/tables/counts?start=w1&stop=w9").get("rows", ())]

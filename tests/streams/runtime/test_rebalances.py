@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -14,22 +14,27 @@ from confluent_kafka import Producer
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
-from moldau.streams import App, count
+from moldau.streams import App, col, count
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.errors import KeysMoved
 from moldau.streams.runtime import membership
+from moldau.streams.runtime.assignors import STRATEGY
 from moldau.streams.runtime.membership import GroupMembership
 from moldau.streams.runtime.transactional_writer import TransactionalWriter
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.peer import ApacheKafka
 from tests.support.wire.topic_admin import make_topic, wait_until_served
 
 
 class Running:
-    def __init__(self, connection: Connection, *, by_key: bool = False) -> None:
+    def __init__(self, connection: Connection, *, by_key: bool = False, joins: bool = False) -> None:
         self.app = App("test")
         words = self.app.stream("words", value=str)
+        if joins:
+            words = words.join(self.app.table("lengths", value=int), on="value", prefix="length_")
         (words.group_by_key() if by_key else words.group_by("value")).aggregate("counts", n=count())
         self.stopping = ShutdownFlag()
         self.worker = StreamWorker(self.app.plan(), connection, self.stopping)
@@ -52,8 +57,8 @@ class Running:
 
 
 @contextmanager
-def running(connection: Connection, *, by_key: bool = False) -> Iterator[Running]:
-    found = Running(connection, by_key=by_key)
+def running(connection: Connection, **options: bool) -> Iterator[Running]:
+    found = Running(connection, **options)
     thread = threading.Thread(target=found.run)
     thread.start()
     try:
@@ -85,7 +90,7 @@ def test_tasks_that_stay_continue_even_if_a_commit_meets_a_new_generation(
     monkeypatch.setattr(membership, "_RESTORE_SLICE_S", 0.0)
     with InProcessBroker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
-        connection = Connection.build(address, "", overrides={"partition.assignment.strategy": strategy})
+        connection = Connection.build(address, "", overrides={STRATEGY: strategy})
         make_topic(address, "words", 4)
         with running(connection) as first:
             produce(address)
@@ -125,12 +130,12 @@ def test_a_member_that_missed_something_during_a_rebalance_keeps_no_task(
         if missed == "its expiry":
             group._joined_as = "expired"
         else:  # as if another member had committed meanwhile
-            group.stored_offsets = dict.fromkeys(group.stored_offsets, 1 << 40)
+            group._stored_offsets = dict.fromkeys(group._stored_offsets, 1 << 40)
 
     monkeypatch.setattr(GroupMembership, "_revoke", revoke_and_expire)
     with InProcessBroker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
-        connection = Connection.build(address, "")
+        connection = Connection.build(address, "", overrides={STRATEGY: "range"})
         make_topic(address, "words", 2)
         with running(connection) as first:
             until(lambda: len(first.tasks) == 4)
@@ -182,3 +187,107 @@ def test_added_partitions_never_split_a_count(by_key: bool, tmp_path: Path) -> N
                 assert program.worker.session.fed["words"] == 100
             else:
                 assert [row["n"] for row in program.app.view("counts").rows()] == [10] * 20
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize(
+    "kind", [MoldauBroker, pytest.param(ApacheKafka, marks=[pytest.mark.peer, pytest.mark.prove])], ids=lambda k: k.name
+)
+def test_a_joining_process_takes_only_its_share_of_all_topics(
+    kind: type[MoldauBroker | ApacheKafka], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    revoke, paused = GroupMembership._revoke, []
+
+    def observed(group: GroupMembership, *arguments: Any) -> None:
+        was_running = group.owns_partitions
+        revoke(group, *arguments)
+        paused.append(was_running and not group.owns_partitions)
+
+    monkeypatch.setattr(GroupMembership, "_revoke", observed)
+    monkeypatch.setattr(membership, "_RESTORE_SLICE_S", 0.0)
+    small = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}
+    with kind(tmp_path / "broker", small) as broker, ExitStack() as stack:
+        connection = Connection.build(broker.bootstrap, "", overrides={"heartbeat.interval.ms": "200"})
+        make_topic(broker.bootstrap, "words", 6)
+        make_topic(broker.bootstrap, "lengths", 2)
+        producer = connection.producer({})
+        for number in range(20):
+            producer.produce("lengths", str(number), f"w{number}")
+        assert producer.flush(30) == 0
+        programs: list[Running] = []
+        for size in (1, 2, 3):
+            before = [each.tasks for each in programs]
+            programs.append(stack.enter_context(running(connection, joins=True)))
+            produce(broker.bootstrap)
+            until(lambda: sum(len(each.tasks) for each in programs) == 4 * 6 + 2 and programs[-1].tasks)
+            until(lambda: sum(each.total for each in programs) == 100 * len(programs))
+            for program in programs:
+                numbers = {partition for _, partition in program.tasks}
+                assert len(numbers) == 6 // size
+                assert len(program.tasks) == 4 * len(numbers) + len(numbers & {0, 1})
+            for program, tasks in zip(programs, before, strict=False):
+                assert all(task is tasks.get(place) for place, task in program.tasks.items())
+        assert paused
+        assert not any(paused)
+        assert not any(each.failures for each in programs)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("settings", "is_stateless", "message"),
+    [
+        ({STRATEGY: "range"}, False, "has members that do not use partition.assignment.strategy=cooperative-sticky"),
+        ({}, True, "by the partitions of each topic, and this one by the partitions of test-counts-repartition"),
+    ],
+    ids=["assignor", "anchor"],
+)
+def test_a_process_waits_for_those_that_divide_the_tasks_differently(
+    settings: dict[str, str], is_stateless: bool, message: str, tmp_path: Path
+) -> None:
+    with InProcessBroker(tmp_path) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        quick = {"heartbeat.interval.ms": "200"}
+        make_topic(address, "words", 2)
+        old = App("test")
+        if is_stateless:  # a version without the aggregation, which then has the most partitions
+            make_topic(address, "test-counts-repartition", 3)
+            old.stream("words", value=str).filter(col("value") == "").to("none")
+        else:
+            old.stream("words", value=str).group_by("value").aggregate("counts", n=count())
+        stopping = ShutdownFlag()
+        worker = StreamWorker(old.plan(), Connection.build(address, "", overrides=quick | settings), stopping)
+        thread = threading.Thread(target=worker.run)
+        thread.start()
+        try:
+            produce(address)
+            until(lambda: worker.session and worker.session.fed["words"] == 100)
+            with running(Connection.build(address, "", overrides=quick)) as new:
+                until(lambda: (problem := new.worker.problem) and message in problem.message)
+                assert not new.tasks
+                stopping.request()
+                thread.join(60)
+                produce(address)
+                until(lambda: new.total == (100 if is_stateless else 200) and new.worker.problem is None)
+        finally:
+            stopping.request()
+            thread.join(60)
+
+
+@pytest.mark.slow
+def test_an_idle_program_renews_its_offsets(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    renewed: list[set[str]] = []
+    committed = GroupMembership.committed
+
+    def observed(group: GroupMembership, positions: Any) -> None:
+        renewed.append({each.topic for each in positions})
+        committed(group, positions)
+
+    monkeypatch.setattr(GroupMembership, "committed", observed)
+    monkeypatch.setattr(membership, "_RENEW_OFFSETS_S", 0.1)
+    with InProcessBroker(tmp_path) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        make_topic(address, "words", 1)
+        with running(Connection.build(address, "")):
+            until(lambda: len(renewed) >= 5)
+    assert renewed[-1] == {"words", "test-counts-repartition"}
