@@ -76,8 +76,11 @@ class TransactionalWriter:
     def adopt_timeout(self) -> None:
         """Between transactions. A producer's timeout cannot change, so it is replaced."""
         if self._producer_timeout_ms != self._timeout.ms:
-            self._producer, self._producer_timeout_ms = self._new_producer(), self._timeout.ms
-            self._producer.init_transactions(_REQUEST_TIMEOUT_S)
+            self._replace_producer()
+
+    def _replace_producer(self) -> None:
+        self._producer, self._producer_timeout_ms = self._new_producer(), self._timeout.ms
+        self._producer.init_transactions(_REQUEST_TIMEOUT_S)
 
     def write(
         self,
@@ -150,6 +153,7 @@ class TransactionalWriter:
     def repeat_transaction(self) -> None:
         writes, self._writes, counts = self._writes, [], self.counts.copy()
         self._producer.abort_transaction(_REQUEST_TIMEOUT_S)
+        self._replace_producer()  # the records that the abort has purged may have left a gap in its sequence numbers
         self._producer.begin_transaction()
         for each in writes:
             self.write(*each)
