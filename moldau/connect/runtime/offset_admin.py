@@ -7,7 +7,6 @@ system. Only a stopped connector's offsets can be changed.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace
 from typing import Any
 
 from confluent_kafka import KafkaError as ClientKafkaError
@@ -19,6 +18,7 @@ from moldau.client.groups.group_admin import delete_offsets_of_group
 from moldau.connect.connector import SinkConnector
 from moldau.connect.records import TopicPartition
 from moldau.connect.runtime.config import ConnectorConfig
+from moldau.connect.runtime.division import divides, fence_tasks, producer_connection
 from moldau.connect.runtime.offset_store import SourceOffsetStore, ensure_offsets_topic
 from moldau.connect.runtime.offsets_topic import offsets_topic
 from moldau.connect.runtime.sink_task import group_of
@@ -93,7 +93,9 @@ def _change_source(
     transactional = settings.exactly_once == "enabled"
     if transactional:  # fences a task that is still running somewhere
         producer_settings["transactional.id"] = transactional_id(settings, config.name)
-    own = replace(connection, settings={**connection.settings, **config.client})
+    own = producer_connection(config, connection)
+    if divides(config):
+        fence_tasks(config.name, settings, own)
     producer = own.producer(producer_settings)
     if transactional:
         producer.init_transactions(_REQUEST_TIMEOUT_S)

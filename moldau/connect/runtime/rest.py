@@ -407,4 +407,11 @@ def _metrics(worker: ConnectWorker) -> Gauges:
         "Counters that the connectors report.",
         lambda: (Sample({**labels, "event": event}, n) for labels, task in tasks() for event, n in task.counts.items()),
     )
+    metrics.add(
+        "moldau_connect_task_gauge",
+        "Gauges that the connectors report.",
+        lambda: (
+            Sample({**labels, "gauge": name}, n) for labels, task in tasks() for name, n in dict(task.gauges).items()
+        ),
+    )
     return metrics

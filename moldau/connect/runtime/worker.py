@@ -13,20 +13,17 @@ from dataclasses import dataclass, field
 
 from moldau.client.config import Connection
 from moldau.connect.runtime import offset_admin
-from moldau.connect.runtime.bulk_source_task import run_source
 from moldau.connect.runtime.config import ConnectorConfig, validate_config
+from moldau.connect.runtime.division import Division, divide, divides, fence_tasks, producer_connection
 from moldau.connect.runtime.offset_admin import ConnectorOffsetChange
-from moldau.connect.runtime.sink_task import SinkTask
-from moldau.connect.runtime.tasks import TaskState, WorkerTask
+from moldau.connect.runtime.task_control import TaskControl
+from moldau.connect.runtime.tasks import TaskState, WorkerTask, summary
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.base.errors import ConfigError, MoldauError
-from moldau.worker.backoff import Backoff
-from moldau.worker.tracing import tracer_from_environment
 
 logger = logging.getLogger("moldau.connect")
 
-_INTERRUPT_AFTER_S = 3.0  # a stopping task gets this long to finish its batch
-_INTERRUPT_AGAIN_S = 0.5  # it may have been between two calls
+_DIVISION_CHECK_S = 0.5  # how soon the thread that divides again ends after its tasks
 
 
 class UnknownConnector(MoldauError):
@@ -45,6 +42,7 @@ class WorkerConnector:
     state: TaskState = TaskState.RUNNING
     tasks: list[WorkerTask] = field(default_factory=list)
     former_topics: set[str] = field(default_factory=set)  # of tasks that are gone
+    division: Division | None = None  # of a source that divides its work, once its tasks run
 
     @property
     def topics(self) -> set[str]:
@@ -64,9 +62,10 @@ class ConnectWorker:
         self.settings = settings
         self.connection = connection
         self._once = once
-        self._tracer = tracer_from_environment("moldau-connect")
+        self.control = TaskControl(settings, connection, once=once)
         self._connectors: dict[str, WorkerConnector] = {}
         self._changing = threading.RLock()
+        self._growing = threading.Lock()  # for a task that starts others: `_changing` is held while it is awaited
         self._closed = False
 
     @property
@@ -117,8 +116,9 @@ class ConnectWorker:
             if state is TaskState.STOPPED:
                 self._stop([running])
                 return
-            for task in running.tasks:
-                task.is_paused = state is TaskState.PAUSED
+            with self._growing:
+                for task in running.tasks:
+                    task.is_paused = state is TaskState.PAUSED
             if not running.tasks:
                 self._start(running)
 
@@ -155,7 +155,9 @@ class ConnectWorker:
         """Raises UnknownConnector, IndexError."""
         with self._changing:
             running = self.get(name)
-            self._end([running.tasks[index]])
+            with self._growing:
+                running.tasks[index].request_stop()
+            self.control.stop([running.tasks[index]])
             running.former_topics |= running.tasks[index].topics
             running.tasks[index] = self._task(running, index)
             running.tasks[index].start()
@@ -172,8 +174,7 @@ class ConnectWorker:
         with self._changing:
             self._closed = True
             late = self._stop(self._connectors.values())
-        if self._tracer is not None:
-            self._tracer.close()
+        self.control.close()
         return late
 
     def failures(self) -> list[tuple[str, BaseException]]:
@@ -183,51 +184,76 @@ class ConnectWorker:
             (task.name, task.failure) for task in tasks if task.state is TaskState.FAILED and task.failure is not None
         ]
 
-    def _start(self, running: WorkerConnector) -> None:
+    def _start(self, running: WorkerConnector, division: Division | None = None) -> None:
+        """A source that divides its work starts with task 0, which starts the others.
+
+        So a source that cannot be queried is a failed task that restarts, and blocks no request.
+        """
         if self._closed or running.state is TaskState.STOPPED:
             return
-        running.tasks = [self._task(running, index) for index in range(running.config.tasks)]
+        running.division = None
+        count = 1 if divides(running.config) else running.config.tasks
+        running.tasks = [self._task(running, index, division) for index in range(count)]
         for task in running.tasks:
             task.start()
 
-    def _task(self, running: WorkerConnector, index: int) -> WorkerTask:
-        settings = self.settings
-        backoff = Backoff(settings.restart_ms / 1000, settings.restart_max_ms / 1000)
+    def _task(self, running: WorkerConnector, index: int, division: Division | None = None) -> WorkerTask:
+        def prepare(task: WorkerTask, config: ConnectorConfig) -> None:
+            if running.division is None and divides(config):
+                found = division or divide(config, self.settings, self.connection)
+                if not task.stopping.is_requested:
+                    fence_tasks(config.name, self.settings, producer_connection(config, self.connection))
+                    self._start_others(running, task, found)
 
-        def run(task: WorkerTask) -> None:
-            # Resolve the settings on every start: a provider's secret may have changed.
-            task.redactor = settings.redactor(running.config.given, self.connection.settings)
-            config = validate_config(running.config.given, settings)
-            with config.open_converters(self.connection.settings):
-                if config.is_source:
-                    run_source(config, settings, self.connection, task, self._tracer)
-                else:
-                    SinkTask(config, settings, self.connection, task, self._tracer).run()
-
-        task = WorkerTask(f"{running.config.name}-{index}", run, backoff, once=self._once)
+        task = self.control.create(running.config.name, running.config.given, index, prepare)
         task.is_paused = running.state is TaskState.PAUSED
+        if running.division is not None:
+            task.share = running.division.shares[index]
         return task
+
+    def _start_others(self, running: WorkerConnector, first: WorkerTask, division: Division) -> None:
+        with self._growing:
+            if first.stopping.is_requested:
+                return
+            running.division, first.share = division, division.shares[0]
+            others = [self._task(running, index) for index in range(1, len(division.shares))]
+            for task in others:
+                task.start()
+            running.tasks = [first, *others]
+            if division.interval_s is not None and not self._once:
+                name = f"{running.config.name}-divide"
+                threading.Thread(target=self._keep_divided, args=(running, division), name=name, daemon=True).start()
+
+    def _keep_divided(self, running: WorkerConnector, division: Division) -> None:
+        """Restart all tasks when the source divides its work differently. Ends with this division."""
+        assert division.interval_s is not None
+        due_s = time.monotonic() + division.interval_s
+        while running.division is division:
+            time.sleep(min(_DIVISION_CHECK_S, division.interval_s))
+            if time.monotonic() < due_s or running.state is not TaskState.RUNNING or running.division is not division:
+                continue
+            given = running.config.given
+            try:
+                found = divide(validate_config(given, self.settings), self.settings, self.connection)
+            except Exception as error:  # noqa: BLE001 - a connector may raise anything
+                why = self.settings.redactor(given, self.connection.settings)(summary(error))
+                logger.warning("%s keeps its tasks, because it cannot divide its work: %s", running.config.name, why)
+                found = division
+            due_s = time.monotonic() + division.interval_s
+            if found.shares != division.shares:
+                with self._changing:
+                    if running.division is division:
+                        self._stop([running])
+                        self._start(running, found)
 
     def _stop(self, connectors: Iterable[WorkerConnector]) -> list[str]:
         connectors = list(connectors)
-        late = self._end([task for running in connectors for task in running.tasks])
+        with self._growing:
+            tasks = [task for running in connectors for task in running.tasks]
+            for task in tasks:
+                task.request_stop()
+        late = self.control.stop(tasks)
         for running in connectors:
             running.former_topics = running.topics
-            running.tasks = []
-        return late
-
-    def _end(self, tasks: list[WorkerTask]) -> list[str]:
-        for task in tasks:
-            task.request_stop()
-        deadline = time.monotonic() + self.settings.stop_ms / 1000
-        until = time.monotonic() + min(_INTERRUPT_AFTER_S, self.settings.stop_ms / 2000)
-        while blocked := [task for task in tasks if not task.join(min(until, deadline))]:
-            for task in blocked:
-                task.interrupt()
-            if time.monotonic() >= deadline:
-                break
-            until = time.monotonic() + _INTERRUPT_AGAIN_S
-        late = [task.name for task in blocked]
-        for name in late:
-            logger.warning("%s did not stop in time; its uncommitted records will be processed again", name)
+            running.tasks, running.division = [], None
         return late

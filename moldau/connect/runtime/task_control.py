@@ -1,0 +1,81 @@
+"""Creates and stops the tasks of a process, for a worker alone and for one in a cluster."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Callable, Mapping, Sequence
+
+from moldau.client.config import Connection
+from moldau.connect.runtime.bulk_source_task import run_source
+from moldau.connect.runtime.config import ConnectorConfig, validate_config
+from moldau.connect.runtime.sink_task import SinkTask
+from moldau.connect.runtime.tasks import WorkerTask
+from moldau.connect.runtime.worker_settings import WorkerSettings
+from moldau.worker.backoff import Backoff
+from moldau.worker.tracing import tracer_from_environment
+
+logger = logging.getLogger("moldau.connect")
+
+_INTERRUPT_AFTER_S = 3.0  # a stopping task gets this long to finish its batch
+_INTERRUPT_AGAIN_S = 0.5  # it may have been between two calls
+
+
+class TaskControl:
+    """Thread-safe."""
+
+    def __init__(self, settings: WorkerSettings, connection: Connection, *, once: bool = False) -> None:
+        self._settings = settings
+        self._connection = connection
+        self._once = once
+        self._tracer = tracer_from_environment("moldau-connect")
+
+    def create(
+        self,
+        name: str,
+        given: Mapping[str, str],
+        index: int,
+        prepare: Callable[[WorkerTask, ConnectorConfig], None] | None = None,
+    ) -> WorkerTask:
+        """A task that is not started. `prepare` runs on its thread before each run, and fails as the task does."""
+        settings, connection = self._settings, self._connection
+
+        def run(task: WorkerTask) -> None:
+            # Resolve the settings on every start: a provider's secret may have changed.
+            task.redactor = settings.redactor(given, connection.settings)
+            config = validate_config(given, settings)
+            if prepare is not None:
+                prepare(task, config)
+            if task.stopping.is_requested:
+                return
+            with config.open_converters(connection.settings):
+                if config.is_source:
+                    run_source(config, settings, connection, task, self._tracer)
+                else:
+                    SinkTask(config, settings, connection, task, self._tracer).run()
+
+        backoff = Backoff(settings.restart_ms / 1000, settings.restart_max_ms / 1000)
+        task = WorkerTask(f"{name}-{index}", run, backoff, once=self._once)
+        task.index = index
+        return task
+
+    def stop(self, tasks: Sequence[WorkerTask]) -> list[str]:
+        """Stop tasks at the same time. Returns the names of those that did not stop in time."""
+        for task in tasks:
+            task.request_stop()
+        deadline = time.monotonic() + self._settings.stop_ms / 1000
+        until = time.monotonic() + min(_INTERRUPT_AFTER_S, self._settings.stop_ms / 2000)
+        while blocked := [task for task in tasks if not task.join(min(until, deadline))]:
+            for task in blocked:
+                task.interrupt()
+            if time.monotonic() >= deadline:
+                break
+            until = time.monotonic() + _INTERRUPT_AGAIN_S
+        late = [task.name for task in blocked]
+        for name in late:
+            logger.warning("%s did not stop in time; its uncommitted records will be processed again", name)
+        return late
+
+    def close(self) -> None:
+        if self._tracer is not None:
+            self._tracer.close()
