@@ -2,7 +2,9 @@
 
 jdbc:postgresql://db.example:5432/shop?sslmode=verify-full    with the parameters of the JDBC driver
 postgresql://db.example/shop?sslmode=verify-full              with those of libpq and psql
+jdbc:mysql://db.example/shop?sslMode=REQUIRED, jdbc:mariadb://..., mysql://...
 jdbc:sqlite:/var/lib/app/shop.db, sqlite:////var/lib/app/shop.db
+mssql+pymssql://db.example/shop                               any other URL of SQLAlchemy
 """
 
 from __future__ import annotations
@@ -12,7 +14,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from urllib.parse import parse_qsl, unquote
 
+import sqlalchemy as sa
+
 from moldau.connect.settings import Secret
+from moldau.connect.sql.mysql.address import MySQLAddress, mysql_address
 
 
 @dataclass(frozen=True)
@@ -27,7 +32,12 @@ class SQLiteAddress:
     path: str
 
 
-Address = PostgreSQLAddress | SQLiteAddress
+@dataclass(frozen=True)
+class GenericAddress:
+    url: sa.URL = field(repr=False)
+
+
+Address = PostgreSQLAddress | MySQLAddress | SQLiteAddress | GenericAddress
 
 _LIBPQ = (
     "application_name channel_binding client_encoding connect_timeout dbname fallback_application_name gssdelegation"
@@ -43,6 +53,7 @@ _JDBC = {
     "channelBinding": "channel_binding",
     "connectTimeout": "connect_timeout",
     "gssEncMode": "gssencmode",
+    "loginTimeout": "connect_timeout",
     "options": "options",
     "password": "password",
     "requireAuth": "require_auth",
@@ -55,45 +66,121 @@ _JDBC = {
     "user": "user",
 }
 # Parameters that request what is done anyway.
-_GRANTED = {("reWriteBatchedInserts", "true"), ("stringtype", "unspecified")}
+_GRANTED = {("useSSL", "false"), ("stringtype", "unspecified")}
+# And those that only tune the Java driver.
+_WITHOUT_EFFECT = (
+    "assumeMinServerVersion autosave binaryTransfer defaultRowFetchSize loggerLevel logServerErrorDetail"
+    " preferQueryMode preparedStatementCacheQueries preparedStatementCacheSizeMiB prepareThreshold"
+    " reWriteBatchedInserts tcpKeepAlive tcpNoDelay"
+    " allowPublicKeyRetrieval autoReconnect characterEncoding serverTimezone useUnicode"  # MySQL's, which it ignores
+)
+_SERVER_TYPES = {
+    "any": "any",
+    "primary": "primary",
+    "master": "primary",
+    "secondary": "standby",
+    "slave": "standby",
+    "preferSecondary": "prefer-standby",
+}
+# For JDBC URLs that need another driver: the package, and SQLAlchemy's URL.
+_OTHER_DRIVERS = {
+    "sqlserver": ("pymssql", "mssql+pymssql://HOST:1433/DATABASE"),
+    "jtds": ("pymssql", "mssql+pymssql://HOST:1433/DATABASE"),
+    "oracle": ("oracledb", "oracle+oracledb://HOST:1521/?service_name=SERVICE"),
+    "db2": ("ibm-db-sa", "db2+ibm_db://HOST:50000/DATABASE"),
+    "sap": ("sqlalchemy-hana hdbcli", "hana://HOST:30015"),
+    "snowflake": ("snowflake-sqlalchemy", "snowflake://ACCOUNT/DATABASE/SCHEMA"),
+}
 _NO_CHECKS = "org.postgresql.ssl.NonValidatingFactory"
 
 
-def parse_address(url: str, user: str | None = None, password: Secret | None = None) -> Address:
-    """Parse a URL and the separate login settings. Raises ValueError, whose message contains no password."""
+def parse_address(
+    url: str,
+    user: str | None = None,
+    password: Secret | None = None,
+    properties: Mapping[str, str] | None = None,
+    *,
+    generic: bool = False,
+) -> Address:
+    """Parse a URL, the separate login settings, and driver `properties`, which count as parameters of the URL.
+
+    `generic`: a URL of SQLAlchemy gets the generic dialect even if there is a better one. Raises ValueError, whose
+    message contains no password.
+    """
     text = url.removeprefix("jdbc:")
     jdbc = text != url
     scheme, _, rest = text.partition(":")
+    place, _, query = rest.partition("?")
+    login = {"user": user, "password": None if password is None else password.value}
     if scheme == "sqlite":
         if user is not None or password is not None:
             raise ValueError("SQLite has no users: remove connection.user and connection.password")
-        return _sqlite(rest, jdbc=jdbc)
-    if scheme == "postgresql" or (scheme == "postgres" and not jdbc):
-        return _postgresql(rest, {"user": user, "password": None if password is None else password.value}, jdbc=jdbc)
-    raise ValueError("it must begin with jdbc:postgresql: or jdbc:sqlite:; other databases are not supported")
+        return _sqlite(place, _parameters(query, properties), jdbc=jdbc)
+    if generic and not jdbc and "+" in scheme:
+        return _generic(url, login, properties)
+    if scheme == "postgresql" or (scheme in ("postgres", "postgresql+psycopg") and not jdbc):
+        return _postgresql(place, _parameters(query, properties), login, jdbc=jdbc)
+    if scheme.removesuffix("+pymysql") in ("mysql", "mariadb"):
+        if not place.startswith("//"):
+            raise ValueError(f"expected //HOST:PORT/DATABASE after {scheme}:; failover modes are not supported")
+        parts, asked = _place(place, "3306"), _parameters(query, properties)
+        parts |= {name: asked.pop(name) for name in login if name in asked}
+        return mysql_address(_with_login(parts, login), asked, mariadb=jdbc and scheme == "mariadb")
+    if not jdbc:
+        return _generic(url, login, properties)
+    if scheme in _OTHER_DRIVERS:
+        package, example = _OTHER_DRIVERS[scheme]
+        raise ValueError(f"jdbc:{scheme} needs a Python driver: run `pip install {package}`, and use the URL {example}")
+    raise ValueError(
+        "JDBC URLs are supported for postgresql, mysql, mariadb and sqlite; for another database, install its "
+        "SQLAlchemy dialect and use its URL, DIALECT+DRIVER://HOST/DATABASE"
+    )
 
 
-def _postgresql(rest: str, login: Mapping[str, str | None], *, jdbc: bool) -> PostgreSQLAddress:
-    place, _, query = rest.partition("?")
-    parameters = _place(place)
+def _parameters(query: str, properties: Mapping[str, str] | None) -> dict[str, str]:
     asked: dict[str, str] = {}
-    for name, value in parse_qsl(query, keep_blank_values=True):
-        if name in asked:
+    for name, value in [*parse_qsl(query.replace("&amp;", "&"), keep_blank_values=True), *(properties or {}).items()]:
+        if asked.setdefault(name, value) != value:
             raise ValueError(f"the parameter {name} is given twice")
-        asked[name] = value
+    return asked
+
+
+def _with_login(parameters: dict[str, str], login: Mapping[str, str | None]) -> dict[str, str]:
+    for name, given in login.items():
+        if given is not None and parameters.setdefault(name, given) != given:
+            raise ValueError(f"the {name} is in both the URL and connection.{name}: remove one")
+    return parameters
+
+
+def _generic(text: str, login: Mapping[str, str | None], properties: Mapping[str, str] | None) -> GenericAddress:
+    try:
+        url = sa.make_url(text)
+    except (sa.exc.ArgumentError, ValueError):
+        raise ValueError("expected a URL such as jdbc:postgresql://HOST/DATABASE or DIALECT://HOST/DATABASE") from None
+    try:
+        is_async = url.get_dialect().is_async
+    except (sa.exc.NoSuchModuleError, ValueError):
+        raise ValueError(f"no SQLAlchemy dialect for {url.drivername} is installed") from None
+    if is_async:
+        raise ValueError(f"{url.drivername} is for asyncio: name a driver that blocks")
+    in_url = {name: value for name, value in (("user", url.username), ("password", url.password)) if value}
+    whole = _with_login(in_url, login)
+    url = url.set(username=whole.get("user"), password=whole.get("password"))
+    return GenericAddress(url.update_query_dict(properties or {}))
+
+
+def _postgresql(
+    place: str, asked: Mapping[str, str], login: Mapping[str, str | None], *, jdbc: bool
+) -> PostgreSQLAddress:
+    parameters = _place(place, "5432")
     for name, value in (_from_jdbc(asked) if jdbc else asked).items():
         if name not in _LIBPQ.split():
             raise ValueError(f"PostgreSQL's client library has no parameter {name}")
         parameters[name] = value
-    for name, given in login.items():
-        if given is not None:
-            if name in parameters:
-                raise ValueError(f"the {name} is in both the URL and connection.{name}: remove one")
-            parameters[name] = given
-    return PostgreSQLAddress(parameters)
+    return PostgreSQLAddress(_with_login(parameters, login))
 
 
-def _place(place: str) -> dict[str, str]:
+def _place(place: str, port: str) -> dict[str, str]:
     """Login, hosts, ports and database: //USER:PASSWORD@HOST:PORT,HOST:PORT/DATABASE, each of them optional."""
     if not place.startswith("//"):
         return {"dbname": unquote(place.strip("/"))} if place.strip("/") else {}
@@ -106,7 +193,7 @@ def _place(place: str) -> dict[str, str]:
         if found is None:
             raise ValueError("expected HOST or HOST:PORT after //; in a password, write : and @ as %3A, %40")
         hosts.append(unquote(found[1].strip("[]")))
-        ports.append(found[2] or "5432")
+        ports.append(found[2] or port)
     parts = {"user": user, "password": password, "dbname": database}
     parameters = {name: unquote(value) for name, value in parts.items() if value}
     return parameters | ({"host": ",".join(hosts), "port": ",".join(ports)} if hosts else {})
@@ -124,15 +211,22 @@ def _from_jdbc(asked: Mapping[str, str]) -> dict[str, str]:
         elif name == "currentSchema":
             path = value.replace("\\", "\\\\").replace(" ", "\\ ")
             parameters["options"] = f"{asked.get('options', '')} -c search_path={path}".strip()
+        elif name == "targetServerType" and value in _SERVER_TYPES:
+            parameters["target_session_attrs"] = _SERVER_TYPES[value]
+        elif name == "loadBalanceHosts" and value in ("true", "false"):
+            parameters["load_balance_hosts"] = "random" if value == "true" else "disable"
+        elif name == "socketTimeout" and value.isdecimal():  # libpq limits only the wait for a dead server
+            parameters["tcp_user_timeout"] = str(int(value) * 1000)
+        elif name in _WITHOUT_EFFECT.split():
+            continue
         elif (name, value) not in _GRANTED and not (name == "sslfactory" and value == _NO_CHECKS and "ssl" in asked):
             raise ValueError(f"the parameter {name}={value} is not supported")
     return parameters
 
 
-def _sqlite(rest: str, *, jdbc: bool) -> SQLiteAddress:
-    path, _, query = rest.partition("?")
-    if query:
-        raise ValueError(f"the parameter {query.partition('=')[0]} is not supported for SQLite")
+def _sqlite(path: str, asked: Mapping[str, str], *, jdbc: bool) -> SQLiteAddress:
+    if asked:
+        raise ValueError(f"the parameter {next(iter(asked))} is not supported for SQLite")
     if not jdbc:
         if not path.startswith("///"):
             raise ValueError("a file's address is sqlite:///relative/path or sqlite:////absolute/path")

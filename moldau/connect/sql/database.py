@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import time
 import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Any, ClassVar, NamedTuple
 
 import sqlalchemy as sa
@@ -18,6 +19,7 @@ from moldau.connect.sql.fields import column_schema
 from moldau.connect.sql.values import ColumnKind, convert, kind_of
 
 OFFSETS_TABLE = "moldau_connect_offsets"
+_UNSEEN_WRITERS_S = 10
 
 
 class TableName(NamedTuple):
@@ -92,6 +94,12 @@ Selected = sa.Select[Any]
 Column = sa.ColumnElement[Any]
 
 
+def unseen_writers() -> frozenset[str]:
+    """A substitute for `Database.writers`: as if a transaction began every second, and each lasted a fixed time."""
+    second = int(time.monotonic())
+    return frozenset(f"second {each}" for each in range(second - _UNSEEN_WRITERS_S, second + 1))
+
+
 class Database(ABC):
     """One connection to a database."""
 
@@ -127,10 +135,10 @@ class Database(ABC):
         try:
             yield
         except self.data_errors:
-            self.execute("ROLLBACK TO moldau_part")
-            self.execute("RELEASE moldau_part")
+            self.execute("ROLLBACK TO SAVEPOINT moldau_part")
+            self.execute("RELEASE SAVEPOINT moldau_part")
             raise
-        self.execute("RELEASE moldau_part")
+        self.execute("RELEASE SAVEPOINT moldau_part")
 
     @abstractmethod
     def interrupt(self) -> None:
@@ -173,20 +181,73 @@ class Database(ABC):
             TableName(None, name) for name in sa.inspect(self.connection).get_table_names() if name != OFFSETS_TABLE
         ]
 
+    @property
+    def default_schema(self) -> str | None:
+        return self._engine.dialect.default_schema_name
+
+    @property
+    def catalog(self) -> str | None:
+        """The database's name, where it is a level above the schemas."""
+        name: str | None = self._engine.url.database or getattr(getattr(self._driver, "info", None), "dbname", None)
+        return None if self._engine.dialect.name == "sqlite" else name
+
+    def schemas(self) -> list[str]:
+        """The schemas, except the system's."""
+        names = sa.inspect(self.connection).get_schema_names()
+        return [name for name in names if name.lower() not in ("information_schema", "sys")]
+
+    def names_in(self, schema: str | None, types: Sequence[str]) -> list[str]:
+        """The names of a schema's tables of these JDBC table types."""
+        inspector = sa.inspect(self.connection)
+        names = inspector.get_table_names(schema) if {"TABLE", "PARTITIONED TABLE"} & set(types) else []
+        if "VIEW" in types:
+            names += inspector.get_view_names(schema)
+        if "MATERIALIZED VIEW" in types and self._engine.dialect.name in ("postgresql", "oracle"):
+            names += inspector.get_materialized_view_names(schema)
+        return names
+
+    def nullable(self, name: TableName) -> frozenset[str]:
+        """The columns that may be NULL."""
+        found = sa.inspect(self.connection).get_columns(name.table, name.schema)
+        return frozenset(column["name"] for column in found if column["nullable"]) - set(self.primary_key(name))
+
+    def primary_key(self, name: TableName) -> list[str]:
+        return sa.inspect(self.connection).get_pk_constraint(name.table, name.schema)["constrained_columns"]
+
     def incrementing_key(self, name: TableName) -> str:
         """The column of the primary key. Raises ValueError if it is not exactly one."""
-        columns = sa.inspect(self.connection).get_pk_constraint(name.table, name.schema)["constrained_columns"]
+        columns = self.primary_key(name)
         if len(columns) != 1:
             raise ValueError(f"the primary key of {name} is not one column: set incrementing.column.name")
         return str(columns[0])
 
+    @property
+    def has_percent_parameters(self) -> bool:
+        """Whether % must be doubled in a statement with parameters."""
+        return self._engine.dialect.paramstyle in ("format", "pyformat")
+
+    def identifier(self, name: str) -> str:
+        """A name for SQLAlchemy's constructs."""
+        return sa.quoted_name(name, True)
+
     def column(self, name: str) -> sa.ColumnClause[Any]:
-        return sa.column(sa.quoted_name(name, True))
+        return sa.column(self.identifier(name))
 
     def clause(self, name: TableName) -> sa.TableClause:
         """A table in a query."""
-        schema = None if name.schema is None else sa.quoted_name(name.schema, True)
-        return sa.table(sa.quoted_name(name.table, True), schema=schema)
+        schema = None if name.schema is None else self.identifier(name.schema)
+        return sa.table(self.identifier(name.table), schema=schema)
+
+    def writable(self, table: SqlTable, columns: Sequence[str]) -> sa.TableClause:
+        """A table with these columns, for SQLAlchemy's INSERT, UPDATE and DELETE."""
+        clause = self.clause(table.name)
+        for name in columns:
+            # The values of these kinds are text already, which their types would encode again.
+            is_text = table.kinds[name] in (ColumnKind.JSON, ColumnKind.OTHER)
+            clause.append_column(
+                sa.column(self.identifier(name), sa.types.NullType() if is_text else table.columns[name])
+            )
+        return clause
 
     def create(self, name: TableName, columns: Mapping[str, TypeEngine[Any]], keys: Sequence[str]) -> None:
         """Create a table with `keys` as its primary key."""
@@ -197,7 +258,7 @@ class Database(ABC):
             sa.Column(column, self.own_type(type_), primary_key=column in keys, autoincrement=False)
             for column, type_ in columns.items()
         ]
-        sa.Table(name.table, sa.MetaData(), *described, schema=name.schema, quote=True).create(self.connection)
+        sa.Table(self.identifier(name.table), sa.MetaData(), *described, schema=name.schema).create(self.connection)
 
     def add_columns(self, name: TableName, columns: Mapping[str, TypeEngine[Any]]) -> None:
         """Add columns, which are NULL in existing rows."""
@@ -227,6 +288,7 @@ class Database(ABC):
     # For the source:
 
     has_late_rows: ClassVar[bool]  # whether a row with a lower number may be seen after one with a higher number
+    compares_rows: ClassVar[bool] = True  # whether an index of both columns is used for (a, b) > (1, 2)
 
     @abstractmethod
     def partition(self, name: TableName) -> Partition:
@@ -251,8 +313,7 @@ class Database(ABC):
 
     def is_unique(self, table: SqlTable, column: str) -> bool:
         """Whether no two rows can have the same value in a column. In a transaction."""
-        key = sa.inspect(self.connection).get_pk_constraint(table.name.table, table.name.schema)
-        return key["constrained_columns"] == [column]
+        return self.primary_key(table.name) == [column]
 
     def is_indexed(self, name: TableName, column: str) -> bool:
         """Whether rows can be found by this column without a table scan."""
@@ -286,9 +347,25 @@ class Database(ABC):
     def now(self, table: SqlTable, time: Column, column: TypeEngine[Any], delay_ms: int) -> Any:
         """The time up to which no new transaction will write rows, minus the delay, for `is_before`."""
 
-    @abstractmethod
+    def written_offset(
+        self, table: SqlTable, time: Column, column: TypeEngine[Any], now: datetime, offset: timedelta
+    ) -> timedelta:
+        """Whether a column without a zone is written in UTC or at the server's `offset`. `now` is in UTC.
+
+        It follows the later of the two clocks if it has a row that the earlier one cannot have written. Otherwise the
+        earlier one is safe, and holds back no row.
+        """
+        if not offset:
+            return offset
+        earlier, later = sorted((timedelta(0), offset))
+        ends = (self.time_operand(now + each, column) for each in (earlier + timedelta(minutes=1), later))
+        rows: Selected = sa.select(sa.literal_column("1")).select_from(self.clause(table.name))
+        return later if self.connection.scalar(rows.where(time.between(*ends)).limit(1)) else earlier
+
     def jdbc_time(self, table: SqlTable, time: Column, column: TypeEngine[Any], at: datetime) -> Any:
         """A time that Confluent's source has stored, for `time_operand`. In a transaction."""
+        del table, time
+        return at if getattr(column, "timezone", False) else at.replace(tzinfo=None)
 
     @abstractmethod
     def is_before(self, column: Column, now: Any) -> sa.ColumnElement[bool]:
@@ -312,6 +389,23 @@ class Database(ABC):
     @abstractmethod
     def upsert(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
         """Insert or update rows. Of rows with the same key, the last one wins."""
+
+    def update(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
+        """Update the rows with these keys, and skip the keys that have none. `columns` includes `keys`."""
+        target = self.writable(table, columns)
+        given = {
+            column: sa.bindparam(f"moldau_{place}", type_=target.c[column].type) for place, column in enumerate(columns)
+        }
+        changes = {target.c[column]: value for column, value in given.items() if column not in keys}
+        if changes:
+            statement = target.update().where(*(target.c[key] == given[key] for key in keys)).values(changes)
+            named = [{f"moldau_{place}": value for place, value in enumerate(row)} for row in rows]
+            try:
+                self.connection.execute(statement, named)
+            except sa.exc.DBAPIError as error:
+                if isinstance(error.orig, self.data_errors):
+                    raise error.orig from None
+                raise
 
     @abstractmethod
     def delete(self, table: SqlTable, keys: Sequence[str], rows: Rows) -> None:

@@ -1,44 +1,96 @@
-"""Settings that configurations for Confluent's JDBC connectors usually have, and that select nothing here.
-
-One that affects values is accepted only with the value that describes what the SQL connectors do. One that only tunes
-them is accepted with a warning.
-"""
+"""The settings that the SQL source and sink share with Confluent's JDBC connectors: how to reach the database."""
 
 from __future__ import annotations
 
 import logging
+import threading
 from collections.abc import Mapping
-from typing import Any
+from datetime import UTC, timedelta, timezone, tzinfo
+from re import fullmatch
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-from moldau.connect.settings import Setting
+from moldau.connect.connector import Connector
+from moldau.connect.settings import BadSettings, Secret, Setting, declared
+from moldau.connect.sql.address import Address, parse_address
+from moldau.connect.sql.database import Database
+from moldau.connect.sql.drivers import connect
 
 logger = logging.getLogger("moldau.connect")
 
-_RESTARTS = "No effect: a failed task is restarted without limit, after the worker's moldau.restart.delay.ms."
+_PROPERTY = "connection."
+_GENERIC = "GenericDatabaseDialect"
+_DIALECTS = ("Db2", "MySql", "Oracle", "PostgreSql", "SapHana", "SqlServer", "Sqlite", "Sybase", "Vertica")
 
 
-class JdbcSettings:
-    """Those of both the source and the sink."""
+class JdbcSettings(Connector):
+    """Other settings that begin with `connection.` are properties of the driver, like the parameters of the URL."""
 
-    name: str
-    settings: Mapping[str, Any]
-
-    _timezone = Setting("db.timezone", str, "UTC", allowed=["UTC"], doc="The zone of timestamps without one.")
-    _quoting = Setting("quote.sql.identifiers", str, "always", allowed=["always"], doc="When names are quoted.")
-    _dialect = Setting(
+    url = Setting("connection.url", str, doc="The database: a JDBC URL such as jdbc:mysql://HOST/DB, or SQLAlchemy's.")
+    user = Setting("connection.user", str, None, doc="The user who logs in.")
+    password = Setting("connection.password", Secret, None, doc="The user's password.")
+    timezone_name = Setting("db.timezone", str, "UTC", doc="The zone of timestamps without one, such as Europe/Prague.")
+    quoting = Setting(
+        "quote.sql.identifiers",
+        str,
+        "always",
+        allowed=["always", "never"],
+        doc="With never, names match tables as unquoted names do. Statements always quote them.",
+    )
+    dialect = Setting(
         "dialect.name",
         str,
         "",
-        allowed=["", "PostgreSqlDatabaseDialect", "SqliteDatabaseDialect"],
-        doc="The dialect always follows connection.url.",
+        allowed=["", _GENERIC, *(f"{each}DatabaseDialect" for each in _DIALECTS)],
+        doc=f"The dialect follows connection.url. {_GENERIC} applies to a URL with a driver, DIALECT+DRIVER://.",
     )
-    _attempts = Setting("connection.attempts", int, None, doc=_RESTARTS)
-    _backoff = Setting("connection.backoff.ms", int, None, doc=_RESTARTS)
+    attempts = Setting("connection.attempts", int, 1, least=1, doc="How often to try to connect before the task fails.")
+    backoff_ms = Setting("connection.backoff.ms", int, 10_000, least=0, doc="The wait between these attempts, in ms.")
+
+    def __init__(self, name: str, settings: Mapping[str, str]) -> None:
+        extra = [each for each in settings.keys() - declared(type(self)).keys() if each.startswith(_PROPERTY)]
+        self._properties = {each.removeprefix(_PROPERTY): settings[each] for each in extra}
+        self.interrupted = threading.Event()  # `interrupt` sets it, to end a wait between attempts
+        super().__init__(name, {each: value for each, value in settings.items() if each not in extra})
+        try:
+            self.zone = parse_zone(self.timezone_name)
+        except ValueError as error:
+            raise BadSettings({"db.timezone": str(error)}) from None
+
+    def address(self) -> Address:
+        """Raises ValueError."""
+        return parse_address(self.url, self.user, self.password, self._properties, generic=self.dialect == _GENERIC)
+
+    def open_database(self, *, writes: bool) -> Database:
+        """Raises ConnectionError after the last attempt."""
+        for _ in range(self.attempts - 1):
+            try:
+                return connect(self.address(), writes=writes, once=self.once)
+            except ConnectionError as error:
+                logger.warning("%s: %s; trying again in %d ms", self.name, error, self.backoff_ms)
+                if self.interrupted.wait(self.backoff_ms / 1000):
+                    raise
+        return connect(self.address(), writes=writes, once=self.once)
 
     def _warn_of_unused_settings(self) -> None:
         for name, instead in _UNUSED.items():
             if self.settings.get(name) is not None:
                 logger.warning("%s: %s has no effect; %s", self.name, name, instead)
+
+
+def parse_zone(name: str) -> tzinfo:
+    """A zone by its name, or an offset as Java writes it, such as GMT+08:00. Raises ValueError."""
+    if name in ("UTC", "GMT", "Z", "Etc/UTC"):
+        return UTC
+    if found := fullmatch(r"(?:GMT|UTC)?([-+])([01]?[0-9])(?::?([0-5][0-9]))?", name):
+        offset = timedelta(hours=int(found[2]), minutes=int(found[3] or 0))
+        return timezone(-offset if found[1] == "-" else offset)
+    try:
+        return ZoneInfo(name)
+    except (ZoneInfoNotFoundError, ValueError, OSError):
+        raise ValueError(f"{name!r} is not a time zone; use a name such as Europe/Prague, or GMT+01:00") from None
+
+
+_RESTARTS = "No effect: a failed task is restarted without limit, after the worker's moldau.restart.delay.ms."
 
 
 class JdbcSourceSettings(JdbcSettings):
@@ -57,7 +109,7 @@ class JdbcSinkSettings(JdbcSettings):
 _UNUSED = {
     "batch.size": "consumer.override.max.poll.records limits the size of a batch",
     **dict.fromkeys(
-        ("connection.attempts", "connection.backoff.ms", "max.retries", "retry.backoff.ms"),
+        ("max.retries", "retry.backoff.ms"),
         "a failed task is restarted without limit",
     ),
 }

@@ -1,4 +1,4 @@
-"""Databases for the tests: a file of SQLite, and one server of PostgreSQL emptied for each test."""
+"""Databases for the tests: a file of SQLite, and servers of PostgreSQL and MariaDB emptied for each test."""
 
 from __future__ import annotations
 
@@ -9,22 +9,40 @@ from pathlib import Path
 from typing import Any
 
 import psycopg
+import pymysql
 import pytest
+from pymysql.constants import CLIENT
 
+from tests.support.apps.mariadb import MariaDB
 from tests.support.apps.postgresql import PostgreSQL
 
 
 class Target:
-    """A database of either kind: its address, and statements for it."""
+    """A database of any kind: its address, and statements for it."""
 
-    def __init__(self, url: str) -> None:
+    def __init__(self, url: str, server: MariaDB | None = None) -> None:
         self.url = url
-        self.sqlite = "sqlite" in url
+        self.kind = "mariadb" if server else "generic" if "+pysqlite" in url else url.split(":")[1]
+        self.sqlite = self.kind in ("sqlite", "generic")
+        self.server = server
+
+    def connect_mariadb(self) -> pymysql.Connection[Any]:
+        """A connection that commits each statement, and takes names in double quotes as the other databases do."""
+        assert self.server is not None
+        ansi = "SET sql_mode = CONCAT(@@sql_mode, ',ANSI_QUOTES,PIPES_AS_CONCAT')"
+        return self.server.connect(init_command=ansi, client_flag=CLIENT.MULTI_STATEMENTS)
 
     def sql(self, statement: str) -> list[tuple[Any, ...]]:
         """Run statements, and give the rows of the last one."""
+        if self.server is not None:
+            with self.connect_mariadb() as mariadb, mariadb.cursor() as results:
+                results.execute(statement)
+                while results.nextset():
+                    pass
+                return list(results.fetchall())
         if self.sqlite:
-            with closing(sqlite3.connect(self.url.removeprefix("jdbc:sqlite:"))) as database, database:
+            path = self.url.removeprefix("jdbc:sqlite:").removeprefix("sqlite+pysqlite:///")
+            with closing(sqlite3.connect(path)) as database, database:
                 return database.execute(statement).fetchall()
         with psycopg.connect(self.url.removeprefix("jdbc:")) as connection:
             cursor = connection.execute(statement)  # type: ignore[arg-type]
@@ -48,7 +66,25 @@ def sqlite(tmp_path: Path) -> Target:
     return Target(f"jdbc:sqlite:{tmp_path / 'a.db'}")
 
 
-@pytest.fixture(params=["sqlite", "postgresql"])
+@pytest.fixture(scope="session")
+def mariadb_server() -> Iterator[MariaDB]:
+    server = MariaDB()
+    yield server
+    server.stop()
+
+
+@pytest.fixture
+def mariadb(mariadb_server: MariaDB) -> Target:
+    return Target(f"jdbc:{mariadb_server.emptied()}?useSSL=false", mariadb_server)
+
+
+@pytest.fixture
+def generic(tmp_path: Path) -> Target:
+    """SQLite through the dialect for any other database."""
+    return Target(f"sqlite+pysqlite:///{tmp_path / 'generic.db'}")
+
+
+@pytest.fixture(params=["sqlite", "postgresql", pytest.param("mariadb", marks=pytest.mark.slow)])
 def target(request: pytest.FixtureRequest) -> Target:
     found: Target = request.getfixturevalue(request.param)
     return found

@@ -63,7 +63,12 @@ def test_tls_as_the_jdbc_driver_has_it(query: str, expected: dict[str, str]) -> 
         ("jdbc:sqlite:/a.db?journal_mode=WAL", "journal_mode"),
         ("jdbc:sqlite::memory:", "memory"),
         ("sqlite:a.db", "sqlite:///relative/path"),
-        ("jdbc:mysql://db/shop", "other databases are not supported"),
+        ("jdbc:sqlserver://db:1433;databaseName=shop", r"pip install pymssql.*mssql\+pymssql://"),
+        ("jdbc:oracle:thin:@db:1521/shop", "pip install oracledb"),
+        ("jdbc:h2:mem:shop", "install its SQLAlchemy dialect"),
+        ("nosuch://db/shop", "no SQLAlchemy dialect for nosuch"),
+        ("postgresql+asyncpg://db/shop", "is for asyncio"),
+        ("shop", "expected a URL"),
     ],
 )
 def test_what_is_not_served_is_named(url: str, named: str) -> None:

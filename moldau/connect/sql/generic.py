@@ -1,0 +1,184 @@
+"""The dialect for any other database: all statements go through SQLAlchemy Core, and nothing is written in bulk.
+
+It cannot see the running transactions, so the source waits a fixed time for a skipped number.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import sqlalchemy as sa
+from sqlalchemy import event
+from sqlalchemy.types import TypeEngine
+
+from moldau.connect.records import Partition, Schema
+from moldau.connect.sql.address import GenericAddress
+from moldau.connect.sql.database import Column, Database, Rows, SqlTable, TableName, unseen_writers
+from moldau.connect.sql.fields import field, is_read_as_text
+from moldau.connect.sql.values import ColumnKind, kind_of, text_of
+
+logger = logging.getLogger("moldau.connect")
+
+_KEY_CHARACTERS = 255  # most databases cannot index text of unlimited length
+_CLOCK_UNIT = timedelta(seconds=1)  # the coarsest that a column is expected to have
+
+
+class GenericDatabase(Database):
+    data_errors = (ValueError, OverflowError, sa.exc.DataError, sa.exc.IntegrityError)
+    statement_errors = (sa.exc.ProgrammingError, sa.exc.OperationalError)
+    has_late_rows = True
+    compares_rows = False
+
+    def __init__(self, address: GenericAddress) -> None:
+        """Raises ImportError without the driver."""
+        engine = sa.create_engine(address.url, poolclass=sa.NullPool, hide_parameters=True)
+        if engine.dialect.name == "sqlite":  # its driver begins no transaction for a savepoint or a query
+            event.listen(engine, "begin", lambda connection: connection.exec_driver_sql("BEGIN"))
+        self._has_warned = False
+        try:
+            super().__init__(engine)
+        except sa.exc.DBAPIError as error:
+            raise ConnectionError(f"cannot connect to {engine.dialect.name}: {error.orig}") from None
+
+    def interrupt(self) -> None:
+        """The DB-API has no call for it, but many drivers have one of these."""
+        for name in ("cancel", "interrupt"):
+            with suppress(AttributeError, self._engine.dialect.loaded_dbapi.Error):
+                getattr(self._driver, name)()
+                return
+
+    @contextmanager
+    def savepoint(self) -> Iterator[None]:
+        with self.connection.begin_nested():
+            yield
+
+    def execute(self, statement: str) -> None:
+        self.connection.exec_driver_sql(statement, execution_options={"no_parameters": True})
+
+    def quote(self, name: str | TableName) -> str:
+        if isinstance(name, TableName):
+            return super().quote(name)
+        dialect = self._engine.dialect
+        if not 0 < len(name) <= dialect.max_identifier_length:
+            raise ValueError(f"names must have 1 to {dialect.max_identifier_length} characters, unlike {name!r}")
+        return dialect.identifier_preparer.quote(name).replace("%%" if self.has_percent_parameters else "%", "%")
+
+    def identifier(self, name: str) -> str:
+        """SQLAlchemy quotes it if needed: it reports Oracle's ORDERS as orders, which must not be quoted."""
+        return name
+
+    def shape(self, name: TableName) -> object:
+        try:
+            found = sa.inspect(self.connection).get_columns(name.table, name.schema)
+        except sa.exc.NoSuchTableError:
+            return None
+        return [(column["name"], repr(column["type"])) for column in found]
+
+    def create(self, name: TableName, columns: Mapping[str, TypeEngine[Any]], keys: Sequence[str]) -> None:
+        texts = {key: sa.String(_KEY_CHARACTERS) for key in keys if isinstance(columns[key], sa.Text)}
+        super().create(name, {**columns, **texts}, keys)
+
+    def own_type(self, column: TypeEngine[Any]) -> TypeEngine[Any]:
+        if type(column) is sa.Numeric and column.precision is None and self._engine.dialect.name == "mssql":
+            return sa.Numeric(38, 10)  # it would have no fraction
+        return sa.Text() if isinstance(column, sa.JSON) else column
+
+    def partition(self, name: TableName) -> Partition:
+        parts = (self.catalog, name.schema or self.default_schema, name.table)
+        return {"protocol": "1", "table": ".".join(filter(None, parts))}
+
+    def former_partitions(self, name: TableName) -> list[Partition]:
+        # The JDBC drivers of Oracle and Db2 report no catalog, and names in upper case.
+        short = f"{name.schema or self.default_schema}.{name.table}"
+        names: list[Partition] = [{"protocol": "1", "table": each} for each in (short, short.upper())]
+        return [*names, *super().former_partitions(name)]
+
+    def readable(self, table: SqlTable, column: str) -> sa.ColumnElement[Any]:
+        return sa.column(column, table.columns[column])
+
+    def field(self, column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema | list[Schema], Sequence[Any]]:
+        if is_read_as_text(column):
+            values = [None if each is None else _text(each) for each in values]
+        elif kind_of(column) is ColumnKind.FLOAT:
+            values = [None if each is None else float(each) for each in values]
+        return field(column, values)
+
+    def writers(self, name: TableName, counting: str | None = None) -> frozenset[str]:
+        del name
+        if not self._has_warned:
+            self._has_warned = True
+            logger.warning(
+                "polling %s can miss rows that commit late; set %s to the longest transaction",
+                *(self._engine.dialect.name, "incrementing.gap.ms" if counting else "timestamp.delay.interval.ms"),
+            )
+        return unseen_writers() if counting else frozenset()
+
+    def time_column(self, table: SqlTable, names: Sequence[str]) -> Column:
+        for name in names:
+            if table.kinds[name] not in (ColumnKind.TIMESTAMP, ColumnKind.LOCAL_TIMESTAMP):
+                raise ValueError(f"the column {name} of {table.name} is not a timestamp")
+        return sa.type_coerce(super().time_column(table, names), table.columns[names[0]])
+
+    def now(self, table: SqlTable, time: Column, column: TypeEngine[Any], delay_ms: int) -> datetime:
+        """By this machine's clock: SQL has no portable way to ask for the time in UTC."""
+        del table, time
+        until = datetime.now(UTC) - timedelta(milliseconds=delay_ms) - _CLOCK_UNIT
+        return until if getattr(column, "timezone", False) else until.replace(tzinfo=None)
+
+    def is_before(self, column: Column, now: Any) -> sa.ColumnElement[bool]:
+        return column <= self.time_operand(now, column.type)
+
+    def time_operand(self, value: Any, column: TypeEngine[Any]) -> sa.ColumnElement[Any]:
+        return sa.literal(datetime.fromisoformat(value) if isinstance(value, str) else value, column)
+
+    def insert_defaults(self, table: SqlTable, count: int) -> None:
+        for _ in range(count):
+            self.connection.execute(self.writable(table, ()).insert())
+
+    def insert(self, table: SqlTable, columns: Sequence[str], rows: Rows) -> None:
+        named = [dict(zip(columns, row, strict=True)) for row in rows]
+        with _as_value_errors():
+            self.connection.execute(self.writable(table, columns).insert(), named)
+
+    def update(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
+        with _as_value_errors():
+            super().update(table, columns, keys, rows)
+
+    def upsert(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
+        target = self.writable(table, columns)
+        with _as_value_errors():
+            for row in rows:
+                values = dict(zip(columns, row, strict=True))
+                same = [target.c[key] == values[key] for key in keys]
+                if self.connection.scalar(sa.select(sa.func.count()).select_from(target).where(*same)):
+                    self.update(table, columns, keys, [row])
+                else:
+                    self.insert(table, columns, [row])
+
+    def delete(self, table: SqlTable, keys: Sequence[str], rows: Rows) -> None:
+        target = self.writable(table, keys)
+        same = [target.c[key] == sa.bindparam(f"moldau_{place}") for place, key in enumerate(keys)]
+        named = [{f"moldau_{place}": value for place, value in enumerate(row)} for row in rows]
+        with _as_value_errors():
+            self.connection.execute(target.delete().where(*same), named)
+
+
+def _text(value: Any) -> str:
+    if isinstance(value, bytes | memoryview):
+        return value.hex()
+    return text_of(value) if isinstance(value, dict | list | bool) else str(value)
+
+
+@contextmanager
+def _as_value_errors() -> Iterator[None]:
+    """SQLAlchemy wraps the error of a value that a column's type cannot convert."""
+    try:
+        yield
+    except sa.exc.StatementError as error:
+        if isinstance(error.orig, TypeError | ValueError | OverflowError):
+            raise ValueError(str(error.orig)) from error
+        raise

@@ -1,0 +1,125 @@
+"""The URL parameters of MySQL's and MariaDB's JDBC drivers and of PyMySQL. Each is used, harmless, or rejected."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+
+@dataclass(frozen=True)
+class MySQLAddress:
+    """`parameters` are arguments of `pymysql.connect`; `tls_files` are ca, cert, key and its password."""
+
+    parameters: Mapping[str, Any] = field(repr=False)
+    ssl_mode: str = "preferred"
+    tls_files: Mapping[str, str] = field(default_factory=dict, repr=False)
+    session_variables: str = ""
+    zero_dates: str = "text"  # or null, round, exception
+    has_booleans: bool = False  # whether TINYINT(1) is read as a boolean
+    year_is_date: bool = True
+
+
+_TEXTS = {
+    "user": "user",
+    "password": "password",
+    "unix_socket": "unix_socket",
+    "localSocket": "unix_socket",
+    "localSocketAddress": "bind_address",
+}
+_TIMEOUTS = {  # with the units in a second
+    "connectTimeout": ("connect_timeout", 1000),
+    "socketTimeout": ("read_timeout", 1000),
+    "connect_timeout": ("connect_timeout", 1),
+    "read_timeout": ("read_timeout", 1),
+    "write_timeout": ("write_timeout", 1),
+}
+_TLS_FILES = {
+    "serverSslCert": "ca",
+    "ssl_ca": "ca",
+    "ssl_cert": "cert",
+    "ssl_key": "key",
+    "ssl_key_password": "password",
+}
+_SSL_MODES = {
+    **{mode: mode for mode in ("disabled", "preferred", "required", "verify_ca", "verify_identity")},
+    "disable": "disabled",
+    "trust": "required",
+    "verify-ca": "verify_ca",
+    "verify-full": "verify_identity",
+}
+_ZERO_DATES = {"converttonull": "null", "convert_to_null": "null", "round": "round", "exception": "exception"}
+_UTF8 = {each: each for each in ("utf8", "utf-8", "utf8mb4")}
+_BOOLEANS = {"true": True, "yes": True, "": True, "false": False, "no": False}
+# They tune the Java driver, or ask for what is done anyway. Confluent's connectors pass db.timezone with every value,
+# which overrides the driver's zone, and read TINYINT(1) as int8 whether or not the driver calls it a bit.
+_WITHOUT_EFFECT = (
+    "allowMultiQueries allowLoadLocalInfile allowPublicKeyRetrieval autoReconnect autoReconnectForPools"
+    " cacheCallableStmts cachePrepStmts cacheResultSetMetadata cacheServerConfiguration connectionAttributes"
+    " connectionTimeZone defaultFetchSize elideSetAutoCommits failOverReadOnly forceConnectionTimeZoneToSession"
+    " initialTimeout maintainTimeStats maxAllowedPacket maxReconnects netTimeoutForStreamingResults"
+    " nullCatalogMeansCurrent nullDatabaseMeansCurrent nullNamePatternMatchesAll permitMysqlScheme prepStmtCacheSize"
+    " prepStmtCacheSqlLimit rewriteBatchedStatements serverTimezone tcpKeepAlive tcpNoDelay tinyInt1isBit"
+    " useBulkStmts useCompression useCursorFetch useInformationSchema useJDBCCompliantTimezoneShift"
+    " useLegacyDatetimeCode useLocalSessionState useOldAliasMetadataBehavior useServerPrepStmts useTimezone useUnicode"
+)
+
+
+def mysql_address(place: Mapping[str, str], asked: Mapping[str, str], *, mariadb: bool) -> MySQLAddress:
+    """`place` has the URL's login, host, port and dbname; `mariadb`: it is for MariaDB's driver. Raises ValueError."""
+    if "," in place.get("host", ""):
+        raise ValueError("several hosts are not supported for MySQL: name one server, or a proxy")
+    parameters: dict[str, Any] = {"database" if name == "dbname" else name: value for name, value in place.items()}
+    parameters["port"] = int(place.get("port", 3306))
+    left = {name: value for name, value in asked.items() if name not in _WITHOUT_EFFECT.split()}
+    parameters |= {own: left.pop(name) for name, own in _TEXTS.items() if name in left}
+    for name, (own, units) in _TIMEOUTS.items():
+        if not (text := left.pop(name, "0")).isdecimal():
+            raise ValueError(f"the parameter {name}={text} is not a whole number")
+        if int(text):
+            parameters[own] = int(text) / units
+    for name in ("characterEncoding", "characterSetResults", "charset"):
+        _choice(left, name, _UTF8, None)
+    _choice(left, "createDatabaseIfNotExist", _BOOLEANS, None)  # a missing database is an error with its name
+    files = {own: left.pop(name) for name, own in _TLS_FILES.items() if name in left}
+    address = MySQLAddress(
+        parameters,
+        _ssl_mode(left, files, mariadb=mariadb),
+        files,
+        left.pop("sessionVariables", ""),
+        _choice(left, "zeroDateTimeBehavior", _ZERO_DATES, "text"),
+        _choice(left, "transformedBitIsBoolean", _BOOLEANS, False),
+        _choice(left, "yearIsDateType", _BOOLEANS, True),
+    )
+    for name in left:
+        advice = ": give PEM files as ssl_ca, ssl_cert and ssl_key" if "store" in name.lower() else ""
+        raise ValueError(f"the parameter {name} is not supported for MySQL{advice}")
+    return address
+
+
+def _choice(left: dict[str, str], name: str, choices: Mapping[str, Any], default: Any) -> Any:
+    """Remove a parameter, and return what its value stands for."""
+    if name not in left:
+        return default
+    value = left.pop(name)
+    if value.lower() not in choices:
+        raise ValueError(f"the parameter {name}={value} is not supported: use {', '.join(filter(None, choices))}")
+    return choices[value.lower()]
+
+
+def _ssl_mode(left: dict[str, str], files: Mapping[str, str], *, mariadb: bool) -> str:
+    """sslMode overrides the older parameters. With useSSL, only MariaDB's driver verifies the server by default."""
+    uses = _choice(left, "useSSL", _BOOLEANS, _choice(left, "useSsl", _BOOLEANS, None))
+    requires = _choice(left, "requireSSL", _BOOLEANS, False)
+    verifies = _choice(left, "verifyServerCertificate", _BOOLEANS, None)
+    trusts = _choice(left, "trustServerCertificate", _BOOLEANS, False) or verifies is False
+    mode: str | None = _choice(left, "sslMode", _SSL_MODES, _choice(left, "ssl-mode", _SSL_MODES, None))
+    if mode is not None:
+        return mode
+    if uses is False:
+        return "disabled"
+    if verifies:
+        return "verify_ca"
+    if not trusts and ("ca" in files or (uses and mariadb)):
+        return "verify_identity"
+    return "required" if uses or requires or files else "preferred"

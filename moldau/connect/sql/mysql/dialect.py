@@ -1,0 +1,236 @@
+"""The MySQL and MariaDB dialect, on PyMySQL. Sessions use utf8mb4 and UTC, and write in a strict sql_mode."""
+
+from __future__ import annotations
+
+import logging
+import ssl
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import pymysql
+import sqlalchemy as sa
+from pymysql.constants import CLIENT, ER
+from sqlalchemy.types import TypeEngine
+
+from moldau.connect.records import Partition, Schema
+from moldau.connect.sql.database import Column, SqlTable, TableName, unseen_writers
+from moldau.connect.sql.mysql import columns
+from moldau.connect.sql.mysql.address import MySQLAddress
+from moldau.connect.sql.mysql.transactions import ServerWriters
+from moldau.connect.sql.mysql.writing import MySQLWrites
+from moldau.connect.sql.values import ColumnKind
+
+logger = logging.getLogger("moldau.connect")
+
+_LONGEST_NAME = 64  # characters
+_CANCEL_S = 5
+# Without NO_AUTO_VALUE_ON_ZERO, a row with the key 0 would get another key.
+_STRICT = "sql_mode = 'STRICT_ALL_TABLES,ERROR_FOR_DIVISION_BY_ZERO,NO_AUTO_VALUE_ON_ZERO,NO_ENGINE_SUBSTITUTION'"
+# A result is read only as fast as the brokers take it, and the server would give up after a minute.
+_READING = "net_write_timeout = 86400"
+_LIMIT_LOCK_WAITS = "lock_wait_timeout = 5, innodb_lock_wait_timeout = 5"
+_CLOCK = "SELECT NOW(6), TIMESTAMPDIFF(SECOND, NOW(), CONVERT_TZ(NOW(), '+00:00', @@global.time_zone))"
+_SYSTEM_DATABASES = ("information_schema", "mysql", "performance_schema", "sys")
+_TABLE_TYPES = {"TABLE": ("BASE TABLE", "SYSTEM VERSIONED"), "VIEW": ("VIEW",)}
+
+
+class MySQLTable(SqlTable):
+    declared: dict[str, str]  # the types as SHOW COLUMNS gives them
+
+
+class MySQL(MySQLWrites):
+    data_errors = (ValueError, pymysql.DataError, pymysql.IntegrityError)
+    statement_errors = (pymysql.OperationalError, pymysql.ProgrammingError)
+    has_late_rows = True
+    compares_rows = False  # it has the syntax, but scans the whole index for it
+
+    def __init__(self, address: MySQLAddress, *, writes: bool = True, once: bool = False) -> None:
+        self._address = address
+        self._writes = writes
+        self._indexed: dict[tuple[TableName, str], bool] = {}
+        session = [address.session_variables, "time_zone = '+00:00'", _STRICT if writes else _READING]
+        self._session = ", ".join(filter(None, [*session, _LIMIT_LOCK_WAITS if once else ""]))
+        try:
+            super().__init__(sa.create_engine("mysql+pymysql://", creator=self._open, poolclass=sa.NullPool))
+        except (sa.exc.DBAPIError, OSError) as error:
+            raise ConnectionError(f"cannot connect to MySQL: {getattr(error, 'orig', error)}") from None
+        self.is_mariadb = "mariadb" in self._driver.get_server_info().lower()
+        self._database: str | None = address.parameters.get("database")
+        self._writers: ServerWriters | None = ServerWriters(self.query, mariadb=self.is_mariadb)
+        if not writes:
+            self.execute("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+
+    def _open(self, **overrides: Any) -> pymysql.Connection[Any]:
+        arguments = {**self._address.parameters, **_tls(self._address), "init_command": f"SET {self._session}"}
+        arguments["password"] = arguments.get("password", "").encode()  # the driver would encode it as Latin-1
+        # FOUND_ROWS: the count of an UPDATE includes the rows that already had the values.
+        return pymysql.connect(
+            charset="utf8mb4", client_flag=CLIENT.FOUND_ROWS, program_name="moldau", **arguments | overrides
+        )
+
+    def interrupt(self) -> None:
+        with suppress(pymysql.Error, OSError), self._open(connect_timeout=_CANCEL_S, read_timeout=_CANCEL_S) as other:
+            other.cursor().execute(f"KILL QUERY {self._driver.thread_id():d}")
+
+    def close(self) -> None:
+        # A rollback would first read the rest of a streamed result. The server rolls back by itself.
+        unread = self._driver._result
+        if unread is not None:
+            unread.unbuffered_active = False
+        self._connection.invalidate()
+        super().close()
+
+    def query(self, statement: str, arguments: Sequence[Any] | None = None) -> Sequence[Any]:
+        """The rows of a statement."""
+        with self.driver.cursor() as cursor:
+            cursor.execute(statement, arguments)
+            rows: Sequence[Any] = cursor.fetchall()
+        return rows
+
+    def quote(self, name: str | TableName) -> str:
+        if isinstance(name, TableName):
+            return super().quote(name)
+        if not 0 < len(name) <= _LONGEST_NAME:
+            raise ValueError(f"MySQL names must have 1 to {_LONGEST_NAME} characters, and {name!r} has {len(name)}")
+        return "`" + name.replace("`", "``") + "`"
+
+    def shape(self, name: TableName) -> tuple[tuple[Any, ...], ...] | None:
+        """The name, type and nullability of each column."""
+        try:
+            return tuple(row[:3] for row in self.query(f"SHOW COLUMNS FROM {self.quote(name)}"))
+        except pymysql.DatabaseError as error:
+            if error.args[0] not in (ER.NO_SUCH_TABLE, ER.BAD_DB_ERROR, ER.NO_DB_ERROR):
+                raise
+            return None
+
+    def find(self, name: TableName) -> MySQLTable | None:
+        shape = self.shape(name)
+        if shape is None:
+            return None
+        declared = {column: text if isinstance(text, str) else text.decode() for column, text, _ in shape}
+        table = MySQLTable(name, {column: columns.declared_type(text) for column, text in declared.items()}, shape)
+        table.declared = declared
+        if self._writes:
+            table.traits = self.traits(name)
+        return table
+
+    @property
+    def default_schema(self) -> str | None:
+        return self._database
+
+    @property
+    def catalog(self) -> None:
+        return None
+
+    def schemas(self) -> list[str]:
+        return [name for (name,) in self.query("SHOW DATABASES") if name not in _SYSTEM_DATABASES]
+
+    def names_in(self, schema: str | None, types: Sequence[str]) -> list[str]:
+        schema = schema or self._database
+        wanted = [each for type_ in types for each in _TABLE_TYPES.get(type_, ())]
+        rows = self.query(f"SHOW FULL TABLES FROM {self.quote(schema)}") if schema else ()
+        return [name for name, type_ in rows if type_ in wanted]
+
+    def nullable(self, name: TableName) -> frozenset[str]:
+        return frozenset(column for column, _, nullable in self.shape(name) or () if nullable == "YES")
+
+    def _indexes(self, name: TableName) -> dict[str, tuple[bool, list[str]]]:
+        """Whether each index is unique, and its columns."""
+        found: dict[str, tuple[bool, list[str]]] = {}
+        for _, repeats, index, _, column, *_ in self.query(f"SHOW INDEX FROM {self.quote(name)}"):
+            found.setdefault(index, (not int(repeats), []))[1].append(column)
+        return found
+
+    def primary_key(self, name: TableName) -> list[str]:
+        return self._indexes(name).get("PRIMARY", (True, []))[1]
+
+    def is_unique(self, table: SqlTable, column: str) -> bool:
+        return (True, [column]) in self._indexes(table.name).values()
+
+    def is_indexed(self, name: TableName, column: str) -> bool:
+        if (name, column) not in self._indexed:
+            with self.transaction():
+                self._indexed[name, column] = any(names[0] == column for _, names in self._indexes(name).values())
+        return self._indexed[name, column]
+
+    @contextmanager
+    def snapshot(self) -> Iterator[None]:
+        with self.transaction():
+            self.execute("START TRANSACTION READ ONLY")
+            yield
+
+    def partition(self, name: TableName) -> Partition:
+        return {"protocol": "1", "table": f"{name.schema or self._database}.{name.table}"}
+
+    def readable(self, table: SqlTable, column: str) -> sa.ColumnElement[Any]:
+        if isinstance(table.columns[column], sa.REAL):  # the server prints only 6 digits of a FLOAT
+            return (self.column(column) + sa.literal_column("0e0")).label(f"moldau_{list(table.columns).index(column)}")
+        return self.column(column)
+
+    def field(self, column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema | list[Schema], Sequence[Any]]:
+        return columns.field(column, values, self._address)
+
+    def fixed_field(self, column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema, Sequence[Any]]:
+        return columns.schema_of(column, self._address), self.field(column, values)[1]
+
+    def writers(self, name: TableName, counting: str | None = None) -> frozenset[str]:
+        """Those of all tables: the server does not say which a transaction has written to."""
+        del name
+        with self.transaction():
+            try:
+                if self._writers is not None:
+                    return self._writers.current()
+            except pymysql.OperationalError as error:
+                if error.args[0] != ER.SPECIFIC_ACCESS_DENIED_ERROR:
+                    raise
+                self._writers = None
+                user, _, host = self.query("SELECT CURRENT_USER()")[0][0].rpartition("@")
+                logger.warning(
+                    "polling can miss rows that commit late, because %s cannot see the running transactions; run "
+                    "GRANT PROCESS ON *.* TO '%s'@'%s' and restart the connector, or set %s to the longest transaction",
+                    *(user, user, host, "incrementing.gap.ms" if counting else "timestamp.delay.interval.ms"),
+                )
+        return unseen_writers() if counting else frozenset()
+
+    def time_column(self, table: SqlTable, names: Sequence[str]) -> Column:
+        for name in names:
+            if table.kinds[name] not in (ColumnKind.TIMESTAMP, ColumnKind.LOCAL_TIMESTAMP):
+                raise ValueError(f"the column {name} of {table.name} is not a timestamp")
+        return super().time_column(table, names)
+
+    def now(self, table: SqlTable, time: Column, column: TypeEngine[Any], delay_ms: int) -> datetime:
+        [(now, offset)] = self.query(_CLOCK)
+        # Later rows are truncated to the same time.
+        unit = timedelta(microseconds=10 ** (6 - (getattr(column, "fsp", 0) or 0)))
+        until: datetime = now - timedelta(milliseconds=delay_ms) - unit
+        if getattr(column, "timezone", False):
+            return until.replace(tzinfo=UTC)
+        return until + self.written_offset(table, time, column, now, timedelta(seconds=offset or 0))
+
+    def is_before(self, column: Column, now: Any) -> sa.ColumnElement[bool]:
+        # A zero date is no time, like NULL.
+        return column.between(sa.literal(datetime.min), self.time_operand(now, sa.DateTime()))
+
+    def time_operand(self, value: Any, column: TypeEngine[Any]) -> sa.ColumnElement[Any]:
+        del column
+        at: datetime = datetime.fromisoformat(value) if isinstance(value, str) else value
+        return sa.literal(at.astimezone(UTC).replace(tzinfo=None) if at.tzinfo else at)
+
+
+def _tls(address: MySQLAddress) -> dict[str, Any]:
+    """The driver's arguments for TLS. Without any, it uses TLS if the server offers it."""
+    if address.ssl_mode == "disabled":
+        return {"ssl_disabled": True}
+    files = address.tls_files
+    if address.ssl_mode == "preferred" and not files:
+        return {}
+    context = ssl.create_default_context(cafile=files.get("ca"))
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the certificates that MySQL generates do not pass it
+    context.check_hostname = address.ssl_mode == "verify_identity"
+    if not address.ssl_mode.startswith("verify"):
+        context.verify_mode = ssl.CERT_NONE
+    if "cert" in files:
+        context.load_cert_chain(files["cert"], files.get("key"), files.get("password", ""))
+    return {"ssl": context}
