@@ -127,9 +127,7 @@ def _run(step: Step, before: Transformed) -> Transformed:
             origins += repeat(origin, len(outcome))
         else:
             if not isinstance(outcome, Exception):
-                outcome = TransformFailed(
-                    f"it returned a {type(outcome).__name__}, not a Record, a list or None"
-                )
+                outcome = TransformFailed(f"it returned a {type(outcome).__name__}, not a Record, a list or None")
             rejected[origin] = Rejection(step, outcome)
             while origins and origins[-1] == origin:
                 del origins[-1], records[-1]

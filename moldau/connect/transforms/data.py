@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+from abc import abstractmethod
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 import msgspec
 
 from moldau.connect.json_numbers import exact_number
+from moldau.connect.records import SameKeyRecords, Schema
+from moldau.connect.settings import BadSettings, Setting
+from moldau.connect.transforms.base import Record, Transform, TransformFailed
+from moldau.connect.transforms.schemas import SchemaCache
 
 
 def _number(text: str) -> float | msgspec.Raw:
@@ -21,3 +27,102 @@ _DECODER = msgspec.json.Decoder(float_hook=_number)
 def parsed(data: Any) -> Any:
     """A key or value, decoded if its source passed it as JSON."""
     return _DECODER.decode(data) if type(data) is msgspec.Raw else data
+
+
+def fields_of(data: Any, schema: Schema | None = None) -> dict[str, Any]:
+    """A key or value that must have fields. Do not change the result. Raises TransformFailed."""
+    if schema is not None and schema.type != "struct":
+        raise TransformFailed(f"it needs a struct, but the schema has the type {schema.type}")
+    if type(data) is dict or isinstance(data := parsed(data), dict):
+        return data
+    if data is None:
+        raise TransformFailed("it needs fields, but got null; the predicate RecordIsTombstone can exclude tombstones")
+    raise TransformFailed(f"it needs fields, but got a {type(data).__name__}; check the converter, or use HoistField")
+
+
+def field_schema(schema: Schema, name: str) -> Schema:
+    """Raises TransformFailed."""
+    if name not in schema.fields:
+        raise TransformFailed(f"there is no field {name}; the schema has {', '.join(schema.fields) or 'none'}")
+    return schema.fields[name]
+
+
+def struct_like(schema: Schema, fields: Iterable[tuple[str, Schema]], *, optional: bool = False) -> Schema:
+    """A struct with the name, version, doc and parameters of `schema`. Raises TransformFailed."""
+    by_name: dict[str, Schema] = {}
+    for name, each in fields:
+        if name in by_name:
+            raise TransformFailed(f"the result would have the field {name} twice")
+        by_name[name] = each
+    return Schema(
+        "struct", optional, schema.name, by_name, parameters=schema.parameters, doc=schema.doc, version=schema.version
+    )
+
+
+def require_items(settings: Mapping[str, Any], *names: str) -> None:
+    """Raises BadSettings if one of these settings is empty."""
+    if empty := [name for name in names if not settings[name]]:
+        raise BadSettings(dict.fromkeys(empty, "must not be empty"))
+
+
+def _defaults(schema: Schema) -> list[tuple[str, Any]]:
+    return [(name, each.default) for name, each in schema.fields.items() if each.default is not None]
+
+
+class StructReader:
+    """Copies the fields of structs, with defaults for nulls if `replaces_nulls`."""
+
+    def __init__(self, replaces_nulls: bool) -> None:
+        self._defaults = SchemaCache(_defaults) if replaces_nulls else None
+
+    def read(self, data: Any, schema: Schema | None) -> dict[str, Any]:
+        """Raises TransformFailed."""
+        fields = fields_of(data, schema).copy()
+        if self._defaults is not None and schema is not None:
+            for name, default in self._defaults.get(schema):
+                if fields.get(name) is None:
+                    fields[name] = default
+        return fields
+
+
+class ReadsStructs(Transform):
+    """A transform with the setting replace.null.with.default."""
+
+    replaces_nulls = Setting(
+        "replace.null.with.default", bool, True, doc="Whether a null field becomes the default of its schema."
+    )
+
+    def __init__(self, settings: Mapping[str, str], *, on_key: bool = False) -> None:
+        super().__init__(settings, on_key=on_key)
+        self.read_struct = StructReader(self.replaces_nulls).read
+
+
+class DataTransform(Transform):
+    """A stateless function of the key or of the value."""
+
+    skips_null = False  # whether a null and its schema stay as they are
+
+    @abstractmethod
+    def without_schema(self, data: Any) -> Any: ...
+
+    @abstractmethod
+    def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]: ...
+
+    def apply(self, record: Record) -> Record:
+        data, schema = (record.key, record.key_schema) if self.on_key else (record.value, record.value_schema)
+        if data is None and self.skips_null:
+            return record
+        data, result = (self.without_schema(data), None) if schema is None else self.with_schema(data, schema)
+        if self.on_key:
+            record.key, record.key_schema = data, result
+        else:
+            record.value, record.value_schema = data, result
+        return record
+
+    def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords | None:
+        function, skips = self.without_schema, self.skips_null
+        if self.on_key:
+            key = None if records.key is None and skips else function(records.key)
+            return SameKeyRecords(records.topic, key, records.values)
+        values = [None if each is None and skips else function(each) for each in records.values]
+        return SameKeyRecords(records.topic, records.key, values)

@@ -51,6 +51,7 @@ TRANSFORMS: tuple[TransformPlugin, ...] = (
     *_kafka("kafka.structure", "ValueToKey", sides=[""]),
     *_kafka("kafka.timestamps", "TimestampConverter"),
     TransformPlugin("io.debezium.transforms.ByLogicalTableRouter", "debezium.table_router"),
+    TransformPlugin("io.debezium.transforms.ToLogicalTopicRouter", "debezium.table_router"),
     TransformPlugin("io.debezium.transforms.ExtractNewRecordState", "debezium.new_record_state"),
     TransformPlugin("io.debezium.transforms.outbox.EventRouter", "debezium.outbox"),
 )

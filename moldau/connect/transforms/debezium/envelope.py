@@ -1,0 +1,21 @@
+"""Recognizes the envelope of a change event."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from moldau.connect.transforms.base import Record
+from moldau.connect.transforms.data import fields_of, parsed
+
+
+def envelope_of(record: Record) -> dict[str, Any] | None:
+    """The value if it is a change event; None for a tombstone, a heartbeat and the like.
+
+    Debezium goes by the schema's name alone. Moldau's default converter has no schemas, so then the fields decide.
+    """
+    schema = record.value_schema
+    if schema is not None:
+        is_envelope = record.value is not None and (schema.name or "").endswith(".Envelope")
+        return fields_of(record.value, schema) if is_envelope else None
+    value = parsed(record.value)
+    return value if isinstance(value, dict) and value.keys() >= {"op", "source", "before", "after"} else None

@@ -1,0 +1,185 @@
+"""ExtractNewRecordState: replaces a change event by its row."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+import msgspec
+from msgspec import structs
+
+from moldau.connect.records import Schema
+from moldau.connect.settings import BadSettings, Setting
+from moldau.connect.transforms.base import Record, TransformFailed
+from moldau.connect.transforms.data import ReadsStructs, StructReader, field_schema, fields_of, struct_like
+from moldau.connect.transforms.debezium.envelope import envelope_of
+from moldau.connect.transforms.java.values import header_value
+from moldau.connect.transforms.schemas import SchemaCache
+
+# delete.tombstone.handling.mode -> what becomes of a delete event, and whether the tombstone after it is kept.
+_MODES = {
+    "drop": ("drop", False),
+    "tombstone": ("none", False),
+    "rewrite": ("rewrite", False),
+    "rewrite-with-tombstone": ("rewrite", True),
+    "delete-to-tombstone": ("tombstone", False),
+}
+_PARENTS = {
+    **dict.fromkeys(("op", "ts_ms", "ts_us", "ts_ns"), ""),
+    **dict.fromkeys(("id", "total_order", "data_collection_order"), "transaction"),
+}
+_DELETED = "__deleted"
+_METADATA = "such as op, table or source.ts_ms, each optionally followed by :NAME"
+
+
+class _Metadata(NamedTuple):
+    """A field of the envelope, or of its struct `parent`, and its name in the result."""
+
+    parent: str
+    field: str
+    name: str
+
+    def schema_in(self, envelope: Schema) -> Schema | None:
+        parent = field_schema(envelope, self.parent) if self.parent else envelope
+        return parent.fields.get(self.field) or envelope.fields.get(self.field)
+
+    def is_in(self, envelope: dict[str, Any], schema: Schema | None) -> bool:
+        if schema is not None:
+            return self.schema_in(schema) is not None
+        parent = envelope.get(self.parent) if self.parent else envelope
+        return parent is None or self.field in parent or self.field in envelope
+
+    def value_in(self, envelope: dict[str, Any]) -> Any:
+        parent = envelope.get(self.parent) if self.parent else envelope
+        return None if parent is None else fields_of(parent).get(self.field, envelope.get(self.field))
+
+
+class ExtractNewRecordState(ReadsStructs):
+    """Replaces a change event by the row after the change."""
+
+    mode = Setting(
+        "delete.tombstone.handling.mode",
+        str,
+        None,
+        allowed=list(_MODES),
+        doc="What becomes of a delete event and its tombstone; by default tombstone.",
+    )
+    old_mode = Setting(
+        "delete.handling.mode", str, None, allowed=["drop", "rewrite", "none"], doc="The former setting for deletes."
+    )
+    drops_tombstones = Setting("drop.tombstones", bool, None, doc="The former setting for tombstones.")
+    add_fields = Setting("add.fields", list[str], [], doc=f"Metadata to add as fields, {_METADATA}.")
+    fields_prefix = Setting("add.fields.prefix", str, "__", doc="The prefix of those fields.")
+    add_headers = Setting("add.headers", list[str], [], doc=f"Metadata to add as headers, {_METADATA}.")
+    headers_prefix = Setting("add.headers.prefix", str, "__", doc="The prefix of those headers.")
+    route_by = Setting("route.by.field", str, "", doc="The column whose value is the topic.")
+    drop_header = Setting("drop.fields.header.name", str, "", doc="A header with a JSON list of columns to remove.")
+    drops_from_key = Setting("drop.fields.from.key", bool, False, doc="Whether they are also removed from the key.")
+    drops_compatibly = Setting(
+        "drop.fields.keep.schema.compatible", bool, True, doc="Whether only optional columns are removed."
+    )
+
+    def prepare(self) -> None:
+        self._deletes, self._keeps_tombstones = _MODES[self.mode or "tombstone"]
+        if self.mode is None and (self.old_mode, self.drops_tombstones) != (None, None):
+            self._deletes, self._keeps_tombstones = self.old_mode or "drop", self.drops_tombstones is False
+        self._fields = [_metadata("add.fields", self.fields_prefix, each) for each in self.add_fields]
+        self._headers = [_metadata("add.headers", self.headers_prefix, each) for each in self.add_headers]
+        self._route_by, self._drop_header = self.route_by, self.drop_header
+        self._schemas = SchemaCache(self._derive)
+        self._reduced = SchemaCache(
+            lambda schema, names: struct_like(schema, [each for each in schema.fields.items() if each[0] not in names])
+        )
+        self._read_with_defaults = StructReader(replaces_nulls=True).read
+
+    def apply(self, record: Record) -> Record | None:
+        if record.value is None:
+            if not self._keeps_tombstones:
+                return None
+            record.headers = [*record.headers, *((each.name, b"d") for each in self._headers if each.field == "op")]
+            return record
+        envelope, schema = envelope_of(record), record.value_schema
+        if envelope is None:
+            return record
+        side = "before" if envelope.get("after") is None else "after"
+        row = envelope.get(side)
+        if row is None or (side == "before" and self._deletes == "drop"):  # a truncate has no row
+            return None
+        row_schema = schema and field_schema(schema, side)
+        if self._headers:
+            present = [each for each in self._headers if each.is_in(envelope, schema)]
+            record.headers = [
+                *record.headers,
+                *((each.name, header_value(each.value_in(envelope))) for each in present),
+            ]
+        if self._route_by:
+            record.topic = self._topic(fields_of(row), row_schema) or record.topic
+        if side == "before" and self._deletes != "rewrite":
+            record.value = None
+            record.value_schema = None if self._deletes == "tombstone" else schema and field_schema(schema, "after")
+        else:
+            record.value = self._row(row, row_schema, envelope, schema, is_deleted=side == "before")
+            record.value_schema = schema and self._schemas.get(schema, side)
+        if self._drop_header:
+            self._drop_fields(record)
+        return record
+
+    def _topic(self, row: dict[str, Any], schema: Schema | None) -> str | None:
+        topic = row.get(self._route_by)
+        if schema is not None:
+            is_text = field_schema(schema, self._route_by).type == "string"
+        else:
+            is_text = self._route_by in row and isinstance(topic, str | None)
+        if not is_text:
+            raise TransformFailed(f"route.by.field={self._route_by} is not a text column")
+        return topic if topic and topic.strip() else None
+
+    def _row(
+        self, row: Any, row_schema: Schema | None, envelope: dict[str, Any], schema: Schema | None, *, is_deleted: bool
+    ) -> dict[str, Any]:
+        if self._deletes == "rewrite":
+            fields = self.read_struct(row, row_schema)
+            fields[_DELETED] = "true" if is_deleted else "false"
+        else:
+            fields = fields_of(row).copy()
+        for each in self._fields:
+            if each.is_in(envelope, schema):
+                fields[each.name] = each.value_in(envelope)
+        return fields
+
+    def _derive(self, envelope: Schema, side: str) -> Schema:
+        row = envelope.fields[side]
+        fields = list(row.fields.items())
+        if self._deletes == "rewrite":
+            fields.append((_DELETED, Schema("string", optional=True)))
+        for each in self._fields:
+            if found := each.schema_in(envelope):
+                fields.append((each.name, structs.replace(found, optional=True, default=None)))
+        return struct_like(row, fields)
+
+    def _drop_fields(self, record: Record) -> None:
+        listed = next((value for name, value in record.headers if name == self._drop_header), None)
+        if listed is None:
+            return
+        try:
+            names = msgspec.json.decode(listed, type=frozenset[str])
+        except msgspec.DecodeError:
+            raise TransformFailed(f"the header {self._drop_header} is not a JSON list of names") from None
+        record.value, record.value_schema = self._without(names, record.value, record.value_schema)
+        if self.drops_from_key:
+            record.key, record.key_schema = self._without(names, record.key, record.key_schema)
+
+    def _without(self, names: frozenset[str], data: Any, schema: Schema | None) -> tuple[Any, Schema | None]:
+        if schema is not None and self.drops_compatibly:
+            names = frozenset(name for name in names & schema.fields.keys() if schema.fields[name].optional)
+        if data is None or not names:
+            return data, schema
+        kept = {name: each for name, each in self._read_with_defaults(data, schema).items() if name not in names}
+        return kept, schema and self._reduced.get(schema, names)
+
+
+def _metadata(setting: str, prefix: str, entry: str) -> _Metadata:
+    path, _, alias = entry.partition(":")
+    parent, _, field = path.rpartition(".")
+    if ":" in alias or "." in parent or not field:
+        raise BadSettings({setting: f"{entry} is not FIELD or STRUCT.FIELD, optionally followed by :NAME"})
+    return _Metadata(parent or _PARENTS.get(field, "source"), field, prefix + (alias or path.replace(".", "_")))

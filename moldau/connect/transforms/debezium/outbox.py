@@ -1,0 +1,184 @@
+"""EventRouter: turns the rows that are inserted into an outbox table into events."""
+
+from __future__ import annotations
+
+import logging
+from datetime import datetime
+from typing import Any, NamedTuple
+
+from moldau.connect.records import Schema
+from moldau.connect.settings import BadSettings, Setting
+from moldau.connect.transforms.base import Record, Transform, TransformFailed
+from moldau.connect.transforms.data import StructReader, field_schema, struct_like
+from moldau.connect.transforms.debezium.envelope import envelope_of
+from moldau.connect.transforms.debezium.json_payload import PayloadExpander
+from moldau.connect.transforms.java.regex import Rewriter
+from moldau.connect.transforms.java.values import header_value, millis_of, truncated_division
+from moldau.connect.transforms.schemas import SchemaFitter
+
+logger = logging.getLogger("moldau.connect")
+
+_PER_MILLISECOND = {
+    "io.debezium.time.Timestamp": 1,
+    "io.debezium.time.MicroTimestamp": 10**3,
+    "io.debezium.time.NanoTimestamp": 10**6,
+}
+_BEHAVIORS = ["warn", "error", "fatal"]
+
+
+class _Placement(NamedTuple):
+    column: str
+    place: str
+    name: str
+
+
+class _Row(NamedTuple):
+    fields: dict[str, Any]
+    schema: Schema | None
+
+    def has(self, column: str) -> bool:
+        return column in (self.fields if self.schema is None else self.schema.fields)
+
+    def get(self, column: str) -> tuple[Any, Schema | None]:
+        if not self.has(column):
+            raise TransformFailed(f"the outbox table has no column {column}")
+        return self.fields.get(column), self.schema and self.schema.fields[column]
+
+    def typed(self, column: str, kind: type) -> Any:
+        value = self.get(column)[0]
+        if value is not None and type(value) is not kind:
+            raise TransformFailed(f"the column {column} is not of type {kind.__name__}")
+        return value
+
+
+class EventRouter(Transform):
+    """Sends the payload of each new outbox row to the topic that one of its columns names."""
+
+    id_column = Setting("table.field.event.id", str, "id", doc="The column for the header id.")
+    key_column = Setting("table.field.event.key", str, None, doc="The column for the key; by default aggregateid.")
+    old_key_column = Setting("table.field.event.payload.id", str, "aggregateid", doc="Its former setting.")
+    payload_column = Setting("table.field.event.payload", str, "payload", doc="The column for the value.")
+    time_column = Setting("table.field.event.timestamp", str, None, doc="The column for the timestamp.")
+    version_column = Setting("table.field.event.schema.version", str, None, doc="The column for the schema's version.")
+    type_column = Setting("table.field.event.type", str, "type", doc="No effect, as in Debezium.")
+    placements = Setting(
+        "table.fields.additional.placement",
+        list[str],
+        [],
+        doc="More columns, as COLUMN:PLACE or COLUMN:PLACE:NAME. The places are header, envelope and partition.",
+    )
+    missing = Setting(
+        "table.field.additional.missing", str, None, allowed=["error", "ignore"], doc="What if one does not exist."
+    )
+    old_missing = Setting("table.fields.additional.error.on.missing", bool, True, doc="Its former setting.")
+    expands = Setting("table.expand.json.payload", bool, False, doc="Whether a JSON payload becomes a struct.")
+    nulls = Setting(
+        "table.json.payload.null.behavior",
+        str,
+        "ignore",
+        allowed=["ignore", "optional_bytes"],
+        doc="Whether its null fields are left out.",
+    )
+    empty_arrays = Setting(
+        "table.json.payload.empty.array.behavior",
+        str,
+        "ignore",
+        allowed=["ignore", "optional_string"],
+        doc="Whether its empty arrays are left out.",
+    )
+    on_update = Setting(
+        "table.op.invalid.behavior", str, None, allowed=_BEHAVIORS, doc="Whether an update is logged or fails."
+    )
+    old_on_update = Setting("debezium.op.invalid.behavior", str, "warn", allowed=_BEHAVIORS, doc="Its former setting.")
+    route_by = Setting("route.by.field", str, "aggregatetype", doc="The column that decides the topic.")
+    regex = Setting("route.topic.regex", str, "(?<routedByValue>.*)", doc="A regular expression for its value.")
+    replacement = Setting("route.topic.replacement", str, "outbox.event.${routedByValue}", doc="The topic.")
+    tombstones = Setting(
+        "route.tombstone.on.empty.payload", bool, False, doc="Whether an empty payload becomes a tombstone."
+    )
+
+    def prepare(self) -> None:
+        self._topics = Rewriter(("route.topic.regex", self.regex), ("route.topic.replacement", self.replacement))
+        self._placements = list(map(_placement, self.placements))
+        self._has_envelope = any(each.place == "envelope" for each in self._placements)
+        self._ignores_missing = self.missing == "ignore" or (self.missing is None and not self.old_missing)
+        self._expander = PayloadExpander(self.nulls != "ignore", self.empty_arrays != "ignore")
+        self._read = StructReader(replaces_nulls=True).read
+        self._schemas = SchemaFitter()
+        self._warned: set[str] = set()
+
+    def apply(self, record: Record) -> Record | None:
+        envelope = envelope_of(record)
+        if envelope is None:
+            return None if record.value is None else record
+        if envelope["op"] == "u":
+            behavior = self.on_update or self.old_on_update
+            if behavior == "fatal":
+                raise TransformFailed("an outbox row was updated, and table.op.invalid.behavior=fatal")
+            level = logging.ERROR if behavior == "error" else logging.WARNING
+            self._note("skipped_updates", level, f"an update of an outbox row in {record.topic} is skipped")
+        if envelope["op"] in ("u", "d"):
+            return None
+        schema = record.value_schema and field_schema(record.value_schema, "after")
+        row = _Row(self._read(envelope["after"], schema), schema)
+        route = row.typed(self.route_by, str)
+        if route is None:
+            raise TransformFailed(f"the column {self.route_by} is null")
+        placements = [each for each in self._placements if not self._ignores_missing or row.has(each.column)]
+        headers = [("id", self.id_column), *((each.name, each.column) for each in placements if each.place == "header")]
+        record.headers = [*record.headers, *((name, header_value(*row.get(column))) for name, column in headers)]
+        partitions = [row.typed(each.column, int) for each in placements if each.place == "partition"]
+        if record.offset is None:
+            record.partition = partitions[-1] if partitions else None
+        record.key, record.key_schema = row.get(self.key_column or self.old_key_column)
+        record.value, record.value_schema = self._value(row, route, placements)
+        record.timestamp = self._timestamp(row, envelope.get("ts_ms"))
+        topic = self._topics.rewrite(route)
+        record.topic = route if topic is None else topic
+        return record
+
+    def _value(self, row: _Row, route: str, placements: list[_Placement]) -> tuple[Any, Schema | None]:
+        payload, schema = row.get(self.payload_column)
+        more = {each.name: row.get(each.column) for each in placements if each.place == "envelope"}
+        if self.tombstones and (payload is None or (isinstance(payload, str) and not payload.strip())):
+            return None, None
+        if self.expands and isinstance(payload, str):
+            try:
+                payload, inferred = self._expander.expand(payload, self.payload_column)
+                schema = schema and self._schemas.shared(inferred)
+            except (ValueError, RecursionError) as error:
+                self._note("unexpanded_payloads", logging.WARNING, f"an outbox payload stays text: {error}")
+        if not self._has_envelope:
+            return payload, schema
+        value = {"payload": payload, **{name: each for name, (each, _) in more.items()}}
+        if schema is None or row.schema is None:
+            return value, None
+        namespace, dot, last = (row.schema.name or "").rpartition(".")
+        name = f"{namespace}{dot}{route}.{last}" if last else route
+        version = None if self.version_column is None else row.typed(self.version_column, int)
+        fields = [("payload", schema), *((name, each) for name, (_, each) in more.items() if each is not None)]
+        return value, self._schemas.shared(struct_like(Schema("struct", name=name, version=version), fields))
+
+    def _timestamp(self, row: _Row, processed_ms: int | None) -> int | None:
+        value, schema = (None, None) if self.time_column is None else row.get(self.time_column)
+        if value is None:
+            return processed_ms
+        if isinstance(value, datetime):
+            return millis_of(value)
+        if schema is None or schema.name not in _PER_MILLISECOND:
+            raise TransformFailed(f"no schema says that {self.time_column} is a timestamp without a time zone")
+        return truncated_division(value, _PER_MILLISECOND[schema.name])
+
+    def _note(self, counter: str, level: int, what: str) -> None:
+        self.counts[counter] += 1
+        if counter not in self._warned:
+            self._warned.add(counter)
+            logger.log(level, "%s; the counter %s shows further ones", what, counter)
+
+
+def _placement(entry: str) -> _Placement:
+    parts = [part.strip() for part in entry.split(":")]
+    if len(parts) not in (2, 3) or parts[1].lower() not in ("header", "envelope", "partition"):
+        why = f"{entry} is not COLUMN:PLACE or COLUMN:PLACE:NAME with header, envelope or partition"
+        raise BadSettings({"table.fields.additional.placement": why})
+    return _Placement(parts[0], parts[1].lower(), parts[2] if len(parts) == 3 else parts[0])

@@ -1,0 +1,86 @@
+"""Java's regular expressions and replacement strings, on Python's `re`."""
+
+from __future__ import annotations
+
+import re
+import warnings
+
+from moldau.connect.settings import BadSettings
+
+_CLASSES = {
+    "Lower": "a-z", "Upper": "A-Z", "Alpha": "a-zA-Z", "Digit": "0-9", "Alnum": "a-zA-Z0-9", "XDigit": "0-9a-fA-F",
+    "Punct": r"!-/:-@\[-`{-~", "Graph": "!-~", "Print": " -~", "Blank": r" \t", "Space": r"\s", "ASCII": r"\0-\x7f",
+}
+_ANCHORS = {r"\z": r"\Z", r"\Z": r"(?=\n?\Z)"}
+_TOKEN = re.compile(r"\\Q.*?(?:\\E|\Z)|\\p\{\w+\}|\\k<\w+>|\\.|\(\?<(?=[a-zA-Z])|\[\^?\]?|&&|.", re.DOTALL)
+_REFERENCE = re.compile(r"\\(?P<escaped>.)|\$\{(?P<name>\w+)\}|\$(?P<number>[0-9]+)|(?P<text>[^\\$]+)|.", re.DOTALL)
+_CACHE_SIZE = 10_000
+
+
+def compile_pattern(setting: str, pattern: str) -> re.Pattern[str]:
+    """Raises BadSettings for `setting`, also for Java syntax that Python would read differently."""
+    try:
+        with warnings.catch_warnings(action="ignore", category=FutureWarning):
+            return re.compile(_translated(pattern), re.ASCII)
+    except (re.error, OverflowError, ValueError) as error:
+        raise BadSettings({setting: f"invalid regular expression: {getattr(error, 'msg', error)}"}) from None
+
+
+def _translated(pattern: str) -> str:
+    parts, in_class = [], False
+    for token in _TOKEN.findall(pattern):
+        part = token
+        if token.startswith(r"\Q"):
+            part = re.escape(token[2:].removesuffix(r"\E"))
+        elif token.startswith(r"\p{"):
+            if token[3:-1] not in _CLASSES:
+                raise re.error(f"{token} is not supported")
+            part = _CLASSES[token[3:-1]] if in_class else f"[{_CLASSES[token[3:-1]]}]"
+        elif in_class:
+            if token == "&&" or token.startswith("["):
+                raise re.error("nested character classes are not supported")
+            in_class = token != "]"
+        elif token.startswith("["):
+            in_class = True
+        elif token.startswith(r"\k<"):
+            part = f"(?P={token[3:-1]})"
+        else:
+            part = "(?P<" if token == "(?<" else _ANCHORS.get(token, token)
+        parts.append(part)
+    return "".join(parts)
+
+
+class Rewriter:
+    """Rewrites the names that a pattern matches completely. The replacement refers to groups as `$1` and `${name}`."""
+
+    def __init__(self, pattern: tuple[str, str], replacement: tuple[str, str]) -> None:
+        """Each argument is a setting's name and its value. Raises BadSettings."""
+        self._pattern = compile_pattern(*pattern)
+        try:
+            self._template = "".join(map(self._translated, _REFERENCE.finditer(replacement[1])))
+        except ValueError as error:
+            raise BadSettings({replacement[0]: str(error)}) from None
+        self._known: dict[str, str | None] = {}
+
+    def rewrite(self, name: str) -> str | None:
+        """None if the pattern does not match."""
+        if name not in self._known:
+            if len(self._known) >= _CACHE_SIZE:
+                self._known.clear()
+            # Java replaces the first match, which may be shorter than the complete one.
+            matches = self._pattern.fullmatch(name)
+            self._known[name] = self._pattern.sub(self._template, name, count=1) if matches else None
+        return self._known[name]
+
+    def _translated(self, token: re.Match[str]) -> str:
+        if text := token["escaped"] or token["text"]:
+            return text.replace("\\", r"\\")
+        if token["name"] in self._pattern.groupindex:
+            return rf"\g<{token['name']}>"
+        digits = token["number"] or ""
+        for end in range(len(digits), 0, -1):  # with one group, $12 is $1 and a 2
+            if int(digits[:end]) <= self._pattern.groups:
+                return rf"\g<{int(digits[:end])}>{digits[end:]}"
+        if token["name"] or digits:
+            raise ValueError(f"the regular expression has no group {token[0]}")
+        raise ValueError(r"write a group as $1 or ${name}, and the characters $ and \ as \$ and \\")

@@ -1,0 +1,125 @@
+"""Cast. As in Java, a number that does not fit its new type wraps around or is clamped, without an error."""
+
+from __future__ import annotations
+
+import re
+from datetime import date, datetime, time
+from decimal import Decimal
+from typing import Any
+
+import msgspec
+from msgspec import structs
+
+from moldau.connect.records import Schema, SchemaType
+from moldau.connect.settings import BadSettings, Setting
+from moldau.connect.transforms.base import TransformFailed
+from moldau.connect.transforms.data import DataTransform, ReadsStructs, fields_of, require_items, struct_like
+from moldau.connect.transforms.java.date_format import DAY_MS
+from moldau.connect.transforms.java.values import (
+    clamped,
+    exact_float32,
+    float32,
+    millis_of,
+    scalar_text,
+    wrapped,
+)
+from moldau.connect.transforms.schemas import INTEGER_BITS, SchemaCache
+
+_TARGETS: dict[str, SchemaType] = {
+    "int8": "int8", "int16": "int16", "int32": "int32", "int64": "int64",
+    "float32": "float", "float64": "double", "boolean": "boolean", "string": "string",
+}
+_INTEGER = re.compile(r"[+-]?\d{1,100}")
+_FLOAT = re.compile(r"([+-]?(?:NaN|Infinity))|([+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]+)?)[fFdD]?")
+_CONTROLS = "".join(map(chr, range(33)))
+
+
+class Cast(ReadsStructs, DataTransform):
+    """Changes the type of fields, or of the whole key or value."""
+
+    spec = Setting("spec", list[str], doc=f"FIELD:TYPE pairs, or one type for the whole: {', '.join(_TARGETS)}.")
+    skips_null = True
+
+    def prepare(self) -> None:
+        require_items(self.settings, "spec")
+        self._whole: SchemaType | None = None
+        self._casts: dict[str, SchemaType] = {}
+        for entry in self.spec:
+            *field, name = (part.strip() for part in entry.split(":"))
+            if len(field) > 1 or name.lower() not in _TARGETS:
+                raise BadSettings({"spec": f"{entry} is not FIELD:TYPE with one of {', '.join(_TARGETS)}"})
+            if field:
+                self._casts[field[0]] = _TARGETS[name.lower()]
+            elif len(self.spec) > 1:
+                raise BadSettings({"spec": f"{entry} casts the whole key or value, so it must be the only entry"})
+            else:
+                self._whole = _TARGETS[name.lower()]
+        self._schemas = SchemaCache(self._derive)
+
+    def without_schema(self, data: Any) -> Any:
+        if self._whole is not None:
+            return _cast(data, None, self._whole, "it")
+        fields = fields_of(data).copy()
+        for name, target in self._casts.items():
+            fields[name] = _cast(fields.get(name), None, target, name)
+        return fields
+
+    def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]:
+        if self._whole is not None:
+            return _cast(data, schema, self._whole, "it"), self._schemas.get(schema)
+        fields = self.read_struct(data, schema)
+        for name, target in self._casts.items():
+            if name in schema.fields:
+                fields[name] = _cast(fields.get(name), schema.fields[name], target, name)
+        return fields, self._schemas.get(schema)
+
+    def _derive(self, schema: Schema) -> Schema:
+        if self._whole is not None:
+            default = _cast(schema.default, schema, self._whole, "its default")
+            return structs.replace(schema, type=self._whole, default=default, scale=0, micros=False)
+        fields = dict(schema.fields)
+        for name in self._casts.keys() & fields.keys():
+            target, field = self._casts[name], fields[name]
+            default = _cast(field.default, field, target, f"the default of {name}")
+            fields[name] = Schema(target, field.optional, default=default)
+        return struct_like(schema, fields.items(), optional=schema.optional)
+
+
+def _cast(value: Any, schema: Schema | None, target: SchemaType, what: str) -> Any:
+    if value is None:
+        return None
+    if type(value) is msgspec.Raw:
+        value = msgspec.json.decode(value)
+    if not isinstance(value, dict | list | tuple):
+        if target == "string":
+            return scalar_text(value)
+        if isinstance(value, str):
+            return _parsed(value, target, what)
+        if isinstance(value, date | time):
+            value = millis_of(value) // (1 if isinstance(value, datetime | time) else DAY_MS)
+        elif isinstance(value, float) and schema is not None and schema.type == "float":
+            value = exact_float32(value)
+        if isinstance(value, int | float | Decimal):
+            return _converted(value, target)
+    raise TransformFailed(f"{what} is a {type(value).__name__}, which cannot be cast to {target}")
+
+
+def _converted(number: float | Decimal, target: SchemaType) -> Any:
+    if target in ("float", "double"):
+        return float32(float(number)) if target == "float" else float(number)
+    bits = INTEGER_BITS.get(target, 64)
+    if isinstance(number, Decimal) and not number.is_finite():
+        number = float(number)
+    whole = wrapped(clamped(number, max(bits, 32)) if isinstance(number, float) else int(number), bits)
+    return whole != 0 if target == "boolean" else whole
+
+
+def _parsed(text: str, target: SchemaType, what: str) -> Any:
+    if target == "boolean":
+        return text.lower() == "true"
+    if bits := INTEGER_BITS.get(target):
+        if _INTEGER.fullmatch(text) and wrapped(number := int(text), bits) == number:
+            return number
+    elif found := _FLOAT.fullmatch(text.strip(_CONTROLS)):
+        return _converted(float(found[1] or found[2]), target)
+    raise TransformFailed(f"{what} is text that is not a number of type {target}")

@@ -1,0 +1,103 @@
+"""Transforms of headers. Values are written as Kafka Connect's SimpleHeaderConverter writes them."""
+
+from __future__ import annotations
+
+import math
+import re
+from contextlib import suppress
+from decimal import Decimal
+from typing import Any
+
+from moldau.connect.records import Schema
+from moldau.connect.settings import BadSettings, Setting
+from moldau.connect.transforms.base import Record, Transform
+from moldau.connect.transforms.data import ReadsStructs, field_schema, require_items, struct_like
+from moldau.connect.transforms.java import values
+from moldau.connect.transforms.schemas import SchemaCache
+
+_DELIMITER = re.compile(r'[",:\[\]{}]')
+_TIME_FORMATS = {10: values.ISO_DATE, 13: values.ISO_TIME, 24: values.ISO_TIMESTAMP}  # by the length of their text
+
+
+class InsertHeader(Transform):
+    """Adds a header with a fixed value."""
+
+    name = Setting("header", str, doc="The header's name.")
+    literal = Setting("value.literal", str, doc="Its value.")
+
+    def prepare(self) -> None:
+        self._header = (self.name, values.header_value(_literal(self.literal)))
+
+    def apply(self, record: Record) -> Record:
+        record.headers = [*record.headers, self._header]
+        return record
+
+
+class DropHeaders(Transform):
+    """Removes headers."""
+
+    names = Setting("headers", list[str], doc="The headers to remove.")
+
+    def prepare(self) -> None:
+        require_items(self.settings, "headers")
+        self._names = frozenset(self.names)
+
+    def apply(self, record: Record) -> Record:
+        if record.headers:
+            record.headers = [each for each in record.headers if each[0] not in self._names]
+        return record
+
+
+class HeaderFrom(ReadsStructs):
+    """Copies or moves fields into headers."""
+
+    fields = Setting("fields", list[str], doc="The fields.")
+    headers = Setting("headers", list[str], doc="The header for each of them.")
+    operation = Setting("operation", str, allowed=["move", "copy"], doc="Whether the fields are removed.")
+
+    def prepare(self) -> None:
+        require_items(self.settings, "fields", "headers")
+        if len(self.fields) != len(self.headers):
+            raise BadSettings({"headers": "must have one name for each of fields"})
+        self._pairs = list(zip(self.fields, self.headers, strict=True))
+        self._moves = self.operation == "move"
+        self._schemas = SchemaCache(self._derive)
+
+    def apply(self, record: Record) -> Record:
+        data, schema = (record.key, record.key_schema) if self.on_key else (record.value, record.value_schema)
+        fields = self.read_struct(data, schema)
+        added = [
+            (header, values.header_value(fields.get(name), schema and field_schema(schema, name)))
+            for name, header in self._pairs
+        ]
+        record.headers = [*record.headers, *added]
+        if self._moves:
+            for name, _ in self._pairs:
+                fields.pop(name, None)
+            if self.on_key:
+                record.key, record.key_schema = fields, schema and self._schemas.get(schema)
+            else:
+                record.value, record.value_schema = fields, schema and self._schemas.get(schema)
+        return record
+
+    def _derive(self, schema: Schema) -> Schema:
+        return struct_like(schema, [(name, each) for name, each in schema.fields.items() if name not in self.fields])
+
+
+def _literal(text: str) -> Any:
+    """Kafka Connect reads a literal as a time or a number if it begins like one, and then writes that."""
+    if text == "null":
+        return None
+    first = _DELIMITER.split(text, 1)[0].strip()
+    for candidate in (text, first):
+        if candidate[:1].isdigit() and len(candidate) in _TIME_FORMATS:
+            with suppress(ValueError):
+                return values.time_text(_TIME_FORMATS[len(candidate)].parse(candidate))
+    if first.startswith(".") or not values.DECIMAL.fullmatch(first):
+        return text
+    number = Decimal(first)
+    if number == int(number) and values.wrapped(int(number), 64) == number:
+        return int(number)
+    if number.as_tuple().exponent == 0:
+        return number
+    return next(filter(math.isfinite, (values.float32(float(number)), float(number))), number)

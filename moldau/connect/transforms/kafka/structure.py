@@ -1,0 +1,196 @@
+"""Transforms that change how fields are nested, and the schema's name."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Any
+
+from msgspec import structs
+
+from moldau.connect.converters.inference import infer_schema
+from moldau.connect.records import Schema
+from moldau.connect.settings import BadSettings, Setting
+from moldau.connect.transforms.base import Record, TransformFailed
+from moldau.connect.transforms.data import (
+    DataTransform,
+    ReadsStructs,
+    field_schema,
+    fields_of,
+    require_items,
+    struct_like,
+)
+from moldau.connect.transforms.java.values import or_default
+from moldau.connect.transforms.schemas import SchemaCache, SchemaFitter
+
+# A backtick ends a name only before a dot or the end of the path, and unless a backslash is before it.
+_STEP = re.compile(r"(?:`(?P<quoted>.*?)(?<!\\)`|(?!`)(?P<plain>[^.]*))(?P<dot>\.|\Z)", re.DOTALL)
+
+
+def field_path(text: str) -> list[str]:
+    """The names in a path of field.syntax.version=V2. Raises ValueError."""
+    steps, at = [], 0
+    while found := _STEP.match(text, at):
+        steps.append(found["plain"] if found["quoted"] is None else found["quoted"].replace("\\`.", "`."))
+        if not found["dot"]:
+            return steps
+        at = found.end()
+    raise ValueError(f"the backtick at position {at} is not closed")
+
+
+class ExtractField(ReadsStructs, DataTransform):
+    """Replaces the key or value by one of its fields."""
+
+    field = Setting("field", str, doc="The field to extract.")
+    syntax = Setting(
+        "field.syntax.version",
+        str,
+        "V1",
+        allowed=["V1", "V2"],
+        doc="V2: dots separate nested fields, and backticks enclose a name with dots.",
+    )
+
+    def prepare(self) -> None:
+        try:
+            self._path = field_path(self.field) if self.syntax == "V2" else [self.field]
+        except ValueError as error:
+            raise BadSettings({"field": str(error)}) from None
+
+    def without_schema(self, data: Any) -> Any:
+        for name in self._path:
+            if data is None:
+                break
+            data = fields_of(data).get(name)
+        return data
+
+    def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]:
+        for depth, name in enumerate(self._path, 1):
+            parent, schema = schema, field_schema(schema, name)
+            if data is not None:
+                data = fields_of(data, parent).get(name)
+                if data is None and (depth < len(self._path) or self.replaces_nulls):
+                    data = schema.default
+        return data, schema
+
+
+class HoistField(DataTransform):
+    """Wraps the key or value in a struct with one field."""
+
+    field = Setting("field", str, doc="The name of the field.")
+
+    def prepare(self) -> None:
+        self._name = self.field
+        self._schemas = SchemaCache(lambda schema: Schema("struct", fields={self._name: schema}))
+
+    def without_schema(self, data: Any) -> Any:
+        return {self._name: data}
+
+    def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]:
+        if data is None and not schema.optional:
+            raise TransformFailed("it is null, although its schema is not optional")
+        return {self._name: data}, self._schemas.get(schema)
+
+
+class Flatten(DataTransform):
+    """Replaces nested structs by their fields. Arrays stay as they are."""
+
+    delimiter = Setting("delimiter", str, ".", doc="What joins the names of nested fields.")
+    skips_null = True
+
+    def prepare(self) -> None:
+        self._delimiter = self.delimiter
+        self._schemas = SchemaCache(self._derive)
+
+    def without_schema(self, data: Any) -> Any:
+        fields = fields_of(data)
+        return self._flatten(fields, "", {}) if dict in map(type, fields.values()) else fields
+
+    def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]:
+        fields, flat = fields_of(data, schema), self._schemas.get(schema)
+        return self._flatten_struct(fields, schema, "", dict.fromkeys(flat.fields)), flat
+
+    def _flatten(self, fields: dict[str, Any], parent: str, flat: dict[str, Any]) -> dict[str, Any]:
+        prefix = parent and parent + self._delimiter
+        for name, value in fields.items():
+            if type(value) is dict:
+                self._flatten(value, prefix + name, flat)
+            else:
+                flat[prefix + name] = value
+        return flat
+
+    def _flatten_struct(self, fields: dict[str, Any], of: Schema, parent: str, flat: dict[str, Any]) -> dict[str, Any]:
+        prefix = parent and parent + self._delimiter
+        for name, schema in of.fields.items():
+            value = fields.get(name)
+            if schema.type != "struct":
+                flat[prefix + name] = schema.default if value is None else value
+            elif value is not None:
+                self._flatten_struct(fields_of(value), schema, prefix + name, flat)
+        return flat
+
+    def _derive(self, schema: Schema) -> Schema:
+        return struct_like(schema, self._leaves(schema, ""))
+
+    def _leaves(self, struct: Schema, parent: str) -> Iterator[tuple[str, Schema]]:
+        """A field is optional if any struct around it is, and inherits its default from the nearest that has one."""
+        prefix = parent and parent + self._delimiter
+        for name, own in struct.fields.items():
+            default = own.default if own.default is not None else (struct.default or {}).get(name)
+            schema = structs.replace(own, optional=own.optional or struct.optional, default=default)
+            if schema.type == "map":
+                raise TransformFailed(f"{prefix}{name} is a map, which cannot be flattened")
+            yield from self._leaves(schema, prefix + name) if schema.type == "struct" else [(prefix + name, schema)]
+
+
+class SetSchemaMetadata(ReadsStructs):
+    """Sets the name or version of the schema."""
+
+    name = Setting("schema.name", str, None, doc="The schema's name.")
+    version = Setting("schema.version", int, None, least=-(2**31), most=2**31 - 1, doc="The schema's version.")
+
+    def prepare(self) -> None:
+        changes = {"name": self.name, "version": self.version}
+        changes = {attribute: value for attribute, value in changes.items() if value is not None}
+        if not changes:
+            raise BadSettings({"schema.name": "set it, schema.version or both"})
+        self._schemas = SchemaCache(lambda schema: structs.replace(schema, **changes))
+        self._inferred = SchemaFitter()
+
+    def apply(self, record: Record) -> Record:
+        data, schema = (record.key, record.key_schema) if self.on_key else (record.value, record.value_schema)
+        if schema is None:
+            if data is None:
+                return record
+            # Kafka Connect's sources and its StringConverter give a schema where ours leave it to be inferred.
+            if record.offset is not None and not isinstance(data, str | bytes):
+                raise TransformFailed("the record has no schema; use a converter that reads one")
+            schema = self._inferred.shared(infer_schema(data))
+        elif data is not None and schema.type == "struct":
+            data = self.read_struct(data, schema)
+        if self.on_key:
+            record.key, record.key_schema = data, self._schemas.get(schema)
+        else:
+            record.value, record.value_schema = data, self._schemas.get(schema)
+        return record
+
+
+class ValueToKey(ReadsStructs):
+    """Replaces the key by fields of the value."""
+
+    fields = Setting("fields", list[str], doc="The fields of the new key.")
+
+    def prepare(self) -> None:
+        require_items(self.settings, "fields")
+        self._names = self.fields
+        self._schemas = SchemaCache(
+            lambda schema: Schema("struct", fields={name: field_schema(schema, name) for name in self._names})
+        )
+
+    def apply(self, record: Record) -> Record:
+        schema = record.value_schema
+        fields = fields_of(record.value, schema)
+        record.key = key = {name: fields.get(name) for name in self._names}
+        record.key_schema = schema and self._schemas.get(schema)
+        if schema is not None and None in key.values() and self.replaces_nulls:
+            record.key = {name: or_default(value, schema.fields[name]) for name, value in key.items()}
+        return record

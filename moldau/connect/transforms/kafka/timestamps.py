@@ -1,0 +1,102 @@
+"""TimestampConverter. Like Java's, it works in milliseconds and drops what is finer."""
+
+from __future__ import annotations
+
+from datetime import date, time
+from typing import Any
+
+from moldau.connect.records import Schema, SchemaType
+from moldau.connect.settings import BadSettings, Setting
+from moldau.connect.transforms.base import TransformFailed
+from moldau.connect.transforms.data import DataTransform, ReadsStructs, fields_of, parsed, struct_like
+from moldau.connect.transforms.java.date_format import DAY_MS, DateFormat
+from moldau.connect.transforms.java.values import clamped, datetime_of, millis_of, truncated_division
+from moldau.connect.transforms.schemas import SchemaCache
+
+_TARGETS: dict[str, SchemaType] = {
+    "string": "string",
+    "unix": "int64",
+    "Date": "date",
+    "Time": "time",
+    "Timestamp": "timestamp",
+}
+_PER_SECOND = {"seconds": 1, "milliseconds": 10**3, "microseconds": 10**6, "nanoseconds": 10**9}
+
+
+class TimestampConverter(ReadsStructs, DataTransform):
+    """Converts a time between text, a number since 1970, and the types date, time and timestamp."""
+
+    field = Setting("field", str, "", doc="The field with the time; by default the whole key or value.")
+    target = Setting("target.type", str, allowed=list(_TARGETS), doc="The type to convert to.")
+    pattern = Setting("format", str, "", doc="The pattern of SimpleDateFormat for text that is read or written.")
+    precision = Setting("unix.precision", str, "milliseconds", allowed=list(_PER_SECOND), doc="The unit of numbers.")
+
+    def prepare(self) -> None:
+        if self.target == "string" and not self.pattern:
+            raise BadSettings({"format": "target.type=string needs it"})
+        try:
+            self._format = DateFormat(self.pattern)
+        except ValueError as error:
+            raise BadSettings({"format": str(error)}) from None
+        self._name, self._target, self._per_second = self.field, _TARGETS[self.target], _PER_SECOND[self.precision]
+        self._schemas = SchemaCache(self._derive)
+
+    def without_schema(self, data: Any) -> Any:
+        if data is None or not self._name:
+            return self._converted(parsed(data))
+        fields = fields_of(data)
+        return fields | {self._name: self._converted(fields.get(self._name))}
+
+    def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]:
+        if not self._name:
+            self._check(schema)
+            data = self._converted(parsed(data))
+        elif data is not None or schema.type != "struct":
+            data = self.read_struct(data, schema)
+            if self._name in schema.fields:
+                self._check(schema.fields[self._name])
+                data[self._name] = self._converted(data.get(self._name))
+        return data, self._schemas.get(schema)
+
+    def _derive(self, schema: Schema) -> Schema:
+        if not self._name:
+            return Schema(self._target, schema.optional)
+        fields = dict(schema.fields)
+        if self._name in fields:
+            fields[self._name] = Schema(self._target, fields[self._name].optional)
+        return struct_like(schema, fields.items(), optional=schema.optional)
+
+    def _check(self, schema: Schema) -> None:
+        if schema.type not in _TARGETS.values():
+            raise TransformFailed(f"{self._name or 'it'} is of type {schema.type}, not a time, a string or an int64")
+
+    def _converted(self, value: Any) -> Any:
+        if value is None:
+            return None
+        millis = self._millis(value)
+        match self._target:
+            case "string":
+                return self._format.format(millis)
+            case "int64":
+                return clamped(truncated_division(millis * self._per_second, 1000), 64)
+            case "date":
+                return datetime_of(millis).date()
+            case "time":
+                return datetime_of(millis % DAY_MS).time()
+            case _:
+                return datetime_of(millis)
+
+    def _millis(self, value: Any) -> int:
+        if type(value) is int:
+            return clamped(truncated_division(value * 1000, self._per_second), 64)
+        if isinstance(value, date | time):
+            return millis_of(value)
+        what = self._name or "it"
+        if not isinstance(value, str):
+            raise TransformFailed(f"{what} is a {type(value).__name__}, not a time, text or an integer")
+        if not self.pattern:
+            raise TransformFailed(f"{what} is text, so the setting format is needed")
+        try:
+            return self._format.parse(value)
+        except ValueError as error:
+            raise TransformFailed(f"{what} does not match {self.pattern}: {error}") from None
