@@ -12,7 +12,7 @@ import logging
 import math
 import time
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from itertools import repeat
 from operator import length_hint
@@ -34,6 +34,7 @@ from moldau.connect.runtime.registry_outage import RegistryOutage
 from moldau.connect.runtime.source_conversion import SourceConversion
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, TaskFenced, TaskState, WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
+from moldau.connect.runtime.topic_creation import TopicCreation
 from moldau.serialization.errors import RegistryUnavailable
 from moldau.worker.failures import caused_by, reported_error
 from moldau.worker.tracing import HEADER, Tracer
@@ -77,6 +78,7 @@ class SourceTask:
         self._tracer = tracer
         self._outage = RegistryOutage(task, worker)
         self._conversion = SourceConversion(config, task)
+        self._new_topics = TopicCreation(self._settings.topic_creation, connection)
         self._longest_s = longest_s
         # Data that cannot be compressed grows a little.
         self._batch_bytes = None if batch_bytes is None else max(1, batch_bytes - batch_bytes // 100 - _HEADER_BYTES)
@@ -215,6 +217,7 @@ class SourceTask:
         records = self._await_converted(source, batch.records)
         if records is None:
             return  # its offset is not stored, so the next start reads it again
+        self._new_topics.ensure(_topics(records))
         self._begin()
         if self._tracer is None:
             self._produce(records)
@@ -385,6 +388,10 @@ class SourceTask:
         if self._settings.log_errors:
             shown = f": {value!r}" if self._settings.log_records else ""
             logger.error("%s: %s%s", self._config.name, what, shown)
+
+
+def _topics(records: Sequence[SourceRecord]) -> Iterable[str]:
+    return (each.topic for each in (records[:1] if isinstance(records, SameKeyRecords) else records))
 
 
 def _origin(partition: Partition, position: Position | None) -> str:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
+from functools import cached_property
 from typing import NamedTuple
 
 from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
 from moldau.connect.settings import BadSettings, under
 from moldau.core.base.errors import ErrorCode
 
@@ -38,10 +40,14 @@ def check(settings: Mapping[str, str]) -> None:
 class TopicCreation:
     """Creates each topic before the first record for it. Existing topics are not changed."""
 
-    def __init__(self, settings: Mapping[str, str], cluster: Admin) -> None:
+    def __init__(self, settings: Mapping[str, str], connection: Connection) -> None:
         self._groups = _groups(settings)
-        self._cluster = cluster
+        self._connection = connection
         self._known: set[str] = set()
+
+    @cached_property
+    def _cluster(self) -> Admin:
+        return Admin(self._connection)
 
     def ensure(self, topics: Iterable[str]) -> None:
         """Raises KafkaException."""

@@ -24,7 +24,7 @@ GROUPS = {
 def test_the_first_matching_group_decides_and_existing_topics_stay(rig):
     cluster = Admin(rig.connection)
     names = ["audit.logins", "audit.wide", "my.audit.x", "lines"]
-    TopicCreation(GROUPS, cluster).ensure(names)
+    TopicCreation(GROUPS, rig.connection).ensure(names)
     assert {each.name: len(each.partitions) for each in cluster.new_topics(names)} == dict(
         zip(names, [2, 3, 2, 1], strict=True)
     )
@@ -41,3 +41,11 @@ def test_invalid_settings_are_named(name, value):
     with pytest.raises(BadSettings) as raised:
         check({**GROUPS, name: value})
     assert list(raised.value.problems) == [f"topic.creation.{name}"]
+
+
+def test_a_source_creates_its_topic_before_it_writes(rig):
+    rig.grow(5)
+    task = rig.once(rig.source(topic="made", **{"topic.creation.default.partitions": "4"}))
+    assert task.records == 5
+    (made,) = Admin(rig.connection).topics(["made"])
+    assert len(made.partitions) == 4
