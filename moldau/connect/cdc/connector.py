@@ -153,7 +153,7 @@ class CaptureSource(SourceConnector):
     conversion_failure_mode = Setting(
         "event.converting.failure.handling.mode",
         str,
-        "fail",
+        "warn",
         allowed=["fail", "warn", "skip"],
         doc="Whether a value that its field cannot hold stops the connector, or becomes null and is counted.",
     )

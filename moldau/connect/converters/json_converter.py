@@ -62,6 +62,15 @@ class JsonConverter(Converter):
             return payload
         return b'{"schema":%b,"payload":%b}' % (self._schema_of(value, schema), payload)
 
+    def payload(self, value: Any, schema: Schema) -> bytes:
+        """The JSON of a value, or of one of its fields, for a source that assembles records by itself."""
+        fill = self._filler(schema)
+        return to_json(value if fill is None else fill(value), self._numeric, schema, self._with_schemas)
+
+    def frame(self, schema: Schema) -> tuple[bytes, bytes]:
+        """What `encode` writes before and after the payload."""
+        return (b'{"schema":%b,"payload":' % self._schema_of(None, schema), b"}") if self._with_schemas else (b"", b"")
+
     def encode_all(self, values: Sequence[Any]) -> Sequence[bytes | None]:
         if isinstance(values, Texts) and not self._with_schemas:
             return list(map(msgspec.json.encode, values))

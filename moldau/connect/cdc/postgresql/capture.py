@@ -1,0 +1,291 @@
+"""One run of the connector: decides at each poll between the snapshot, the stream and an incremental chunk."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+
+import psycopg
+
+from moldau.connect.cdc.heartbeats import Heartbeats
+from moldau.connect.cdc.names import TableId
+from moldau.connect.cdc.postgresql.catalog import read_table
+from moldau.connect.cdc.postgresql.changes import ChangeDecoder
+from moldau.connect.cdc.postgresql.connections import Connection, Connections
+from moldau.connect.cdc.postgresql.pgoutput import parse_lsn
+from moldau.connect.cdc.postgresql.position import PendingTable, StreamPlace, from_position, to_position
+from moldau.connect.cdc.postgresql.publication import Publication
+from moldau.connect.cdc.postgresql.replication import ReplicationStream
+from moldau.connect.cdc.postgresql.settings import PostgresSettings
+from moldau.connect.cdc.postgresql.slot import LOG_END, SlotMonitor, changes_lost, create_slot, find_slot, why_lost
+from moldau.connect.cdc.postgresql.snapshot import Snapshot, SnapshotOutdated
+from moldau.connect.cdc.postgresql.tables import TableContext
+from moldau.connect.cdc.signals import Signal, SignalTopic
+from moldau.connect.records import Position, SourceBatch, SourceRecord
+
+logger = logging.getLogger("moldau.connect")
+
+_QUIET_COMMIT_S = 1.0  # how often the offset follows the log while there are no records
+_CHUNK_WAIT_S = 0.01
+
+
+class Capture:
+    """Call `close` even if `start` fails."""
+
+    def __init__(self, settings: PostgresSettings) -> None:
+        self._settings = settings
+        self._lists = settings.lists_checksum
+        self._streams = settings.snapshot_mode != "initial_only"
+        self.connections = Connections(settings)
+        self._heartbeats = Heartbeats(settings)
+        self._stream: ReplicationStream | None = None
+        self._monitor: SlotMonitor | None = None
+        self._signal_topic: SignalTopic | None = None
+        self._captured: list[TableId] = []
+        self._confirmed = 0
+        self._writers_before: int | None = None  # chunks wait for the transactions before this id
+        self._returned: Position | None = None
+        self._has_ended = False  # with `once`: everything that was in the log at the start is returned
+        self._quiet_commit_due_s = self._refresh_due_s = 0.0
+
+    def start(self, position: Position | None) -> None:
+        settings = self._settings
+        if settings.plugin != "pgoutput":
+            logger.warning("%s uses pgoutput instead of %s; the records are the same", settings.name, settings.plugin)
+        self._connection = self.connections.open()
+        self._context = TableContext(self._connection, settings)
+        self._publication = Publication(self._connection, settings)
+        self._signal_topic = SignalTopic(settings, position)
+        place, self._pending = from_position(position)
+        if self._streams and place is not None and not self._can_resume(place):
+            place, self._pending = None, []
+        has_new_lists = place is None or (position or {}).get("moldau_lists") != self._lists
+        if self._streams:
+            self._captured = self._publication.prepare(strict=has_new_lists)
+            self._monitor = SlotMonitor(self.connections, settings, self._keep_alive)
+        else:
+            self._captured = self._publication.readable_tables()
+        if not self._captured:
+            logger.warning("%s captures no table; check table.include.list and the publication", settings.name)
+        self._pending[:] = [each for each in self._pending if each.table in self._captured]
+        if place is None:
+            self._start_anew()
+        else:
+            self._resume(place, position, has_new_lists)
+        self._refresh_due_s = time.monotonic() + settings.refresh_ms / 1000
+        self._end = self._decoder.chunks.log_end() if settings.once and self._streams else 0
+
+    def _can_resume(self, place: StreamPlace) -> bool:
+        """Raises ConfigError if changes were lost, unless a new snapshot is the configured response."""
+        settings = self._settings
+        slot = find_slot(self._connection, settings)
+        lost = why_lost(slot, max(place.lsn, 0 if place.is_ours else place.change_lsn), is_ours=place.is_ours)
+        if lost is not None:
+            why = f"replication slot {settings.slot} {lost}"
+        elif not self._publication.exists():
+            why = f"publication {settings.publication} does not exist, and a new one would not apply to earlier changes"
+        else:
+            return True
+        if settings.snapshot_mode not in ("when_needed", "always"):
+            raise changes_lost(settings, why, slot)
+        logger.warning("%s takes a new snapshot, because %s", settings.name, why)
+        settings.counts["lost_slots"] += 1
+        if slot is not None and slot.is_invalidated:
+            self._connection.execute("SELECT pg_drop_replication_slot(%s)", [settings.slot])
+        return False
+
+    def _start_anew(self) -> None:
+        settings = self._settings
+        slot = find_slot(self._connection, settings) if self._streams else None
+        if slot is not None and slot.is_invalidated:
+            raise changes_lost(settings, f"replication slot {settings.slot} was invalidated by the server", slot)
+        reads_rows = settings.snapshot_mode not in ("no_data", "never")
+        self._pending += [PendingTable(each) for each in self._captured if reads_rows and settings.snapshots(each)]
+        if slot is not None and not reads_rows:
+            reader, lsn = None, slot.confirmed
+        else:
+            reader, lsn = self._consistent_reader(creates_slot=slot is None)
+        self._decoder = ChangeDecoder(self._context, StreamPlace(lsn, time_us=time.time_ns() // 1000), None)
+        self._decoder.incremental.newly_captured(self._captured)
+        if reader is not None and self._pending:
+            self._decoder.snapshot = Snapshot(self._context, reader, lsn, self._pending)
+        elif reader is not None:
+            reader.close()
+
+    def _resume(self, place: StreamPlace, position: Position | None, has_new_lists: bool) -> None:
+        self._decoder = ChangeDecoder(self._context, place, position)
+        self._returned = position
+        self._confirmed = place.lsn
+        if self._settings.snapshot_mode == "always" and not self._pending:
+            self._pending += [PendingTable(each, False) for each in self._captured if self._settings.snapshots(each)]
+            self._decoder.incremental.newly_captured(self._captured)
+        self._note_tables(has_new_lists)
+        if self._decoder.incremental.is_running:
+            self._await_writers()
+
+    def _consistent_reader(self, *, creates_slot: bool = False) -> tuple[Connection, int]:
+        if self._streams:
+            return create_slot(self.connections, self._settings, temporary=not creates_slot)
+        reader = self.connections.open()
+        reader.execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
+        return reader, parse_lsn(reader.execute(f"SELECT ({LOG_END})::text").fetchall()[0][0])
+
+    def _note_tables(self, has_new_lists: bool) -> None:
+        """Queue snapshots of the tables that were not captured before."""
+        settings, incremental = self._settings, self._decoder.incremental
+        added = incremental.newly_captured(self._captured)
+        # In a publication of all tables, the stream has every row of a table that was just created.
+        if settings.snapshot_mode in ("no_data", "never") or (self._publication.has_all_tables and not has_new_lists):
+            return
+        for table in filter(settings.snapshots, added):
+            stored = read_table(self._connection, table, settings.publication)
+            if self._streams and stored and stored.facts.row_key and settings.snapshot_select(table) is None:
+                incremental.add(table)
+                self._await_writers()
+            else:
+                self._pending.append(PendingTable(table))
+
+    def _await_writers(self) -> None:
+        """What a running transaction wrote before its table was published is never streamed, so a chunk must see it."""
+        if not self._publication.has_all_tables:
+            query = "SELECT CASE WHEN pg_is_in_recovery() THEN NULL ELSE txid_current() END"
+            [(self._writers_before,)] = self._connection.execute(query).fetchall()
+
+    def poll(self, wait_s: float) -> SourceBatch | None:
+        settings, deadline = self._settings, time.monotonic() + wait_s
+        if self._has_ended:
+            return None
+        while True:
+            records = self._step(max(0.0, deadline - time.monotonic()))
+            now = time.monotonic()
+            self._has_ended = settings.once and self._is_at_end()
+            must_return = bool(records) or self._has_ended or (settings.once and now >= deadline)
+            if must_return or now >= self._quiet_commit_due_s:
+                position = self._position()
+                if must_return or position != self._returned:
+                    self._returned, self._quiet_commit_due_s = position, now + _QUIET_COMMIT_S
+                    return SourceBatch(records, settings.partition, position)
+            if now >= deadline:
+                return None
+
+    def _is_at_end(self) -> bool:
+        decoder = self._decoder
+        return not self._pending and not decoder.incremental.is_running and decoder.place.lsn >= self._end
+
+    def _position(self) -> Position:
+        assert self._signal_topic is not None
+        own = to_position(self._decoder.place, self._pending, self._lists)
+        return {**own, **self._decoder.incremental.position, **self._signal_topic.position}
+
+    def _step(self, wait_s: float) -> Sequence[SourceRecord]:
+        decoder = self._decoder
+        if self._pending and decoder.snapshot is None:
+            decoder.incremental.discard_chunk()
+            decoder.snapshot = Snapshot(self._context, *self._consistent_reader(), self._pending)
+        snapshot = decoder.snapshot
+        if snapshot is not None and (decoder.place.lsn >= snapshot.lsn or not self._streams):
+            return self._read_snapshot(snapshot)
+        if not self._streams:
+            time.sleep(0 if self._settings.once else wait_s)
+            return []
+        stream = self._stream or self._open_stream()
+        if decoder.incremental.is_running:
+            wait_s = min(wait_s, _CHUNK_WAIT_S if decoder.incremental.watched or self._writers_before else 0)
+        records = decoder.decode(stream.receive(self._settings.batch_size, wait_s))
+        if decoder.wants_status:
+            decoder.wants_status = False
+            stream.send_status()
+        if snapshot is None:
+            records += self._housekeeping()
+        else:
+            self._apply(decoder.signals)
+        return records
+
+    def _read_snapshot(self, snapshot: Snapshot) -> Sequence[SourceRecord]:
+        if self._stream is not None:  # it may have sent changes after the snapshot's LSN, which were not decoded
+            stream, self._stream = self._stream, None
+            stream.close()
+        try:
+            records = snapshot.read()
+            if self._pending:
+                return records or []
+            logger.info("%s has finished its snapshot", self._settings.name)
+        except SnapshotOutdated:
+            records = []
+        self._settings.gauges["snapshot_tables"] = len(self._pending)
+        self._quiet_commit_due_s = 0.0
+        self._decoder.snapshot = None
+        snapshot.close()
+        return records or []
+
+    def _open_stream(self) -> ReplicationStream:
+        self._decoder.rewind()
+        stream = ReplicationStream(self.connections.open(replication=True), self._settings, self._decoder.place.lsn)
+        self._stream, stream.confirmed = stream, self._confirmed
+        # Only now can nobody else move the slot.
+        place, slot = self._decoder.place, find_slot(self._connection, self._settings)
+        if place.is_ours and (lost := why_lost(slot, place.lsn, is_ours=True)):
+            raise changes_lost(self._settings, f"replication slot {self._settings.slot} {lost}", slot)
+        stream.send_status(wants_reply=True)
+        return stream
+
+    def _housekeeping(self) -> list[SourceRecord]:
+        """Signals, new tables, heartbeats, and the incremental snapshot."""
+        assert self._signal_topic is not None
+        decoder, settings = self._decoder, self._settings
+        decoder.signals += self._signal_topic.poll()
+        records = []
+        if decoder.signals or time.monotonic() >= self._refresh_due_s:
+            self._refresh_due_s = time.monotonic() + settings.refresh_ms / 1000
+            with suppress(psycopg.errors.LockNotAvailable):  # the next refresh tries again
+                self._captured = self._publication.prepare(strict=False)
+                self._note_tables(has_new_lists=False)
+            self._apply(decoder.signals)
+        if heartbeat := self._heartbeats.due():
+            if settings.heartbeat_query:
+                self._connection.execute(settings.heartbeat_query.encode())
+            records += self._context.finished([heartbeat])
+        if self._writers_before is not None:
+            query = "SELECT txid_snapshot_xmin(txid_current_snapshot()) > %s"
+            if not self._connection.execute(query, [self._writers_before]).fetchall()[0][0]:
+                return records
+            self._writers_before = None
+        if not self._pending:
+            try:
+                chunk = decoder.incremental.step(decoder.place.lsn)
+            except psycopg.errors.LockNotAvailable:
+                return records
+            if chunk is not None:
+                records += decoder.chunks.records(list(chunk[1]))
+        return records
+
+    def _apply(self, signals: list[Signal]) -> None:
+        for signal in signals:
+            if signal.type == "execute-snapshot" and signal.blocking:
+                waiting = {each.table for each in self._pending}
+                tables = [each for each in self._captured if signal.names(each) and each not in waiting]
+                self._pending += [PendingTable(each, False, signal.condition(each)) for each in tables]
+            else:
+                self._decoder.incremental.signal(signal, self._captured)
+        signals.clear()
+
+    def committed(self, position: Position | None) -> None:
+        lsn = (position or {}).get("lsn_commit")
+        if isinstance(lsn, int) and lsn > self._confirmed:
+            self._confirmed = lsn
+            if self._stream is not None:
+                self._stream.confirmed = lsn
+                self._stream.send_status()
+
+    def _keep_alive(self) -> None:
+        if (stream := self._stream) is not None:
+            stream.send_status(wants_reply=True)
+
+    def close(self) -> None:
+        if self._monitor is not None:
+            self._monitor.stop()
+        if self._signal_topic is not None:
+            self._signal_topic.close()
+        self.connections.close()

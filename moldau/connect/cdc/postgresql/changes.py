@@ -1,0 +1,389 @@
+"""Turns the messages of the replication stream into records, and keeps the stream's place."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections import deque
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from moldau.connect.cdc import schemas
+from moldau.connect.cdc.incremental import IncrementalSnapshot
+from moldau.connect.cdc.names import TableId
+from moldau.connect.cdc.postgresql import pgoutput
+from moldau.connect.cdc.postgresql.catalog import read_facts
+from moldau.connect.cdc.postgresql.chunks import WATERMARK, PostgresChunks
+from moldau.connect.cdc.postgresql.connections import RawRow
+from moldau.connect.cdc.postgresql.json_encoder import DECLINED, ending
+from moldau.connect.cdc.postgresql.messages import MessageEvents
+from moldau.connect.cdc.postgresql.pgoutput import (
+    BEGIN,
+    COMMIT,
+    DATA,
+    DELETE,
+    INSERT,
+    KIND_AT,
+    TUPLE_KIND_AT,
+    UNCHANGED,
+    UPDATE,
+    read_change,
+)
+from moldau.connect.cdc.postgresql.position import StreamPlace
+from moldau.connect.cdc.postgresql.snapshot import Snapshot
+from moldau.connect.cdc.postgresql.source_info import SOURCE, Provenance, source_info
+from moldau.connect.cdc.postgresql.tables import CapturedTable, TableContext
+from moldau.connect.cdc.signals import Signal, parse_signal
+from moldau.connect.records import Position, Schema, SourceRecord
+from moldau.core.base.errors import ConfigError
+
+logger = logging.getLogger("moldau.connect")
+
+_RECENT_TRANSACTIONS = 2048  # more than can wait for their commits to become visible
+_OPS = {INSERT: "c", UPDATE: "u", DELETE: "d"}
+
+
+class ChangeDecoder:
+    """`place` is always the place after the records that were returned."""
+
+    def __init__(self, context: TableContext, place: StreamPlace, position: Position | None) -> None:
+        self._context = context
+        self._settings = settings = context.settings
+        self._skipped = frozenset(settings.skipped_operations)
+        self._skips_unchanged, self._tombstones = settings.skips_unchanged, settings.tombstones
+        self._streamed: deque[int] = deque(maxlen=_RECENT_TRANSACTIONS)
+        self.chunks = PostgresChunks(context, self._streamed)
+        self.incremental = IncrementalSnapshot(settings, self.chunks, position)
+        self._messages = MessageEvents(settings)
+        self.place = place
+        self.snapshot: Snapshot | None = None  # the stream stops at its LSN
+        self.signals: list[Signal] = []  # for the caller to take
+        self.wants_status = False
+        self._tables: dict[int, CapturedTable | None] = {}
+        self._signal_table: CapturedTable | None = None
+        self._previous_commit: int | None = None
+        self._origin: tuple[str, int] | None = None
+        self._source_parts = (b"", b"", b"")
+        self._endings: dict[int, bytes] = {}
+        self._resumed: StreamPlace | None = None  # while changes come that are in the topics already
+        self._live = StreamPlace(0)
+        # Debezium's offset does not say where its transaction commits, but it is before this.
+        self._takeover_end = 0 if place.is_ours else self.chunks.log_end()
+        self.rewind()
+
+    def rewind(self) -> None:
+        """The stream starts at `place.lsn`, so it sends the open transaction from its beginning."""
+        place = self.place
+        self._resumed = place if place.commit or not place.is_ours else None
+        self._live = StreamPlace(place.lsn, xid=place.xid, time_us=place.time_us)
+        self._repeated_at_lsn = 0
+        if self._resumed is None:
+            self.place = self._live
+
+    def decode(self, messages: Sequence[bytes]) -> list[SourceRecord]:
+        records = self._context.new_batch()
+        append, join, live = records.append, b"".join, self._live
+        if self._context.converters:
+            self._endings = {kind: ending(op.encode()) for kind, op in _OPS.items()}
+        created = self._endings.get(INSERT, b"")
+        tables, direct = self._tables, self._is_direct()
+        for data in messages:
+            if data[0] != DATA:
+                self._keepalive(data)
+                continue
+            kind = data[KIND_AT]
+            if kind == INSERT and direct:
+                # The same as `_change`, without its calls: most of a bulk load's time is spent here.
+                lsn, oid = read_change(data)
+                table = tables[oid]
+                if table is not None and (encoder := table.encoder) and table.id != self.incremental.watched:
+                    row = table.read_tuple(data, TUPLE_KIND_AT)[0]
+                    first, second, third = self._source_parts
+                    number = b"%d" % lsn
+                    try:
+                        value = join((
+                            encoder.head_without_before, encoder.new(row),
+                            first, number, second, encoder.names, third, number, created, encoder.end,
+                        ))  # fmt: skip
+                        append(SourceRecord(table.events.topic, value, encoder.key(row), None, table.events.headers))
+                    except DECLINED:
+                        pass
+                    else:
+                        live.changes += 1
+                        live.change_lsn = lsn
+                        continue
+            if kind in _OPS:
+                records += self._change(kind, data)
+                if self._resumed is None and direct:
+                    continue
+            elif kind == BEGIN:
+                if self.snapshot is not None and pgoutput.read_begin(data)[1] >= self.snapshot.lsn:
+                    self._advance(self.snapshot.lsn)
+                    break
+                records += self._begin(data)
+            elif kind == COMMIT:
+                records += self._commit(data)
+                if direct:
+                    continue
+            else:
+                records += self._other(kind, data)
+            direct = self._is_direct()
+        return records
+
+    def _is_direct(self) -> bool:
+        return self._resumed is None and self.snapshot is None and self._origin is None and "c" not in self._skipped
+
+    def _keepalive(self, data: bytes) -> None:
+        lsn, wants_reply = pgoutput.read_keepalive(data)
+        self.wants_status |= wants_reply
+        if not self._live.commit:
+            self._advance(lsn)
+
+    def _advance(self, lsn: int) -> None:
+        """Every commit before `lsn` has been decoded."""
+        if self.snapshot is not None:
+            lsn = min(lsn, self.snapshot.lsn)
+        self._live.lsn = max(self._live.lsn, lsn)
+        resumed = self._resumed
+        if resumed is not None and (lsn > resumed.commit if resumed.is_ours else lsn >= self._takeover_end):
+            self._end_replay()
+
+    def _end_replay(self) -> None:
+        self._resumed, self.place = None, self._live
+
+    def _is_repeated(self, lsn: int) -> bool:
+        """Count a change. Returns whether it is in the topics already."""
+        live, resumed = self._live, self._resumed
+        live.changes += 1
+        live.change_lsn = lsn
+        if resumed is None:
+            return False
+        if resumed.is_ours:
+            is_repeated = live.changes <= resumed.changes
+        else:  # the rows of one COPY share an LSN
+            self._repeated_at_lsn += lsn == resumed.change_lsn
+            is_repeated = lsn <= resumed.change_lsn and self._repeated_at_lsn <= resumed.changes
+        if not is_repeated:
+            self._end_replay()
+        return is_repeated
+
+    def _begin(self, data: bytes) -> list[SourceRecord]:
+        lsn, commit, time_us, xid = pgoutput.read_begin(data)
+        live, resumed, context = self._live, self._resumed, self._context
+        live.commit, live.changes, live.change_lsn = commit, 0, lsn
+        live.xid, live.time_us = xid, time_us + pgoutput.EPOCH_US
+        self._streamed.append(xid)
+        self._origin = None
+        if resumed is not None:
+            is_repeated = commit == resumed.commit
+            if not resumed.is_ours:
+                is_repeated = xid == (resumed.xid or 0) & 0xFFFFFFFF or commit < resumed.change_lsn
+            if not is_repeated:
+                self._end_replay()
+        if context.converters:
+            self._source_parts = context.sources.parts(live.time_us, xid, self._previous_commit, b"false")
+        if context.transactions is None:
+            return []
+        record = context.transactions.begin(f"{xid}:{lsn}", live.time_us // 1000)
+        return [] if self._resumed else [record]
+
+    def _commit(self, data: bytes) -> list[SourceRecord]:
+        live, transactions = self._live, self._context.transactions
+        (end,) = pgoutput.read_commit(data)
+        live.commit = live.changes = 0
+        live.lsn = self._previous_commit = end
+        resumed = self._resumed
+        if resumed is not None and (resumed.is_ours or end > resumed.change_lsn):
+            self._end_replay()
+        if transactions is None or self._resumed:
+            return []
+        transactions.id = f"{live.xid}:{end}"
+        return [transactions.end(live.time_us // 1000)]
+
+    def _other(self, kind: int, data: bytes) -> list[SourceRecord]:
+        if kind == pgoutput.RELATION:
+            self._relation(pgoutput.read_relation(data))
+        elif kind == pgoutput.ORIGIN:
+            self._origin = pgoutput.read_origin(data)
+        elif kind == pgoutput.TRUNCATE:
+            return self._context.finished(self._truncate(*pgoutput.read_truncate(data)))
+        elif kind == pgoutput.MESSAGE:
+            return self._context.finished(self._message(pgoutput.read_message(data)))
+        return []
+
+    def _relation(self, relation: pgoutput.Relation) -> None:
+        settings, table = self._settings, None
+        is_signal_table, is_captured = settings.is_signal_table(relation.table), settings.captures(relation.table)
+        if is_signal_table or is_captured:
+            table = CapturedTable(self._context, relation, read_facts(self._context.connection, relation.oid))
+        if is_signal_table and table is not None:
+            self._signal_table = table
+            table.encoder = None  # so that its inserts go through `_change`
+        self._tables[relation.oid] = table
+        chunk_table = self.chunks.table
+        if relation.table == self.incremental.watched and table and chunk_table and table.names != chunk_table.names:
+            self.incremental.discard_chunk()
+
+    def _source(self, table: TableId, lsn: int) -> dict[str, object]:
+        live = self._live
+        provenance = Provenance(live.time_us, live.xid, self._previous_commit, "false", self._origin)
+        return source_info(self._settings, table, provenance, lsn)
+
+    def _change(self, kind: int, data: bytes) -> list[SourceRecord]:
+        lsn, oid = read_change(data)
+        table, is_repeated = self._tables[oid], self._is_repeated(lsn)
+        # Transaction metadata counts the repeated changes too.
+        if table is None or (is_repeated and self._context.transactions is None):
+            return []
+        tuple_kind = data[TUPLE_KIND_AT]
+        row, end = table.read_tuple(data, TUPLE_KIND_AT)
+        old: RawRow | None = None
+        new: RawRow | None = row
+        is_partial = tuple_kind == pgoutput.OLD_KEY
+        if tuple_kind != pgoutput.NEW_ROW:
+            old, new = row, table.read_tuple(data, end)[0] if kind == UPDATE else None
+        if table is self._signal_table:
+            if kind == INSERT and not is_repeated:
+                self._signal(row)
+            if not self._settings.captures(table.id):
+                return []
+        if new is not None:
+            _complete(table, old, new, is_partial)
+        elif not table.has_logged_key and "d" not in self._skipped:
+            return self._skip_keyless_delete(table)
+        if self.snapshot is not None:
+            was_unread = self.snapshot.will_read(table, old or row)
+            is_unread = was_unread if old is None or new is None else self.snapshot.will_read(table, new)
+            if was_unread and is_unread:
+                return []
+            if was_unread and new is not None:
+                kind, old = INSERT, None
+                table.fetch_unchanged(new, moves=True)
+            elif is_unread:
+                kind, new = DELETE, None
+        if table.id == self.incremental.watched:
+            self._overtake_chunk(table, old, new)
+        records = self._encoded(table, kind, old, new, lsn)
+        if records is None:
+            records = self._context.finished(self._plain(table, kind, old, new, lsn))
+        return [] if is_repeated else records
+
+    def _encoded(
+        self, table: CapturedTable, kind: int, old: RawRow | None, new: RawRow | None, lsn: int
+    ) -> list[SourceRecord] | None:
+        """The fast path. None if it does not apply."""
+        encoder = table.encoder
+        if encoder is None or self._origin or _OPS[kind] in self._skipped or (new is not None and UNCHANGED in new):
+            return None
+        if old is not None and new is not None and (self._skips_unchanged or _moves(table, old, new)):
+            return None
+        first, second, third = self._source_parts
+        number = b"%d" % lsn
+        try:
+            key = encoder.key(new or old or [])
+            value = b"".join((
+                encoder.head, b"null" if old is None else encoder.old(old),
+                b',"after":', b"null" if new is None else encoder.new(new),
+                first, number, second, encoder.names, third, number, self._endings[kind], encoder.end,
+            ))  # fmt: skip
+        except DECLINED:
+            return None
+        topic, headers = table.events.topic, table.events.headers
+        record = SourceRecord(topic, value, key, None, headers)
+        if new is None and self._tombstones:
+            return [record, SourceRecord(topic, None, key, None, headers)]
+        return [record]
+
+    def _plain(
+        self, table: CapturedTable, kind: int, old: RawRow | None, new: RawRow | None, lsn: int
+    ) -> list[SourceRecord]:
+        source = self._source(table.id, lsn)
+        before = None if old is None else table.values(old, is_partial=True)
+        if new is None:
+            return table.events.delete(before or [], source)
+        after = table.values(new)
+        return table.events.create(after, source) if kind == INSERT else table.events.update(before, after, source)
+
+    def _skip_keyless_delete(self, table: CapturedTable) -> list[SourceRecord]:
+        problem = (
+            f"a delete in {table.id} lacks the columns of the record's key, because they are not in the table's replica "
+            "identity. For later deletes, set REPLICA IDENTITY FULL on the table"
+        )
+        if self._settings.failure_mode == "fail":
+            raise ConfigError(f"{problem}; event.processing.failure.handling.mode=warn skips this one")
+        self._settings.counts["skipped_changes"] += 1
+        if self._settings.failure_mode == "warn":
+            logger.warning("%s: %s", self._settings.name, problem)
+        return []
+
+    def _overtake_chunk(self, table: CapturedTable, old: RawRow | None, new: RawRow | None) -> None:
+        """Keep the waiting chunk from following this change with an older value."""
+        places, chunk_table = table.places(self.chunks.identity), self.chunks.table
+        if places is None or chunk_table is None or chunk_table.names != table.names:
+            self.incremental.discard_chunk()
+            return
+        identities = [tuple(row[at] for at in places) for row in (old, new) if row is not None]
+        if identities[0] != identities[-1]:
+            self.incremental.changed(identities[0])
+        merge: Callable[[RawRow], RawRow] | None = None
+        if new is not None and (UNCHANGED in new or self._skips_unchanged or self._skipped & {"c", "u"}):
+            merge = partial(_merged, new)  # the change alone does not give readers the whole row
+        self.incremental.changed(identities[-1], merge)
+
+    def _signal(self, row: RawRow) -> None:
+        kind, data = [*row, None, None, None][1:3]
+        # Debezium writes its watermarks into the signal table.
+        if isinstance(kind, bytes) and not kind.startswith(b"snapshot-window-"):
+            if signal := parse_signal(self._settings, kind.decode(), data):
+                self.signals.append(signal)
+
+    def _truncate(self, lsn: int, oids: Sequence[int]) -> list[SourceRecord]:
+        is_repeated, records = self._is_repeated(lsn), []
+        for table in filter(None, map(self._tables.get, oids)):
+            if table.id == self.incremental.watched:
+                self.incremental.discard_chunk()
+            if self._settings.captures(table.id) and not (self.snapshot and self.snapshot.will_read(table, None)):
+                records += table.events.truncate(self._source(table.id, lsn))
+                if "t" in self._skipped:
+                    self._settings.counts["skipped_truncates"] += 1
+                    self._context.warn_once(f"a truncate of {table.id} is skipped; skipped.operations=none includes it")
+        return [] if is_repeated else records
+
+    def _message(self, message: pgoutput.LogicalMessage) -> list[SourceRecord]:
+        settings, now_us = self._settings, time.time_ns() // 1000
+        if message.is_transactional:
+            if self._is_repeated(message.lsn):
+                return []
+            source = self._source(TableId("", ""), message.lsn)
+        else:
+            if self.snapshot is not None and message.lsn > self.snapshot.lsn:
+                self._advance(message.lsn)
+                return []
+            resumed = self._resumed
+            if resumed is not None and not resumed.is_ours and message.lsn <= resumed.change_lsn:
+                return []
+            self._advance(message.lsn)
+            self.place.lsn = max(self.place.lsn, self._live.lsn)
+            source = source_info(settings, TableId("", ""), Provenance(now_us, None, self._previous_commit), message.lsn)
+        if message.prefix == WATERMARK or not settings.messages.match(message.prefix):
+            return []
+        return [self._messages.record(message, source)]
+
+
+def _complete(table: CapturedTable, old: RawRow | None, new: RawRow, is_partial: bool) -> None:
+    """Fill in what each row of an update lacks and the other has."""
+    if old is not None and is_partial and not table.has_logged_key:
+        for at in table.key_places:
+            old[at] = new[at] if old[at] is None else old[at]
+    if UNCHANGED in new:
+        if old is not None:
+            new[:] = [was if now is UNCHANGED and was is not None else now for was, now in zip(old, new, strict=True)]
+        table.fetch_unchanged(new, moves=old is not None and _moves(table, old, new))
+
+
+def _moves(table: CapturedTable, old: RawRow, new: RawRow) -> bool:
+    return any(old[at] != new[at] for at in table.key_places)
+
+
+def _merged(change: RawRow, row: RawRow) -> RawRow:
+    return [was if now is UNCHANGED else now for was, now in zip(row, change, strict=True)]

@@ -1,0 +1,118 @@
+"""Reads the chunks of incremental snapshots."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
+
+import psycopg
+from psycopg import sql
+
+from moldau.connect.cdc.incremental import CannotScan, Chunk, Key, TableScan
+from moldau.connect.cdc.postgresql.catalog import StoredTable, read_table
+from moldau.connect.cdc.postgresql.connections import RawRow, raw_rows
+from moldau.connect.cdc.postgresql.pgoutput import parse_lsn
+from moldau.connect.cdc.postgresql.row_order import RowOrder, relation_sql, where
+from moldau.connect.cdc.postgresql.slot import LOG_END
+from moldau.connect.cdc.postgresql.source_info import Provenance
+from moldau.connect.cdc.postgresql.tables import CapturedTable, TableContext, identifiers
+from moldau.connect.records import SourceRecord
+
+WATERMARK = "moldau.watermark"  # the prefix of a logical message that only makes the server flush its log
+
+_CHUNK_BYTES = 16 << 20
+_IS_FLUSHED = (
+    "SELECT CASE WHEN pg_is_in_recovery() THEN true ELSE pg_current_wal_insert_lsn() = pg_current_wal_flush_lsn() END"
+)
+
+
+class PostgresChunks:
+    """`streamed` has the transaction ids that the stream delivered last."""
+
+    def __init__(self, context: TableContext, streamed: Collection[int]) -> None:
+        self._context = context
+        self._connection = context.connection
+        self._streamed = streamed
+        self._stored: StoredTable | None = None
+        self.table: CapturedTable | None = None  # of the last chunk
+        self.identity: list[str] = []  # the columns whose text identifies a row of that chunk
+        self._limit = 1  # rises to the chunk size while the rows are small
+
+    @contextmanager
+    def _scanning(self, scan: TableScan) -> Iterator[tuple[StoredTable, RowOrder]]:
+        try:
+            stored = read_table(self._connection, scan.table, self._context.settings.publication)
+            if stored is None:
+                raise CannotScan("it does not exist")
+            key = [scan.surrogate_key] if scan.surrogate_key else stored.facts.row_key
+            if not key or not {*key} <= {each.name for each in stored.relation.columns}:
+                raise CannotScan("it has no primary key; give a surrogate-key column, or use a blocking snapshot")
+            with self._connection.transaction():
+                self._connection.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ READ ONLY")
+                self._connection.execute("SET LOCAL lock_timeout = '2s'")
+                yield stored, RowOrder(stored, key, is_hashed=False)
+        except (psycopg.ProgrammingError, psycopg.DataError, psycopg.errors.ReadOnlySqlTransaction) as error:
+            raise CannotScan(" ".join(str(error).split())) from None
+
+    def last_key(self, scan: TableScan) -> Key | None:
+        with self._scanning(scan) as (stored, order):
+            descending = sql.SQL(", ").join(sql.SQL("{} DESC").format(sql.Identifier(each)) for each in order.columns)
+            query = sql.SQL("SELECT {} FROM {} {} ORDER BY {} LIMIT 1").format(
+                order.expression, relation_sql(stored), where(scan.condition), descending
+            )
+            rows = list(raw_rows(self._connection, query))
+            if rows and None in rows[0]:
+                raise CannotScan("its surrogate key has NULL values")
+            return order.place(rows[0], range(len(rows[0]))) if rows else None
+
+    def read_chunk(self, scan: TableScan, limit: int) -> Chunk | None:
+        limit = min(limit, self._limit)
+        with self._scanning(scan) as (stored, order):
+            # Before the transaction's snapshot is taken: a table that is rewritten after that looks empty.
+            self._connection.execute(sql.SQL("LOCK {} IN ACCESS SHARE MODE").format(relation_sql(stored)))
+            if self._hides_streamed():
+                return None
+            if self.table is None or stored != self._stored:
+                self._stored, self.table = stored, CapturedTable(self._context, stored.relation, stored.facts)
+            table = self.table
+            after = None if scan.after is None else order.compared(">", scan.after)
+            query = sql.SQL("SELECT {} FROM {} {} ORDER BY {} LIMIT {}").format(
+                identifiers(table.names),
+                relation_sql(stored),
+                where(stored.row_filter, scan.condition, after, order.compared("<=", scan.last or [])),
+                order.expression,
+                limit,
+            )
+            rows = list(raw_rows(self._connection, query))
+        size = sum(len(value) for row in rows for value in row if value)
+        self._limit = max(1, min(32 * limit, limit * _CHUNK_BYTES // (size + 1)))
+        self.identity = [table.names[at] for at in table.row_key] or order.columns
+        identity = table.places(self.identity) or []
+        by_identity = {tuple(row[at] for at in identity): row for row in rows}
+        if len(by_identity) < len(rows):
+            raise CannotScan("its surrogate key is not unique")
+        last = order.place(rows[-1], table.places(order.columns) or []) if len(rows) == limit else None
+        return Chunk(dict(by_identity.items()), last, self.log_end())
+
+    def _hides_streamed(self) -> bool:
+        """A commit is streamed a moment before it becomes visible; with synchronous standbys, a long moment."""
+        [(text,)] = self._connection.execute("SELECT txid_current_snapshot()::text").fetchall()
+        _, end, running = text.split(":")
+        hidden = {int(xid) & 0xFFFFFFFF for xid in running.split(",") if xid}
+        return any(xid in hidden or (xid - int(end)) & 0xFFFFFFFF < 1 << 31 for xid in self._streamed)
+
+    def log_end(self) -> int:
+        """An LSN after all visible commits. The stream reaches it without waiting for more writes."""
+        connection = self._connection
+        if not connection.execute(_IS_FLUSHED).fetchall()[0][0]:
+            with connection.transaction():
+                connection.execute("SET LOCAL synchronous_commit = local")
+                connection.execute("SELECT txid_current(), pg_logical_emit_message(false, %s, '')", [WATERMARK])
+        return parse_lsn(connection.execute(f"SELECT ({LOG_END})::text").fetchall()[0][0])
+
+    def records(self, rows: list[RawRow]) -> list[SourceRecord]:
+        if self.table is None or not rows:
+            return []
+        self._context.settings.counts["snapshot_rows"] += len(rows)
+        return self.table.read_records(rows, Provenance(time.time_ns() // 1000, None, snapshot="incremental"), None)

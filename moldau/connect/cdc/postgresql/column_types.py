@@ -1,0 +1,250 @@
+"""Debezium's type for each of PostgreSQL's, and the parser that gives its value from the column's text."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import uuid
+from collections.abc import Callable
+from decimal import MAX_PREC, ROUND_HALF_UP, Context, Decimal
+from typing import Any, NamedTuple
+
+import msgspec
+from msgspec import structs
+
+from moldau.connect.cdc import schemas
+from moldau.connect.cdc.postgresql import literals, temporal
+from moldau.connect.cdc.postgresql.catalog import Type
+from moldau.connect.cdc.postgresql.settings import PostgresSettings
+from moldau.connect.records import Schema
+
+Parser = Callable[[bytes], Any]  # raises ValueError or ArithmeticError for a value that the schema cannot hold
+
+_ROUNDING = Context(prec=MAX_PREC, rounding=ROUND_HALF_UP)
+_INT32_MAX, _INT64_MAX = 2**31 - 1, 2**63 - 1
+_INFINITE_TIMESTAMPS = {b"infinity": 9223372036825200000, b"-infinity": -9223372036832400000}
+_INFINITE_DATES = {b"infinity": -2147472692, b"-infinity": -2147472691}
+_SPECIAL_NUMBERS = {b"NaN": "NAN", b"Infinity": "POSITIVE_INFINITY", b"-Infinity": "NEGATIVE_INFINITY"}
+_FUNCTION_CALL = re.compile(r"\(*[\w.]+\(.*|CURRENT_(DATE|TIME).*|LOCALTIME.*", re.DOTALL)
+
+
+class ColumnType(NamedTuple):
+    """`form` names the texts that the JSON encoder translates without parsing them."""
+
+    schema: Schema
+    parse: Parser
+    form: str = ""
+    zero: bytes | None = None  # the text of the default that stands for a function call, such as nextval()
+    length: int | None = None
+    scale: int | None = None
+
+
+def _text(schema: Schema, zero: bytes | None = None) -> ColumnType:
+    return ColumnType(schema, bytes.decode, "text", zero)
+
+
+def _vector(name: str, element: Schema) -> ColumnType:
+    return ColumnType(structs.replace(schemas.semantic("array", f"data.{name}"), items=element), literals.vector)
+
+
+_BOOLEAN = ColumnType(schemas.BOOLEAN, lambda text: text in (b"t", b"true", b"1"), "boolean", b"f", 1, 0)
+_SPARSE_VECTOR = structs.replace(
+    schemas.semantic("struct", "data.SparseDoubleVector"),
+    doc="Sparse double vector",
+    fields={"dimensions": schemas.INT16, "vector": Schema("map", keys=schemas.INT16, items=schemas.DOUBLE)},
+)
+_FIXED = {
+    "bool": _BOOLEAN,
+    "int2": ColumnType(schemas.INT16, int, "integer", b"0", 5, 0),
+    "int4": ColumnType(schemas.INT32, int, "integer", b"0", 10, 0),
+    "int8": ColumnType(schemas.INT64, int, "integer", b"0", 19, 0),
+    "oid": ColumnType(schemas.INT64, int, "integer", b"0", 10, 0),
+    "float4": ColumnType(schemas.FLOAT, float, "", b"0", 8, 8),
+    "float8": ColumnType(schemas.DOUBLE, float, "", b"0", 17, 17),
+    **dict.fromkeys(("char", "name", "citext", "inet", "cidr", "macaddr", "macaddr8"), _text(schemas.STRING)),
+    **{f"{kind}range": _text(schemas.STRING) for kind in ("int4", "int8", "num", "ts", "tstz", "date")},
+    **dict.fromkeys(("json", "jsonb"), _text(schemas.JSON, b"{}")),
+    "xml": _text(schemas.XML),
+    "uuid": _text(schemas.UUID, b"00000000-0000-0000-0000-000000000000"),
+    "ltree": _text(schemas.semantic("string", "data.Ltree")),
+    "tsvector": _text(schemas.semantic("string", "data.Tsvector")),
+    "point": ColumnType(schemas.POINT, literals.point),
+    "geometry": ColumnType(schemas.GEOMETRY, literals.geometry),
+    "geography": ColumnType(schemas.GEOGRAPHY, literals.geometry),
+    "vector": _vector("DoubleVector", schemas.DOUBLE),
+    "halfvec": _vector("FloatVector", schemas.FLOAT),
+    "sparsevec": ColumnType(_SPARSE_VECTOR, literals.sparse_vector),
+    "timetz": ColumnType(schemas.ZONED_TIME, lambda text: temporal.iso_time(temporal.time_micros(text)), "", b"00:00:00"),
+}
+
+
+class ColumnTypes:
+    """The mapping under a connector's settings. `money_scale` is that of the server's currency."""
+
+    def __init__(self, settings: PostgresSettings, money_scale: int) -> None:
+        self._settings = settings
+        self._money_scale = money_scale
+
+    def of(self, kind: Type) -> ColumnType | None:
+        """None if columns of this type are left out."""
+        found = self._known(kind)
+        if found is None and self._settings.includes_unknown:
+            return ColumnType(*schemas.binary(self._settings.binary_mode))
+        return found
+
+    def _known(self, kind: Type) -> ColumnType | None:
+        if kind.labels is not None:
+            return _text(schemas.enum(kind.labels))
+        if kind.element is not None:
+            element = self._known(kind.element) if kind.name.startswith("_") else None
+            if element is None:
+                return None
+            schema = Schema("array", items=schemas.optional(element.schema))
+            return ColumnType(schema, lambda text: literals.array(text, element.parse))
+        return _FIXED.get(kind.name) or self._configurable(kind.name, kind.modifier)
+
+    def _configurable(self, name: str, modifier: int) -> ColumnType | None:
+        settings = self._settings
+        digits = 6 if modifier < 0 else modifier
+        match name:
+            case "text" | "varchar" | "bpchar":
+                return _text(schemas.STRING, b"")._replace(length=_INT32_MAX if modifier < 0 else modifier - 4, scale=0)
+            case "numeric" if modifier < 0:
+                return self._numeric(None, None)
+            case "numeric":
+                return self._numeric((modifier - 4) >> 16, (((modifier - 4) & 0x7FF) ^ 0x400) - 0x400)
+            case "money":
+                return self._money()
+            case "bit" | "varbit":
+                length = _INT32_MAX if modifier < 0 else modifier
+                return _BOOLEAN if length == 1 else ColumnType(schemas.bits(length), literals.bits, length=length)
+            case "bytea":
+                schema, convert = schemas.binary(settings.binary_mode)
+                return ColumnType(schema, lambda text: convert(bytes.fromhex(text[2:].decode())))
+            case "hstore" if settings.hstore_mode == "map":
+                return ColumnType(
+                    Schema("map", keys=schemas.STRING, items=schemas.optional(schemas.STRING)), literals.hstore
+                )
+            case "hstore":
+                return ColumnType(schemas.JSON, lambda text: msgspec.json.encode(literals.hstore(text)).decode())
+            case "interval" if settings.interval_mode == "string":
+                return ColumnType(schemas.INTERVAL, temporal.iso_interval, zero=b"PT0S")
+            case "interval":
+                return ColumnType(schemas.MICRO_DURATION, lambda text: _int64(temporal.interval_micros(text)), zero=b"PT0S")
+            case "date":
+                return _date(settings.time_mode)._replace(zero=b"1970-01-01", length=13, scale=0)
+            case "time":
+                return _time(settings.time_mode, digits)._replace(zero=b"00:00:00", length=15, scale=digits)
+            case "timestamp":
+                found = _timestamp(settings.time_mode, digits)
+                return found._replace(zero=b"1970-01-01 00:00:00", length=29, scale=digits)
+            case "timestamptz":
+                return ColumnType(schemas.ZONED_TIMESTAMP, _zoned, "zoned", b"1970-01-01 00:00:00+00", 35, digits)
+        return None
+
+    def _numeric(self, precision: int | None, scale: int | None) -> ColumnType:
+        mode = self._settings.decimal_mode
+        schema, convert = schemas.decimal(mode, precision, scale)
+        unit = None if scale is None else Decimal(1).scaleb(-scale)
+
+        def parse(text: bytes) -> Any:
+            if text in _SPECIAL_NUMBERS:
+                if mode == "precise":
+                    raise ValueError("a decimal must be finite; decimal.handling.mode=string or double keeps it")
+                return _SPECIAL_NUMBERS[text] if mode == "string" else float(text)
+            number = Decimal(text.decode())
+            return convert(number if unit is None else number.quantize(unit, context=_ROUNDING))
+
+        form = "decimal" if schema.type == "decimal" and scale is not None and scale >= 0 else ""
+        return ColumnType(schema, parse, form, b"0", precision or 0, scale)
+
+    def _money(self) -> ColumnType:
+        settings, stored_scale = self._settings, self._money_scale
+        schema, convert = schemas.decimal(settings.decimal_mode, None, settings.money_digits)
+        unit = Decimal(1).scaleb(-settings.money_digits)
+
+        def parse(text: bytes) -> Any:
+            units = int(re.sub(rb"[^0-9]", b"", text)) * (-1 if b"-" in text or b"(" in text else 1)
+            return convert(Decimal(units).scaleb(-stored_scale).quantize(unit, context=_ROUNDING))
+
+        return ColumnType(schema, parse)
+
+    def placeholder(self, schema: Schema) -> Any:
+        """What stands for an unchanged value that was not sent; None if the type has no such value."""
+        content = self._settings.placeholder_bytes
+        text = content.decode(errors="replace")
+        if schema.type in ("string", "bytes", "map"):
+            return {"string": text, "bytes": content, "map": {text: text}}[schema.type]
+        if schema.items is None:
+            return None
+        if schema.items.name == schemas.UUID.name:
+            return [str(uuid.UUID(bytes=hashlib.md5(content, usedforsecurity=False).digest(), version=3))]
+        if schema.items.type in ("int32", "int64") and schema.items.name is None:
+            return list(content)
+        return [self.placeholder(schema.items)] if schema.items.type in ("string", "bytes") else None
+
+
+def default_value(kind: ColumnType, expression: str | None) -> Any:
+    """The default in a column's schema. As in Debezium, a function call counts as the type's zero."""
+    if expression is None or kind.schema.type in ("array", "struct", "map"):
+        return None
+    text = literals.constant(expression)
+    if text is None and _FUNCTION_CALL.fullmatch(expression):
+        text = kind.zero
+    try:
+        return None if text is None else kind.parse(text)
+    except (ValueError, ArithmeticError):
+        return None
+
+
+def _int64(number: int) -> int:
+    if abs(number) > _INT64_MAX:
+        raise ValueError("it does not fit into 64 bits")
+    return number
+
+
+def _zoned(text: bytes) -> str:
+    if text in _INFINITE_TIMESTAMPS:
+        return text.decode()
+    return temporal.iso_timestamp(temporal.timestamp_micros(text), all_digits=True)
+
+
+def _date(mode: str) -> ColumnType:
+    if mode == "connect":
+        return ColumnType(Schema("date"), lambda text: temporal.as_date(temporal.days(text)))
+    if mode == "isostring":
+        return ColumnType(
+            schemas.ISO_DATE,
+            lambda text: text.decode() if text in _INFINITE_DATES else f"{temporal.iso_date(temporal.days(text))}Z",
+        )
+    return ColumnType(schemas.DATE, lambda text: _INFINITE_DATES.get(text) or temporal.days(text), "number")
+
+
+def _time(mode: str, digits: int) -> ColumnType:
+    micros = temporal.time_micros
+    if mode == "connect":
+        return ColumnType(Schema("time"), lambda text: temporal.as_time(micros(text) // 1000 * 1000))
+    if mode == "isostring":
+        return ColumnType(schemas.ISO_TIME, lambda text: temporal.iso_time(micros(text)))
+    if mode == "nanoseconds":
+        return ColumnType(schemas.NANO_TIME, lambda text: micros(text) * 1000, "number")
+    if mode == "adaptive" and digits <= 3:
+        return ColumnType(schemas.TIME, lambda text: micros(text) // 1000, "number")
+    return ColumnType(schemas.MICRO_TIME, micros, "number")
+
+
+def _timestamp(mode: str, digits: int) -> ColumnType:
+    micros, infinite = temporal.timestamp_micros, _INFINITE_TIMESTAMPS
+    if mode == "connect":  # Python's datetime cannot hold the infinities, so the value is the encoded number
+        return ColumnType(
+            Schema("timestamp"), lambda text: infinite.get(text) or temporal.as_datetime(micros(text) // 1000 * 1000)
+        )
+    if mode == "isostring":
+        return ColumnType(
+            schemas.ISO_TIMESTAMP, lambda text: text.decode() if text in infinite else temporal.iso_timestamp(micros(text))
+        )
+    if mode == "nanoseconds":
+        return ColumnType(schemas.NANO_TIMESTAMP, lambda text: infinite.get(text) or _int64(micros(text) * 1000), "number")
+    if mode.startswith("adaptive") and digits <= 3:
+        return ColumnType(schemas.TIMESTAMP, lambda text: infinite.get(text) or micros(text) // 1000, "number")
+    return ColumnType(schemas.MICRO_TIMESTAMP, lambda text: infinite.get(text) or _int64(micros(text)), "number")

@@ -1,0 +1,122 @@
+"""The connector's connections. In all of them, values have the text form that the parsers expect."""
+
+from __future__ import annotations
+
+import re
+import select
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any
+
+import psycopg
+from psycopg import sql
+
+from moldau.connect.cdc.postgresql.settings import PostgresSettings
+from moldau.core.base.errors import ConfigError
+
+Connection = psycopg.Connection[tuple[Any, ...]]
+RawRow = list[Any]  # for each column: its text as bytes, None for NULL, or pgoutput.UNCHANGED
+
+_SESSION = """
+SET DateStyle = ISO; SET IntervalStyle = iso_8601; SET TimeZone = UTC; SET bytea_output = hex;
+SET extra_float_digits = 3; SET standard_conforming_strings = on; SET row_security = off;
+SET statement_timeout = 0; SET idle_in_transaction_session_timeout = 0
+"""
+# Without its schema on the path, the keys of a type such as citext would be sorted one way and compared another.
+_FIND_OPERATORS = """
+SELECT set_config('search_path', concat_ws(',', nullif(current_setting('search_path'), ''),
+    (SELECT string_agg(DISTINCT extnamespace::regnamespace::text, ',') FROM pg_extension
+     WHERE extnamespace <> 'pg_catalog'::regnamespace)), false)
+"""
+_ESCAPE = re.compile(rb"\\(.)")
+_ESCAPED = {b"b": b"\b", b"f": b"\f", b"n": b"\n", b"r": b"\r", b"t": b"\t", b"v": b"\v"}
+
+
+class Connections:
+    """Opens connections, and cancels or closes all that are open."""
+
+    def __init__(self, settings: PostgresSettings) -> None:
+        self._settings = settings
+        self._open: list[Connection] = []
+
+    def open(self, *, replication: bool = False) -> Connection:
+        """A connection in autocommit mode. Raises ConfigError, ConnectionError."""
+        settings = self._settings
+        try:
+            connection = psycopg.connect(
+                autocommit=True,
+                prepare_threshold=None,
+                host=settings.hostname,
+                port=settings.port,
+                dbname=settings.database,
+                user=settings.user,
+                password=settings.password.value if settings.password else None,
+                sslmode=settings.ssl_mode,
+                sslrootcert=settings.ssl_root,
+                sslcert=settings.ssl_certificate,
+                sslkey=settings.ssl_key,
+                sslpassword=settings.ssl_password.value if settings.ssl_password else None,
+                replication="database" if replication else None,
+                application_name=f"moldau {settings.name}",
+                client_encoding="UTF8",
+                connect_timeout=10,
+                keepalives_idle=30,
+                keepalives_interval=10,
+                keepalives_count=3,
+                tcp_user_timeout=60_000,
+            )
+        except psycopg.OperationalError as error:
+            raise self._explained(" ".join(str(error).split())) from None
+        self._open = [*(each for each in self._open if not each.closed), connection]
+        if not replication:
+            for statement in re.findall(r"(?:[^;]|;;)+", settings.initial_statements or ""):
+                connection.execute(statement.replace(";;", ";").encode())
+            connection.execute(_FIND_OPERATORS)
+        connection.execute(_SESSION)
+        return connection
+
+    def _explained(self, why: str) -> Exception:
+        settings = self._settings
+        problem = f"cannot connect to PostgreSQL at {settings.hostname}:{settings.port}: {why}"
+        if found := re.search(r'no pg_hba.conf entry for (?:replication connection from )?host "([^"]+)"', why):
+            address = f"{found[1]}/{128 if ':' in found[1] else 32}"
+            line = f'host "{settings.database}" "{settings.user}" {address} scram-sha-256'
+            return ConfigError(f"{problem}. Add this line to pg_hba.conf:\n  {line}\nand run:\n  SELECT pg_reload_conf();")
+        if "max_wal_senders" in why:
+            return ConfigError(f"{problem}. Raise it with ALTER SYSTEM SET max_wal_senders = ...; and restart PostgreSQL")
+        return ConnectionError(problem)
+
+    def cancel(self) -> None:
+        """Cancel the running statements. May be called from another thread."""
+        for connection in self._open:
+            with suppress(psycopg.Error):
+                connection.cancel_safe(timeout=2)
+
+    def close(self) -> None:
+        for connection in self._open:
+            connection.close()
+
+
+def wait_readable(connection: Connection, wait_s: float) -> bool:
+    poller = select.poll()
+    poller.register(connection.pgconn.socket, select.POLLIN)
+    return bool(poller.poll(wait_s * 1000))
+
+
+def split_copy_line(line: bytes) -> RawRow:
+    """The values in a line of COPY's text format."""
+    values: RawRow = line[:-1].split(b"\t")
+    if b"\\" not in line:
+        return values
+    return [None if each == b"\\N" else _ESCAPE.sub(_unescaped, each) if b"\\" in each else each for each in values]
+
+
+def _unescaped(found: re.Match[bytes]) -> bytes:
+    return _ESCAPED.get(found[1], found[1])
+
+
+def raw_rows(connection: Connection, query: sql.Composable) -> Iterator[RawRow]:
+    """The rows of a query, in the text that pgoutput would send for them."""
+    with connection.cursor().copy(sql.SQL("COPY ({}\n) TO STDOUT").format(query)) as copy:
+        for line in copy:
+            yield split_copy_line(bytes(line))

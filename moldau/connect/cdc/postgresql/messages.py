@@ -1,0 +1,35 @@
+"""The records of logical messages, which applications write with pg_logical_emit_message()."""
+
+from __future__ import annotations
+
+import time
+
+from moldau.connect.cdc.events import Source
+from moldau.connect.cdc.postgresql.pgoutput import LogicalMessage
+from moldau.connect.cdc.postgresql.settings import PostgresSettings
+from moldau.connect.cdc.postgresql.source_info import SOURCE
+from moldau.connect.cdc.schemas import INT64, STRING, binary, optional
+from moldau.connect.records import Schema, SourceRecord
+
+
+def _struct(name: str, **fields: Schema) -> Schema:
+    return Schema("struct", name=f"io.debezium.connector.postgresql.{name}", version=1, fields=fields)
+
+
+_KEY = _struct("MessageKey", prefix=optional(STRING))
+
+
+class MessageEvents:
+    """Builds the records of the topic PREFIX.message."""
+
+    def __init__(self, settings: PostgresSettings) -> None:
+        content, self._convert = binary(settings.binary_mode)
+        message = _struct("Message", prefix=optional(STRING), content=optional(content))
+        self._schema = _struct("MessageValue", op=STRING, ts_ms=optional(INT64), source=SOURCE, message=message)
+        self._topic = settings.topic("message")
+        self._headers = settings.headers
+
+    def record(self, message: LogicalMessage, source: Source) -> SourceRecord:
+        content = {"prefix": message.prefix, "content": self._convert(message.content)}
+        value = {"op": "m", "ts_ms": time.time_ns() // 1_000_000, "source": source, "message": content}
+        return SourceRecord(self._topic, value, {"prefix": message.prefix}, None, self._headers, self._schema, _KEY)

@@ -1,0 +1,126 @@
+"""The messages of logical replication with pgoutput, protocol version 1. Pure.
+
+    keepalive  k  end of the decoded log (8)  time (8)  reply requested (1)
+    data       w  the change's LSN (8)  end of the log (8)  time (8)  message
+
+A message's first byte is its kind. A tuple is a column count (2), then per column `n` (NULL), `u` (an unchanged value
+that is stored out of line), or `t`, a length (4) and text.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+from functools import lru_cache
+from typing import Any, NamedTuple
+
+from moldau.connect.cdc.names import TableId
+
+DATA, KEEPALIVE = b"wk"
+BEGIN, COMMIT, ORIGIN, RELATION, INSERT, UPDATE, DELETE, TRUNCATE, MESSAGE = b"BCORIUDTM"
+NEW_ROW, OLD_KEY = b"NK"
+KIND_AT = 25
+TUPLE_KIND_AT = 30  # in an insert, update or delete
+
+EPOCH_US = 946_684_800_000_000  # PostgreSQL counts from the year 2000
+UNCHANGED: Any = object()
+
+read_keepalive = struct.Struct(">xQ8x?").unpack_from  # LSN, whether a reply is requested
+read_change = struct.Struct(">xQ17xI").unpack_from  # LSN, relation
+read_begin = struct.Struct(">xQ17xQqI").unpack_from  # LSN, the LSN of the commit, its time, xid
+read_commit = struct.Struct(">35xQ").unpack_from  # the LSN after the commit
+_LENGTH = struct.Struct(">xI").unpack_from
+_STATUS = struct.Struct(">cQQQq?")
+
+
+class RelationColumn(NamedTuple):
+    name: str
+    type_oid: int
+    modifier: int
+    in_identity: bool
+
+
+class Relation(NamedTuple):
+    """A table as it was when the following changes were made."""
+
+    oid: int
+    table: TableId
+    identity: str  # d: the primary key, i: an index, f: all columns, n: nothing
+    columns: tuple[RelationColumn, ...]
+
+
+class LogicalMessage(NamedTuple):
+    is_transactional: bool
+    lsn: int
+    prefix: str
+    content: bytes
+
+
+def _text(data: bytes, at: int) -> tuple[str, int]:
+    end = data.index(0, at)
+    return data[at:end].decode(), end + 1
+
+
+def read_relation(data: bytes) -> Relation:
+    namespace, at = _text(data, KIND_AT + 5)
+    name, at = _text(data, at)
+    identity, count = struct.unpack_from(">cH", data, at)
+    at += 3
+    columns = []
+    for _ in range(count):
+        flags = data[at]
+        column, at = _text(data, at + 1)
+        type_oid, modifier = struct.unpack_from(">Ii", data, at)
+        columns.append(RelationColumn(column, type_oid, modifier, bool(flags & 1)))
+        at += 8
+    return Relation(read_change(data)[1], TableId(namespace or "pg_catalog", name), identity.decode(), tuple(columns))
+
+
+def read_truncate(data: bytes) -> tuple[int, tuple[int, ...]]:
+    """Its LSN and relations."""
+    lsn, count = read_change(data)
+    return lsn, struct.unpack_from(f">{count}I", data, KIND_AT + 6)
+
+
+def read_origin(data: bytes) -> tuple[str, int]:
+    """The name of the server where the transaction was first made, and its LSN there."""
+    return _text(data, KIND_AT + 9)[0], int.from_bytes(data[KIND_AT + 1 : KIND_AT + 9])
+
+
+def read_message(data: bytes) -> LogicalMessage:
+    flags, lsn = struct.unpack_from(">BQ", data, KIND_AT + 1)
+    end = data.index(0, KIND_AT + 10)
+    return LogicalMessage(bool(flags & 1), lsn, data[KIND_AT + 10 : end].decode(), data[end + 5 :])
+
+
+@lru_cache(maxsize=256)
+def tuple_reader(width: int) -> Callable[[bytes, int], tuple[list[Any], int]]:
+    """A function that takes a message and the place of a tuple's kind, and returns the values and their end.
+
+    It is generated, because a loop over the columns takes half as long again.
+    """
+    lines = ["def read(data, at):", " at += 3"]
+    for index in range(width):
+        lines += [
+            " if data[at] == 116:",
+            f"  start = at + 5; at = start + length(data, at)[0]; v{index} = data[start:at]",
+            " else:",
+            f"  v{index} = None if data[at] == 110 else UNCHANGED; at += 1",
+        ]
+    lines.append(f" return [{', '.join(f'v{index}' for index in range(width))}], at")
+    names: dict[str, Any] = {"length": _LENGTH, "UNCHANGED": UNCHANGED}
+    exec("\n".join(lines), names)
+    return names["read"]  # type: ignore[no-any-return]
+
+
+def status_update(confirmed: int, now_us: int, *, wants_reply: bool) -> bytes:
+    return _STATUS.pack(b"r", confirmed, confirmed, confirmed, now_us - EPOCH_US, wants_reply)
+
+
+def parse_lsn(text: str) -> int:
+    high, low = text.split("/")
+    return int(high, 16) << 32 | int(low, 16)
+
+
+def format_lsn(lsn: int) -> str:
+    return f"{lsn >> 32:X}/{lsn & 0xFFFFFFFF:X}"

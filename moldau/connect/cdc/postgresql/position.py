@@ -1,0 +1,100 @@
+"""The connector's source offset. It has Debezium's fields, so each can continue from the other's.
+
+    lsn_commit      every transaction that committed before this LSN is in the topics
+    moldau_commit   inside a transaction: the LSN of its commit, and
+    moldau_changes  how many of its changes are in the topics
+    lsn, lsn_proc   the last change; txId, ts_usec: its transaction
+    moldau_snapshot the tables that a snapshot has yet to read, and the last key read
+    moldau_lists    a checksum of the lists that select tables; only Moldau's offsets have it
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import msgspec
+
+from moldau.connect.cdc.names import TableId
+from moldau.connect.cdc.stored_state import pack, unpack
+from moldau.connect.records import Position, Scalar
+from moldau.core.base.errors import ConfigError
+
+
+class Cursor(msgspec.Struct):
+    """The rows up to `after`, in the order of `columns` or of their hash, are in the topic."""
+
+    columns: list[str]
+    types: list[int]
+    is_hashed: bool
+    after: list[str]
+
+
+class PendingTable(msgspec.Struct, omit_defaults=True):
+    """A table that a snapshot has not finished."""
+
+    table: TableId
+    is_new: bool = True  # no reader has its rows, so changes to those not read yet are left to the snapshot
+    condition: str | None = None
+    cursor: Cursor | None = None
+
+
+@dataclass(slots=True)
+class StreamPlace:
+    """How far the stream is read."""
+
+    lsn: int
+    commit: int = 0  # of the open transaction; 0 between transactions
+    changes: int = 0
+    change_lsn: int = 0
+    xid: int | None = None
+    time_us: int = 0
+    is_ours: bool = True  # False: Debezium's, which is inside transaction `xid` at `change_lsn`
+
+
+def to_position(place: StreamPlace, pending: list[PendingTable], lists: int) -> dict[str, Scalar]:
+    last = place.change_lsn if place.commit else place.lsn
+    found: dict[str, Scalar] = {
+        "lsn": last,
+        "lsn_proc": last,
+        "lsn_commit": place.lsn,
+        "txId": place.xid,
+        "ts_usec": place.time_us,
+        "moldau_lists": lists,
+    }
+    if not place.is_ours:
+        found |= {"lsn": place.change_lsn, "lsn_proc": place.change_lsn, "lsn_events_processed": place.changes}
+        del found["moldau_lists"]
+    elif place.commit:
+        found |= {"moldau_commit": place.commit, "moldau_changes": place.changes}
+    if pending:
+        found["moldau_snapshot"] = pack(pending)
+        if any(each.is_new for each in pending):
+            found |= {"snapshot": "INITIAL", "snapshot_completed": False}
+    return found
+
+
+def from_position(position: Position | None) -> tuple[StreamPlace | None, list[PendingTable]]:
+    """No place: start from the beginning, as after an unfinished snapshot of Debezium's. Raises ConfigError."""
+    if position is None:
+        return None, []
+    pending = unpack(position["moldau_snapshot"], list[PendingTable]) if "moldau_snapshot" in position else []
+
+    def number(name: str) -> int:
+        value = position.get(name) or 0
+        if not isinstance(value, int) or value < 0:
+            raise ConfigError(f"{name} in the stored offset is not a number; correct or reset the connector's offsets")
+        return value
+
+    last, xid, time_us = number("lsn_proc") or number("lsn"), number("txId") or None, number("ts_usec")
+    if "moldau_lists" in position:
+        commit, changes = number("moldau_commit"), number("moldau_changes")
+        return StreamPlace(number("lsn_commit"), commit, changes, last, xid, time_us), pending
+    is_snapshot = position.get("snapshot") in (True, "true", "INITIAL")
+    if is_snapshot and not pending and not (position.get("snapshot_completed") or position.get("last_snapshot_record")):
+        return None, []
+    if not last:
+        raise ConfigError("the stored offset has no lsn; correct or reset the connector's offsets")
+    if is_snapshot and not pending:
+        return StreamPlace(last, 0, 0, last, None, time_us, is_ours=False), []
+    changes = number("lsn_events_processed") or 1
+    return StreamPlace(number("lsn_commit"), 0, changes, last, xid, time_us, is_ours=False), pending

@@ -1,0 +1,105 @@
+"""The replication connection: receives a slot's messages, and confirms what is committed."""
+
+from __future__ import annotations
+
+import threading
+import time
+
+import psycopg
+from psycopg import pq, sql
+
+from moldau.connect.cdc.postgresql.connections import Connection, wait_readable
+from moldau.connect.cdc.postgresql.pgoutput import format_lsn, status_update
+from moldau.connect.cdc.postgresql.settings import PostgresSettings
+from moldau.core.base.errors import ConfigError
+
+BATCH_BYTES = 1 << 20  # of input; a batch ends with the row that exceeds it
+
+_RELEASE_WAIT_S = 5.0  # the server needs a moment to notice that the slot's previous reader is gone
+_MESSAGES_SINCE = 140000
+
+
+class ReplicationStream:
+    """`send_status` may be called from another thread."""
+
+    def __init__(self, connection: Connection, settings: PostgresSettings, start: int) -> None:
+        """Transactions that committed before `start` are skipped. Raises ConfigError, psycopg.Error."""
+        self._connection = connection
+        self._lock = threading.Lock()
+        self.confirmed = 0  # the server may discard the log before it
+        names = sql.Identifier(settings.publication).as_string(connection).replace("'", "''")
+        messages = ", messages 'true'" if connection.info.server_version >= _MESSAGES_SINCE else ""
+        command = (
+            f'START_REPLICATION SLOT "{settings.slot}" LOGICAL {format_lsn(start)} '
+            f"(proto_version '1', publication_names '{names}'{messages})"
+        )
+        deadline = time.monotonic() + _RELEASE_WAIT_S
+        while (result := connection.pgconn.exec_(command.encode())).status != pq.ExecStatus.COPY_BOTH:
+            error = psycopg.errors.error_from_result(result)
+            if not isinstance(error, psycopg.errors.ObjectInUse):
+                raise error
+            if time.monotonic() > deadline:
+                raise ConfigError(f"{error}. If another connector uses this slot, give each its own slot.name")
+            time.sleep(0.05)
+
+    def receive(self, most: int, wait_s: float) -> list[bytes]:
+        """The messages that have arrived; waits only for the first. Raises psycopg.Error, ConnectionError."""
+        with self._lock:
+            found = read_copy_data(self._connection, most)
+        if found == [] and wait_readable(self._connection, wait_s):
+            with self._lock:
+                found = read_copy_data(self._connection, most)
+        if found is None:
+            raise ConnectionError("PostgreSQL has ended the replication stream; it may be shutting down")
+        return found
+
+    def send_status(self, *, wants_reply: bool = False) -> None:
+        with self._lock:
+            if not self._connection.closed:
+                pgconn = self._connection.pgconn
+                pgconn.put_copy_data(status_update(self.confirmed, time.time_ns() // 1000, wants_reply=wants_reply))
+                pgconn.flush()
+
+    def close(self) -> None:
+        with self._lock:
+            self._connection.close()
+
+
+def require_copy(connection: Connection) -> None:
+    """Take the result with which a COPY begins. Raises psycopg.Error."""
+    result = connection.pgconn.get_result()
+    if result is not None and result.status != pq.ExecStatus.COPY_OUT:
+        raise psycopg.errors.error_from_result(result)
+
+
+def read_copy_data(connection: Connection, most: int) -> list[bytes] | None:
+    """Up to `most` messages of a running COPY, without waiting. None at its end. Raises psycopg.Error."""
+    pgconn = connection.pgconn
+    if pgconn.transaction_status != pq.TransactionStatus.ACTIVE:
+        return None
+    get = pgconn.get_copy_data
+    found: list[bytes] = []
+    room = BATCH_BYTES
+    for _ in range(most):
+        size, data = get(1)
+        if not size:
+            pgconn.consume_input()
+            size, data = get(1)
+        if size <= 0:
+            if size < 0:
+                _finish_copy(connection)
+                return found or None
+            break
+        found.append(data.tobytes())
+        room -= size
+        if room < 0:
+            break
+    return found
+
+
+def _finish_copy(connection: Connection) -> None:
+    while (result := connection.pgconn.get_result()) is not None:
+        if result.status == pq.ExecStatus.FATAL_ERROR:
+            raise psycopg.errors.error_from_result(result)
+        if result.status == pq.ExecStatus.COPY_IN:  # the server has ended its half of a replication stream
+            raise ConnectionError("PostgreSQL has ended the replication stream")

@@ -1,0 +1,144 @@
+"""The settings of the PostgreSQL capture connector, beyond the common ones."""
+
+from __future__ import annotations
+
+import re
+import zlib
+from collections.abc import Mapping
+from typing import ClassVar
+
+from moldau.connect.cdc.connector import CaptureSource
+from moldau.connect.cdc.names import Patterns, TableId
+from moldau.connect.settings import Secret, Setting
+
+_IDENTITY = re.compile(r"(.+):\s*(DEFAULT|FULL|NOTHING|INDEX\s+(\S+))", re.IGNORECASE)
+
+
+class PostgresSettings(CaptureSource):
+    """What the parts of the connector share: its settings, counters and gauges."""
+
+    connector_name = "postgresql"
+    renamed: ClassVar[Mapping[str, str]] = {
+        **CaptureSource.renamed,
+        "schema.whitelist": "schema.include.list",
+        "schema.blacklist": "schema.exclude.list",
+        "slot.drop_on_stop": "slot.drop.on.stop",
+    }
+    without_effect = (
+        *CaptureSource.without_effect,
+        *("slot.max.retries", "slot.retry.delay.ms", "schema.refresh.mode", "snapshot.isolation.mode"),
+        *("lsn.flush.timeout.ms", "lsn.flush.timeout.action", "database.query.timeout.ms"),
+        # MySQL's. Debezium ignores them here, and many files have them.
+        *("include.schema.changes", "database.server.id", "database.include.list", "database.whitelist"),
+        "database.allowPublicKeyRetrieval",
+    )
+    fixed: ClassVar[Mapping[str, list[str]]] = {
+        **{name: list(values) for name, values in CaptureSource.fixed.items()},
+        "topic.naming.strategy": ["io.debezium.schema.SchemaTopicNamingStrategy"],
+        "slot.drop.on.stop": ["false"],
+        "slot.drop_on_stop": ["false"],
+        "flush.lsn.source": ["true"],
+        "lsn.flush.mode": ["connector", "connector_and_driver"],
+        "offset.mismatch.strategy": ["no_validation", "trust_offset"],
+        "xmin.fetch.interval.ms": ["0"],
+        "include.schema.comments": ["false"],
+    }
+    unsupported: ClassVar[Mapping[str, str]] = {
+        **CaptureSource.unsupported,
+        "slot.stream.params": "remove it; to select tables or rows, use a publication",
+        "database.sslfactory": "use database.sslmode; require encrypts without checking the certificate",
+        "truncate.handling.mode": "skipped.operations=none includes truncates, and the default skips them",
+        "driver.": "the driver is libpq; use the database.* settings or its PG* environment variables",
+    }
+
+    port = Setting("database.port", int, 5432, least=1, most=65535, doc="The database server's port.")
+    database = Setting("database.dbname", str, doc="The database to capture.")
+    ssl_mode = Setting(
+        "database.sslmode",
+        str,
+        "prefer",
+        allowed=["disable", "allow", "prefer", "require", "verify-ca", "verify-full"],
+        doc="Whether the connection is encrypted, and the server's certificate checked.",
+    )
+    ssl_root = Setting("database.sslrootcert", str, None, doc="The PEM file with the trusted certificates.")
+    ssl_certificate = Setting("database.sslcert", str, None, doc="The file with the client's certificate.")
+    ssl_key = Setting("database.sslkey", str, None, doc="The file with the client's key.")
+    ssl_password = Setting("database.sslpassword", Secret, None, doc="The password of that key.")
+    initial_statements = Setting(
+        "database.initial.statements", str, None, doc="Run in each SQL connection; separated by ; (;; is a literal one)."
+    )
+    plugin = Setting(
+        "plugin.name",
+        str,
+        "pgoutput",
+        allowed=["pgoutput", "decoderbufs", "wal2json"],
+        doc="pgoutput is always used: it is built into PostgreSQL and gives the same records.",
+    )
+    slot = Setting("slot.name", str, "debezium", doc="The replication slot. Each connector needs its own.")
+    slot_failover = Setting("slot.failover", bool, False, doc="Whether a new slot is synchronized to standbys (17+).")
+    publication = Setting("publication.name", str, "dbz_publication", doc="The publication.")
+    publication_mode = Setting(
+        "publication.autocreate.mode",
+        str,
+        "all_tables",
+        allowed=["all_tables", "filtered", "no_tables", "disabled"],
+        doc="What a missing publication is created for.",
+    )
+    via_root = Setting(
+        "publish.via.partition.root", bool, False, doc="Whether a new publication names partitions by their root table."
+    )
+    identity_values = Setting(
+        "replica.identity.autoset.values", str, None, doc="Replica identities to set: TABLE:FULL,TABLE:INDEX NAME."
+    )
+    schema_include = Setting("schema.include.list", str, None, doc="Regular expressions of the schemas to capture.")
+    schema_exclude = Setting("schema.exclude.list", str, None, doc="Regular expressions of the schemas to leave out.")
+    message_include = Setting("message.prefix.include.list", str, None, doc="The logical messages to capture.")
+    message_exclude = Setting("message.prefix.exclude.list", str, None, doc="The logical messages to leave out.")
+    hstore_mode = Setting("hstore.handling.mode", str, "json", allowed=["json", "map"], doc="The type of hstore values.")
+    interval_mode = Setting(
+        "interval.handling.mode", str, "numeric", allowed=["numeric", "string"], doc="The type of intervals."
+    )
+    money_digits = Setting("money.fraction.digits", int, 2, least=0, most=18, doc="The scale of money values.")
+    includes_unknown = Setting(
+        "include.unknown.datatypes", bool, False, doc="Whether columns of other types are included, as their text."
+    )
+    status_ms = Setting(
+        "status.update.interval.ms", int, 10_000, least=1, doc="How often the slot's lag is measured, at least."
+    )
+    refresh_ms = Setting(
+        "table.poll.interval.ms", int, 5000, least=1, doc="How often the database is searched for new tables."
+    )
+
+    def check(self) -> None:
+        super().check()
+        if not re.fullmatch(r"[a-z0-9_]{1,63}", self.slot):
+            self._problems["slot.name"] = "a slot's name has 1 to 63 lower-case letters, digits and underscores"
+        if not 0 < len(self.publication.encode()) < 64:
+            self._problems["publication.name"] = "a publication's name has 1 to 63 bytes"
+        if self.snapshot_mode == "recovery":
+            self._problems["snapshot.mode"] = "PostgreSQL needs no schema history to recover; use no_data"
+        self.messages = self._selection("message.prefix")
+        self._identities = self._parsed("replica.identity.autoset.values", self._identity_rules, [])
+        self.placeholder_bytes = self._parsed("unavailable.value.placeholder", self._placeholder_bytes, b"")
+
+    def _placeholder_bytes(self) -> bytes:
+        text = self.placeholder
+        return bytes.fromhex(text[4:]) if text.startswith("hex:") else text.encode()
+
+    def _identity_rules(self) -> list[tuple[Patterns, str, str | None]]:
+        rules = []
+        for rule in filter(str.strip, (self.identity_values or "").split(",")):
+            if not (found := _IDENTITY.fullmatch(rule.strip())):
+                raise ValueError(f"{rule.strip()!r} is not TABLE:DEFAULT, TABLE:FULL, TABLE:NOTHING or TABLE:INDEX NAME")
+            rules.append((Patterns([found[1]]), found[2].split()[0].upper(), found[3]))
+        return rules
+
+    def wanted_identity(self, table: TableId) -> tuple[str, str | None] | None:
+        """The replica identity to set, and the name of its index."""
+        return next(((kind, index) for tables, kind, index in self._identities if tables.match(str(table))), None)
+
+    @property
+    def lists_checksum(self) -> int:
+        """Changes when the lists that select tables do."""
+        lists = (self.schema_include, self.schema_exclude, self.table_include, self.table_exclude)
+        return zlib.crc32(repr(lists).encode())

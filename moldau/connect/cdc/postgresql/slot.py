@@ -1,0 +1,140 @@
+"""The replication slot: creates it, checks that it still has our changes, and measures its lag."""
+
+from __future__ import annotations
+
+import logging
+import threading
+import uuid
+from collections.abc import Callable
+from typing import NamedTuple
+
+import psycopg
+from psycopg import sql
+
+from moldau.connect.cdc.postgresql.connections import Connection, Connections
+from moldau.connect.cdc.postgresql.pgoutput import format_lsn, parse_lsn
+from moldau.connect.cdc.postgresql.settings import PostgresSettings
+from moldau.core.base.errors import ConfigError
+
+logger = logging.getLogger("moldau.connect")
+
+LOG_END = "CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END"
+
+_SLOT = f"""
+SELECT plugin, database, restart_lsn::text, confirmed_flush_lsn::text, ({LOG_END})::text,
+       to_jsonb(s) ->> 'wal_status' = 'lost' OR to_jsonb(s) ->> 'conflicting' = 'true'
+FROM pg_replication_slots s WHERE slot_name = %s
+"""
+_FAILOVER_SINCE = 170000
+_MONITOR_S = 5.0  # well below the server's wal_sender_timeout
+
+
+class Slot(NamedTuple):
+    restart: int  # the server keeps the log from here
+    confirmed: int
+    log_end: int
+    is_invalidated: bool
+
+
+def find_slot(connection: Connection, settings: PostgresSettings) -> Slot | None:
+    """Raises ConfigError if the slot is not one for this connector."""
+    row = connection.execute(_SLOT, [settings.slot]).fetchone()
+    if row is None:
+        return None
+    plugin, database, restart, confirmed, log_end, is_lost = row
+    if (plugin, database) != ("pgoutput", settings.database):
+        raise ConfigError(
+            f"replication slot {settings.slot} is for the plugin {plugin} and the database {database}, not for pgoutput "
+            f"and {settings.database}. Choose another slot.name, or, if nothing reads it any more, run:\n"
+            f"  SELECT pg_drop_replication_slot('{settings.slot}');"
+        )
+    return Slot(parse_lsn(restart or "0/0"), parse_lsn(confirmed or "0/0"), parse_lsn(log_end), bool(is_lost))
+
+
+def why_lost(slot: Slot | None, lsn: int, *, is_ours: bool) -> str | None:
+    """Why the changes after `lsn` cannot be read. Debezium may have confirmed more than its offset says."""
+    if slot is None:
+        return "does not exist any more: it was dropped, or this is another server"
+    if slot.is_invalidated:
+        return "was invalidated by the server, usually because it exceeded max_slot_wal_keep_size"
+    if (slot.confirmed if is_ours else slot.restart) > lsn:
+        return (
+            f"is at {format_lsn(slot.confirmed)}, after the stored offset {format_lsn(lsn)}: "
+            "it was created again, or something else has read from it"
+        )
+    if lsn > slot.log_end:
+        return f"is on a server whose log ends before the stored offset {format_lsn(lsn)}: it was restored or replaced"
+    return None
+
+
+def changes_lost(settings: PostgresSettings, why: str, slot: Slot | None) -> ConfigError:
+    drop = f"run SELECT pg_drop_replication_slot('{settings.slot}'); then " if slot else ""
+    return ConfigError(
+        f"{why}. The changes since the stored offset cannot be read. To start again with a new snapshot, {drop}"
+        f"stop the connector and reset its offsets (DELETE /connectors/{settings.name}/offsets), or set "
+        "snapshot.mode=when_needed. Rows that were deleted meanwhile get no delete record, so empty any replica first"
+    )
+
+
+def create_slot(connections: Connections, settings: PostgresSettings, *, temporary: bool) -> tuple[Connection, int]:
+    """Create the connector's slot or a temporary one, once the running transactions have ended.
+
+    Returns an LSN, and a connection whose transaction sees exactly the commits before it.
+    """
+    name = f"moldau_snapshot_{uuid.uuid4().hex}" if temporary else settings.slot
+    reader = connections.open()
+    creator = connections.open(replication=True)
+    try:
+        options = "EXPORT_SNAPSHOT"
+        if settings.slot_failover and not temporary:
+            if creator.info.server_version < _FAILOVER_SINCE:
+                raise ConfigError("slot.failover needs PostgreSQL 17 or later; remove it")
+            options = "(SNAPSHOT 'export', FAILOVER)"
+        logger.info("%s creates replication slot %s, which waits for the running transactions", settings.name, name)
+        command = f'CREATE_REPLICATION_SLOT "{name}" {"TEMPORARY " * temporary}LOGICAL pgoutput {options}'
+        try:
+            [(_, lsn, snapshot, _)] = creator.execute(command.encode()).fetchall()
+        except psycopg.errors.ConfigurationLimitExceeded:
+            [(slots,)] = reader.execute("SELECT current_setting('max_replication_slots')::int").fetchall()
+            raise ConfigError(
+                "all replication slots are in use. Drop one that nothing reads (see pg_replication_slots), or run this "
+                f"and restart PostgreSQL:\n  ALTER SYSTEM SET max_replication_slots = {slots + 4};"
+            ) from None
+        reader.execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
+        reader.execute(sql.SQL("SET TRANSACTION SNAPSHOT {}").format(snapshot))
+    finally:
+        creator.close()
+    return reader, parse_lsn(lsn)
+
+
+class SlotMonitor:
+    """A thread that measures the lag and keeps the stream open, also while the task is paused or blocked."""
+
+    def __init__(self, connections: Connections, settings: PostgresSettings, keep_alive: Callable[[], None]) -> None:
+        self._connections = connections
+        self._settings = settings
+        self._keep_alive = keep_alive
+        self._stopped = threading.Event()
+        self._thread = threading.Thread(target=self._run, name=f"slot-{settings.name}", daemon=True)
+        self._thread.start()
+
+    def _run(self) -> None:
+        settings, connection = self._settings, None
+        while True:
+            try:
+                self._keep_alive()
+                if connection is None or connection.closed:
+                    connection = self._connections.open()
+                if (slot := find_slot(connection, settings)) and slot.restart:
+                    settings.gauges["slot_lag_bytes"] = max(0, slot.log_end - (slot.confirmed or slot.restart))
+                    settings.gauges["slot_retained_bytes"] = max(0, slot.log_end - slot.restart)
+            except (psycopg.Error, OSError, ConfigError) as error:  # the task meets and reports the same problem
+                logger.debug("%s cannot measure the lag of its slot: %s", settings.name, error)
+            if self._stopped.wait(min(_MONITOR_S, settings.status_ms / 1000)):
+                break
+        if connection is not None:
+            connection.close()
+
+    def stop(self) -> None:
+        self._stopped.set()
+        self._thread.join()

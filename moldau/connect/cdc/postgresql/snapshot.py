@@ -1,0 +1,194 @@
+"""The blocking snapshot: reads tables as of one LSN, while the stream waits there.
+
+Invariant: the rows that were read, with the changes streamed for them, are current at the stream's place. A snapshot
+dies with its connection, so after a crash the rest is read as of a later LSN:
+
+    open a snapshot at LSN L -> stream up to L, leaving out the rows not read yet -> read on after the cursor
+
+So no row is read twice, and each row's changes follow its read without a gap.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from bisect import bisect_left
+from collections.abc import Generator, Iterator, Sequence
+
+from psycopg import sql
+
+from moldau.connect.cdc.names import TableId
+from moldau.connect.cdc.postgresql.catalog import StoredTable, read_table
+from moldau.connect.cdc.postgresql.connections import Connection, RawRow, split_copy_line, wait_readable
+from moldau.connect.cdc.postgresql.position import PendingTable
+from moldau.connect.cdc.postgresql.replication import read_copy_data, require_copy
+from moldau.connect.cdc.postgresql.row_order import RowOrder, relation_sql, where
+from moldau.connect.cdc.postgresql.source_info import Provenance
+from moldau.connect.cdc.postgresql.tables import CapturedTable, TableContext
+from moldau.connect.records import SourceRecord
+
+logger = logging.getLogger("moldau.connect")
+
+_SMALL_TABLE_BYTES = 256 << 10  # a table without a key up to this size is one batch, in its stored order
+_WAIT_S = 0.1
+# TRUNCATE and some forms of ALTER TABLE make a table look empty to older snapshots.
+_IS_REWRITTEN = """
+SELECT bool_or(relfilenode <> pg_relation_filenode(oid)), pg_table_size(%(oid)s::oid) FROM pg_class
+WHERE oid = %(oid)s OR oid IN (SELECT relid FROM pg_partition_tree(%(oid)s::oid))
+"""
+
+
+class SnapshotOutdated(Exception):
+    """A table was rewritten after the snapshot began. A new snapshot continues."""
+
+
+class Snapshot:
+    """Reads `pending`, and updates that list with each batch. `connection` sees the commits before `lsn`."""
+
+    def __init__(self, context: TableContext, connection: Connection, lsn: int, pending: list[PendingTable]) -> None:
+        self._context = context
+        self._settings = context.settings
+        self._connection = connection
+        self._pending = pending
+        self.lsn = lsn
+        [(xid,)] = connection.execute("SELECT txid_snapshot_xmax(txid_current_snapshot())").fetchall()
+        self._provenance = Provenance(time.time_ns() // 1000, xid, snapshot="true")
+        self._is_first = True
+        self._cursors = {each.table: (each, self._resumed_order(each)) for each in pending if each.cursor}
+        self._unread = {each.table for each in pending if self._covers_all(each)}
+        self._batches = self._read_all()
+
+    def _covers_all(self, pending: PendingTable) -> bool:
+        """Whether the snapshot stands in for the changes to rows that it has yet to read."""
+        return pending.is_new and self._settings.snapshot_select(pending.table) is None
+
+    def _stored(self, table: TableId) -> StoredTable | None:
+        return read_table(self._connection, table, self._settings.publication)
+
+    def _resumed_order(self, pending: PendingTable) -> RowOrder | None:
+        stored = self._stored(pending.table)
+        order = RowOrder.resumed(stored, pending.cursor) if stored and pending.cursor else None
+        if order is None:
+            logger.warning("%s reads %s again: its key has changed", self._settings.name, pending.table)
+            pending.cursor, pending.is_new = None, False
+        return order
+
+    def will_read(self, table: CapturedTable, row: RawRow | None) -> bool:
+        """Whether this row is still to be read, so that its changes before `lsn` are left out. None: all rows."""
+        if table.id not in self._unread:
+            return False
+        pending, order = self._cursors.get(table.id, (None, None))
+        if pending is None or pending.cursor is None or order is None:
+            return True
+        places = table.places(order.columns)
+        if row is None or places is None:
+            return False
+        if not all(isinstance(row[at], bytes) or (order.is_hashed and row[at] is None) for at in places):
+            return False
+        return order.is_after(self._context.connection, order.place(row, places), pending.cursor.after)
+
+    def read(self) -> list[SourceRecord] | None:
+        """The next records, or None after a short wait. The end is reached when `pending` is empty."""
+        return next(self._batches)
+
+    def close(self) -> None:
+        self._batches.close()
+        self._connection.close()
+
+    def _read_all(self) -> Generator[list[SourceRecord] | None]:
+        while True:
+            pending = self._pending[0]
+            self._settings.gauges["snapshot_tables"] = len(self._pending)
+            if stored := self._stored(pending.table):
+                logger.info("%s reads the rows of %s", self._settings.name, pending.table)
+                yield from self._read_table(pending, stored)
+            else:
+                del self._pending[0]
+                yield []
+
+    def _selection(self, pending: PendingTable, stored: StoredTable) -> sql.Composable:
+        """The FROM and WHERE clauses."""
+        if select := self._settings.snapshot_select(pending.table):
+            return sql.SQL("FROM ({}\n) t {}").format(sql.SQL(select), where(pending.condition))
+        return sql.SQL("FROM {} {}").format(relation_sql(stored), where(stored.row_filter, pending.condition))
+
+    def _read_table(self, pending: PendingTable, stored: StoredTable) -> Iterator[list[SourceRecord] | None]:
+        table = CapturedTable(self._context, stored.relation, stored.facts)
+        selection = self._selection(pending, stored)
+        # This also locks the table against being rewritten.
+        described = self._connection.execute(sql.SQL("SELECT * {} LIMIT 0").format(selection)).description or []
+        [(is_rewritten, size)] = self._connection.execute(_IS_REWRITTEN, {"oid": stored.relation.oid}).fetchall()
+        if is_rewritten:
+            raise SnapshotOutdated
+        is_overridden = self._settings.snapshot_select(pending.table) is not None
+        available = [name for name in table.names if not is_overridden or name in {each.name for each in described}]
+        order = self._cursors.get(pending.table, (None, None))[1] if pending.cursor else None
+        order = order or RowOrder.of(stored, available)
+        places = table.places(order.columns) or []
+        is_small = size <= _SMALL_TABLE_BYTES and not (stored.is_partitioned or is_overridden or pending.cursor)
+        is_ordered = not (order.is_hashed and is_small)
+        query = sql.SQL("SELECT {} {}").format(
+            sql.SQL(", ").join(sql.Identifier(name) if name in available else sql.NULL for name in table.names), selection
+        )
+        if pending.cursor:
+            query += sql.SQL(" AND ") + order.compared(">", pending.cursor.after)
+        if is_ordered:
+            query += sql.SQL(" ORDER BY ") + order.expression
+        is_start = pending.cursor is None
+        rows: list[RawRow] = []
+        for arrived in self._copy(query):
+            rows += arrived
+            # The last row is held back to be marked, and with it those that the cursor could not tell from it.
+            end = _last_run(order, rows, places) if is_ordered and arrived else 0
+            if not end:
+                yield None
+                continue
+            records = self._records(table, rows[:end], is_start, None)
+            pending.cursor, is_start = order.cursor(order.place(rows[end - 1], places)), False
+            del rows[:end]
+            yield records
+        last = "last_in_data_collection" if rows and any(map(self._has_rows, self._pending[1:])) else "last"
+        records = self._records(table, rows, is_start, last)
+        del self._pending[0]
+        yield records
+
+    def _has_rows(self, pending: PendingTable) -> bool:
+        stored = self._stored(pending.table)
+        query = stored and sql.SQL("SELECT {} LIMIT 1").format(self._selection(pending, stored))
+        return query is not None and bool(self._connection.execute(query).rowcount)
+
+    def _copy(self, query: sql.Composable) -> Iterator[list[RawRow]]:
+        """The rows as they arrive; none after a short wait."""
+        connection = self._connection
+        connection.pgconn.send_query(sql.SQL("COPY ({}) TO STDOUT").format(query).as_bytes(connection))
+        while connection.pgconn.flush() or connection.pgconn.is_busy():
+            if not wait_readable(connection, _WAIT_S):
+                yield []
+            connection.pgconn.consume_input()
+        require_copy(connection)
+        while (lines := read_copy_data(connection, self._settings.batch_size)) is not None:
+            if lines or not wait_readable(connection, _WAIT_S):
+                yield list(map(split_copy_line, lines))
+
+    def _records(
+        self, table: CapturedTable, rows: Sequence[RawRow], is_start: bool, last: str | None
+    ) -> list[SourceRecord]:
+        """`last` marks the last row. It wins if that is also the first."""
+        if not rows:
+            return []
+        end = len(rows) - (last is not None)
+        start = min(int(is_start), end)
+        first = "first" if self._is_first else "first_in_data_collection"
+        self._is_first = False
+        records = self._context.new_batch()
+        for part, mark in ((rows[:start], first), (rows[start:end], "true"), (rows[end:], last)):
+            if part and mark:
+                records += table.read_records(part, self._provenance._replace(snapshot=mark), self.lsn)
+        self._settings.counts["snapshot_rows"] += len(rows)
+        return records
+
+
+def _last_run(order: RowOrder, rows: Sequence[RawRow], places: Sequence[int]) -> int:
+    """The index of the first row that has the same place as the last."""
+    last = order.place(rows[-1], places)
+    return bisect_left(rows, True, key=lambda row: order.place(row, places) == last)

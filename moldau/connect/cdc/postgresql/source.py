@@ -1,0 +1,43 @@
+"""The PostgreSQL capture connector. The driver is imported when it starts, so settings are checked without it."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from moldau.connect.cdc.postgresql.settings import PostgresSettings
+from moldau.connect.records import Positions, SourceBatch
+from moldau.core.base.errors import ConfigError
+from moldau.core.base.extras import install_command
+
+if TYPE_CHECKING:
+    from moldau.connect.cdc.postgresql.capture import Capture
+
+
+class PostgresSource(PostgresSettings):
+    """Captures the changes of a PostgreSQL database, with Debezium's settings and records."""
+
+    _capture: Capture | None = None
+
+    def start(self, positions: Positions) -> None:
+        try:
+            from moldau.connect.cdc.postgresql.capture import Capture
+        except ImportError as missing:
+            raise ConfigError(f"PostgreSQL needs psycopg: {install_command('postgres')}") from missing
+        self._capture = Capture(self)
+        self._capture.start(positions.get(self.partition))
+
+    def poll(self, wait_s: float) -> SourceBatch | None:
+        assert self._capture is not None
+        return self._capture.poll(wait_s)
+
+    def committed(self, positions: Positions) -> None:
+        assert self._capture is not None
+        self._capture.committed(positions.get(self.partition))
+
+    def interrupt(self) -> None:
+        if self._capture is not None:
+            self._capture.connections.cancel()
+
+    def stop(self) -> None:
+        if self._capture is not None:
+            self._capture.close()

@@ -1,0 +1,192 @@
+"""A captured table: turns the text of its rows into records."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from typing import Any
+
+import psycopg
+from msgspec import structs
+from psycopg import sql
+
+from moldau.connect.cdc.events import Column, Row, TableEvents
+from moldau.connect.cdc.postgresql.catalog import TableFacts, Type, read_type
+from moldau.connect.cdc.postgresql.column_types import ColumnType, ColumnTypes, default_value
+from moldau.connect.cdc.postgresql.connections import Connection, RawRow, raw_rows
+from moldau.connect.cdc.postgresql.json_encoder import DECLINED, SourceEncoder, TableEncoder, ending, json_converters
+from moldau.connect.cdc.postgresql.pgoutput import UNCHANGED, Relation, tuple_reader
+from moldau.connect.cdc.postgresql.settings import PostgresSettings
+from moldau.connect.cdc.postgresql.source_info import SOURCE, Provenance, source_info
+from moldau.connect.cdc.transactions import TransactionMetadata
+from moldau.connect.records import EncodedRecords, SourceRecord
+from moldau.core.base.errors import ConfigError
+
+logger = logging.getLogger("moldau.connect")
+
+
+class TableContext:
+    """What all tables share."""
+
+    def __init__(self, connection: Connection, settings: PostgresSettings) -> None:
+        [(money_scale,)] = connection.execute("SELECT scale(1::money::numeric)").fetchall()
+        self.connection = connection
+        self.settings = settings
+        self.types = ColumnTypes(settings, money_scale)
+        self.transactions = TransactionMetadata(settings) if settings.transaction_metadata else None
+        self.converters = json_converters(settings)
+        self.sources = SourceEncoder(settings)
+        self._warned: set[str] = set()
+
+    def new_batch(self) -> list[SourceRecord]:
+        return [] if self.converters is None else EncodedRecords()
+
+    def finished(self, records: list[SourceRecord]) -> list[SourceRecord]:
+        """Records of the plain path, in the form that a batch has."""
+        if self.converters is None:
+            return records
+        keys, values = self.converters
+        return [
+            SourceRecord(
+                each.topic,
+                values.encode(each.value, each.value_schema),
+                keys.encode(each.key, each.key_schema),
+                None,
+                each.headers,
+            )
+            for each in records
+        ]
+
+    def warn_once(self, text: str) -> None:
+        if text not in self._warned:
+            self._warned.add(text)
+            logger.warning("%s: %s", self.settings.name, text)
+
+
+class CapturedTable:
+    """`relation` is the table as it was when the rows were written; `facts` may be newer."""
+
+    def __init__(self, context: TableContext, relation: Relation, facts: TableFacts) -> None:
+        self._context = context
+        self._settings = context.settings
+        self.relation = relation
+        self.id = relation.table
+        self.names = [each.name for each in relation.columns]
+        self.read_tuple = tuple_reader(len(self.names))
+        self._types: dict[int, ColumnType] = {}
+        self._columns = [self._column(at, facts) for at in range(len(self.names))]
+        identity = [each.name for each in relation.columns if each.in_identity]
+        self._key = identity if relation.identity == "d" and identity and {*identity} != {*facts.key} else facts.key
+        row_key = facts.row_key if relation.identity == "f" or {*identity} == {*facts.row_key} else identity
+        self.row_key = self.places(row_key) or []
+        self._build()
+
+    def _column(self, at: int, facts: TableFacts) -> Column:
+        name, type_oid, modifier, in_identity = self.relation.columns[at]
+        # A type that was dropped since is most often an enum; its text loses nothing.
+        stored = read_type(self._context.connection, type_oid, modifier) or Type("text", -1)
+        kind = self._context.types.of(stored)
+        if kind is None:
+            if self._settings.columns.match(f"{self.id}.{name}"):
+                self._context.warn_once(
+                    f"column {self.id}.{name} is left out, because Debezium's records have no type for {stored.name}; "
+                    "include.unknown.datatypes=true includes its text"
+                )
+            return Column(name, None)
+        self._types[at] = kind
+        now = facts.columns.get(name)
+        is_required = now.is_required if now else in_identity and self.relation.identity != "f"
+        default = default_value(kind, now.default) if now and now.type_oid == type_oid else None
+        schema = structs.replace(kind.schema, optional=not is_required, default=default)
+        return Column(name, schema, stored.declared_name, kind.length, kind.scale)
+
+    def _build(self) -> None:
+        context = self._context
+        if omitted := [each.name for each in self._columns if each.schema is None and each.name in self._key]:
+            raise ConfigError(
+                f"the key column {self.id}.{omitted[0]} has a type that Debezium's records lack; "
+                "set include.unknown.datatypes=true, or exclude the table"
+            )
+        self.events = TableEvents(self._settings, self.id, self._columns, self._key, SOURCE, context.transactions)
+        self.key_places = [each.at for each in self.events.key_fields]
+        self.has_logged_key = all(self.relation.columns[at].in_identity for at in self.key_places)
+        self._used = sorted({*self.key_places, *(each.at for each in self.events.fields)})
+        self.encoder = context.converters and TableEncoder(self.events, self._types, context.converters)
+
+    def places(self, names: Iterable[str]) -> list[int] | None:
+        """Where these columns are in a row; None if one is missing."""
+        try:
+            return [self.names.index(name) for name in names]
+        except ValueError:
+            return None
+
+    def values(self, raw: RawRow, *, is_partial: bool = False) -> Row:
+        """May replace `events`. `is_partial`: NULL also stands for the columns outside the replica identity."""
+        row: list[Any] = [None] * len(raw)
+        for at in self._used:
+            text = raw[at]
+            if text is not None:
+                row[at] = self._value(at, text)
+            schema = self._columns[at].schema
+            if row[at] is None and schema and not schema.optional and not (is_partial and text is None):
+                # The column became NOT NULL after this change, or its value has no form. A zero would be a lie.
+                self._columns[at] = self._columns[at]._replace(schema=structs.replace(schema, optional=True))
+                self._build()
+        return row
+
+    def _value(self, at: int, text: bytes) -> Any:
+        kind = self._types[at]
+        try:
+            if text is not UNCHANGED:
+                return kind.parse(text)
+            if (placeholder := self._context.types.placeholder(kind.schema)) is None:
+                raise ValueError("it is unchanged and was not sent; REPLICA IDENTITY FULL makes PostgreSQL send it")
+        except (ValueError, ArithmeticError) as error:
+            problem = f"a value of {self.id}.{self.names[at]} cannot be converted"
+            if self._settings.conversion_failure_mode == "fail":
+                raise ConfigError(f"{problem}: {error}") from None
+            self._settings.counts["unconverted_values"] += 1
+            if self._settings.conversion_failure_mode == "warn":
+                logger.warning("%s: %s and becomes null: %s", self._settings.name, problem, error)
+            return None
+        return placeholder
+
+    def fetch_unchanged(self, row: RawRow, *, moves: bool) -> None:
+        """Fill in the current values of unchanged columns, where a placeholder would lose them.
+
+        That is so if the row `moves` to a new key, under which no reader has them, or if their type has no placeholder.
+        """
+        placeholder = self._context.types.placeholder
+        lacking = [
+            at for at in self._used if row[at] is UNCHANGED and (moves or placeholder(self._types[at].schema) is None)
+        ]
+        if not lacking or not self.row_key or any(not isinstance(row[at], bytes) for at in self.row_key):
+            return
+        query = sql.SQL("SELECT {} FROM {} WHERE ({}) = ({})").format(
+            identifiers(self.names[at] for at in lacking),
+            sql.Identifier(*self.id),
+            identifiers(self.names[at] for at in self.row_key),
+            sql.SQL(", ").join(row[at].decode() for at in self.row_key),
+        )
+        with suppress(psycopg.ProgrammingError, psycopg.DataError):  # it was altered since, or may not be read
+            for found in list(raw_rows(self._context.connection, query)):
+                for at, text in zip(lacking, found, strict=True):
+                    row[at] = text
+
+    def read_records(self, rows: Sequence[RawRow], of: Provenance, lsn: int | None) -> list[SourceRecord]:
+        """The records of a snapshot."""
+        if (encoder := self.encoder) and lsn is not None:
+            first, second, third = self._context.sources.parts(of.time_us, of.xid, None, of.snapshot.encode())
+            tail = b"%b%d%b%b%b%d%b%b" % (first, lsn, second, encoder.names, third, lsn, ending(b"r"), encoder.end)
+            head, new, key = encoder.head_without_before, encoder.new, encoder.key
+            topic, headers, join = self.events.topic, self.events.headers, b"".join
+            with suppress(*DECLINED):
+                return [SourceRecord(topic, join((head, new(row), tail)), key(row), None, headers) for row in rows]
+        source = source_info(self._settings, self.id, of, lsn)
+        converted = [self.values(row) for row in rows]
+        return self._context.finished([self.events.read(row, source) for row in converted])
+
+
+def identifiers(names: Iterable[str]) -> sql.Composed:
+    return sql.SQL(", ").join(map(sql.Identifier, names))

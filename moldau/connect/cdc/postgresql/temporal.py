@@ -1,0 +1,92 @@
+"""Parses dates, times and intervals. Their range is wider than that of Python's types."""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, date, datetime, time, timedelta
+from decimal import Decimal
+
+DAY_US = 86_400_000_000
+
+_EPOCH = datetime(1970, 1, 1)  # noqa: DTZ001 - for timestamps without a time zone
+_EPOCH_DAY = _EPOCH.toordinal()
+_MICROSECOND = timedelta(microseconds=1)
+_CYCLE_DAYS = 146_097  # the calendar repeats after 400 years
+_TIME = re.compile(rb"(\d\d):(\d\d):(\d\d)(?:\.(\d+))?(?:([+-])(\d\d)(?::(\d\d))?(?::(\d\d))?)?")
+_INTERVAL = re.compile(rb"P(?:(-?\d+)Y)?(?:(-?\d+)M)?(?:(-?\d+)D)?(?:T(?:(-?\d+)H)?(?:(-?\d+)M)?(?:(-?[\d.]+)S)?)?")
+_MONTH_US = 2_629_800_000_000  # 365.25 days / 12
+
+
+def days(text: bytes) -> int:
+    """Since 1970, of a date or of the date in a timestamp. Raises ValueError."""
+    year, month, day = map(int, text.partition(b" ")[0].split(b"-"))
+    cycles, year = divmod((1 - year if text.endswith(b"BC") else year) - 1, 400)
+    return date(year + 1, month, day).toordinal() - _EPOCH_DAY + cycles * _CYCLE_DAYS
+
+
+def time_micros(text: bytes) -> int:
+    """Since midnight, in UTC if the text has an offset."""
+    found = _TIME.search(text)
+    if found is None:
+        raise ValueError("it is not a time")
+    hours, minutes, seconds, fraction, sign, *offset = found.groups(b"0")
+    offset_s = int(offset[0]) * 3600 + int(offset[1]) * 60 + int(offset[2])
+    total_s = int(hours) * 3600 + int(minutes) * 60 + int(seconds) + (offset_s if sign == b"-" else -offset_s)
+    return total_s * 1_000_000 + int(fraction.ljust(6, b"0"))
+
+
+def timestamp_micros(text: bytes) -> int:
+    """Since 1970."""
+    try:
+        return (datetime.fromisoformat(text.decode()) - _EPOCH) // _MICROSECOND
+    except (ValueError, TypeError):  # before the year 1, after 9999, or with an offset
+        return days(text) * DAY_US + time_micros(text)
+
+
+def iso_date(day: int) -> str:
+    cycles, rest = divmod(day + _EPOCH_DAY - 1, _CYCLE_DAYS)
+    found = date.fromordinal(rest + 1)
+    year = found.year + 400 * cycles
+    return f"{year:{'04' if 0 <= year <= 9999 else '+05'}}-{found.month:02}-{found.day:02}"
+
+
+def iso_time(micros: int, *, all_digits: bool = False) -> str:
+    text = as_time(micros % DAY_US).isoformat("microseconds")
+    return f"{text if all_digits else text.rstrip('0').rstrip('.')}Z"
+
+
+def iso_timestamp(micros: int, *, all_digits: bool = False) -> str:
+    return f"{iso_date(micros // DAY_US)}T{iso_time(micros, all_digits=all_digits)}"
+
+
+def as_date(day: int) -> date:
+    return date.fromordinal(day + _EPOCH_DAY)
+
+
+def as_time(micros: int) -> time:
+    if micros >= DAY_US:
+        raise ValueError("Kafka Connect's Time ends before 24:00")
+    return (_EPOCH + micros * _MICROSECOND).time()
+
+
+def as_datetime(micros: int) -> datetime:
+    return (_EPOCH + micros * _MICROSECOND).replace(tzinfo=UTC)
+
+
+def _interval_parts(text: bytes) -> tuple[int, int, int, int, int, Decimal]:
+    found = _INTERVAL.fullmatch(text)
+    if found is None:
+        raise ValueError("it is not a finite interval")
+    years, months, day_count, hours, minutes, seconds = found.groups(b"0")
+    return int(years), int(months), int(day_count), int(hours), int(minutes), Decimal(seconds.decode())
+
+
+def interval_micros(text: bytes) -> int:
+    """With months of average length."""
+    years, months, day_count, hours, minutes, seconds = _interval_parts(text)
+    clock_us = (hours * 60 + minutes) * 60_000_000 + int(seconds.scaleb(6))
+    return (years * 12 + months) * _MONTH_US + day_count * DAY_US + clock_us
+
+
+def iso_interval(text: bytes) -> str:
+    return "P{}Y{}M{}DT{}H{}M{:f}S".format(*_interval_parts(text))
