@@ -102,8 +102,16 @@ def binary(mode: str) -> tuple[Schema, Callable[[bytes], Any]]:
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _ZEROS: dict[str | None, Any] = {
     **dict.fromkeys(("int8", "int16", "int32", "int64"), 0),
-    "float": 0.0, "double": 0.0, "boolean": False, "string": "", "bytes": b"", "array": [], "map": {},
-    "date": date(1970, 1, 1), "time": time(), "timestamp": _EPOCH,
+    "float": 0.0,
+    "double": 0.0,
+    "boolean": False,
+    "string": "",
+    "bytes": b"",
+    "array": [],
+    "map": {},
+    "date": date(1970, 1, 1),
+    "time": time(),
+    "timestamp": _EPOCH,
     ZONED_TIMESTAMP.name: "1970-01-01T00:00:00.000000Z",
     ZONED_TIME.name: "00:00:00Z",
     ISO_DATE.name: "1970-01-01Z",

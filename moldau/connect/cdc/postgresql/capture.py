@@ -37,7 +37,7 @@ class Capture:
     def __init__(self, settings: PostgresSettings) -> None:
         self._settings = settings
         self._lists = settings.lists_checksum
-        self._streams = settings.snapshot_mode != "initial_only"
+        self._streams = settings.snapshot_mode != "initial_only" and not settings.previewing
         self.connections = Connections(settings)
         self._heartbeats = Heartbeats(settings)
         self._stream: ReplicationStream | None = None
@@ -87,6 +87,8 @@ class Capture:
         elif not self._publication.exists():
             why = f"publication {settings.publication} does not exist, and a new one would not apply to earlier changes"
         else:
+            assert slot is not None
+            place.lsn = max(place.lsn, slot.confirmed)  # Debezium's offset may have no commit
             return True
         if settings.snapshot_mode not in ("when_needed", "always"):
             raise changes_lost(settings, why, slot)
@@ -101,13 +103,14 @@ class Capture:
         slot = find_slot(self._connection, settings) if self._streams else None
         if slot is not None and slot.is_invalidated:
             raise changes_lost(settings, f"replication slot {settings.slot} was invalidated by the server", slot)
-        reads_rows = settings.snapshot_mode not in ("no_data", "never")
+        reads_rows = settings.snapshot_mode not in ("no_data", "never") or settings.previewing
         self._pending += [PendingTable(each) for each in self._captured if reads_rows and settings.snapshots(each)]
         if slot is not None and not reads_rows:
             reader, lsn = None, slot.confirmed
         else:
             reader, lsn = self._consistent_reader(creates_slot=slot is None)
-        self._decoder = ChangeDecoder(self._context, StreamPlace(lsn, time_us=time.time_ns() // 1000), None)
+        place = StreamPlace(lsn, time_us=time.time_ns() // 1000)
+        self._decoder = ChangeDecoder(self._context, place, None, self._announced)
         self._decoder.incremental.newly_captured(self._captured)
         if reader is not None and self._pending:
             self._decoder.snapshot = Snapshot(self._context, reader, lsn, self._pending)
@@ -115,7 +118,7 @@ class Capture:
             reader.close()
 
     def _resume(self, place: StreamPlace, position: Position | None, has_new_lists: bool) -> None:
-        self._decoder = ChangeDecoder(self._context, place, position)
+        self._decoder = ChangeDecoder(self._context, place, position, self._announced)
         self._returned = position
         self._confirmed = place.lsn
         if self._settings.snapshot_mode == "always" and not self._pending:
@@ -181,9 +184,7 @@ class Capture:
 
     def _step(self, wait_s: float) -> Sequence[SourceRecord]:
         decoder = self._decoder
-        if self._pending and decoder.snapshot is None:
-            decoder.incremental.discard_chunk()
-            decoder.snapshot = Snapshot(self._context, *self._consistent_reader(), self._pending)
+        self._open_snapshot()
         snapshot = decoder.snapshot
         if snapshot is not None and (decoder.place.lsn >= snapshot.lsn or not self._streams):
             return self._read_snapshot(snapshot)
@@ -197,11 +198,29 @@ class Capture:
         if decoder.wants_status:
             decoder.wants_status = False
             stream.send_status()
-        if snapshot is None:
+        if decoder.snapshot is None:
             records += self._housekeeping()
         else:
             self._apply(decoder.signals)
         return records
+
+    def _open_snapshot(self) -> None:
+        if self._pending and self._decoder.snapshot is None:
+            self._decoder.incremental.discard_chunk()
+            self._decoder.snapshot = Snapshot(self._context, *self._consistent_reader(), self._pending)
+
+    def _refresh(self) -> None:
+        self._refresh_due_s = time.monotonic() + self._settings.refresh_ms / 1000
+        self._captured = self._publication.prepare(strict=False)
+        self._note_tables(has_new_lists=False)
+
+    def _announced(self, table: TableId) -> None:
+        """Somebody else may have published it. Without a key, rows that are streamed now would also be read later."""
+        if table not in self._captured and not self._publication.has_all_tables:
+            self._refresh()
+            self._open_snapshot()
+            if self._decoder.snapshot is not None:
+                self._decoder.snapshot.note_pending()
 
     def _read_snapshot(self, snapshot: Snapshot) -> Sequence[SourceRecord]:
         if self._stream is not None:  # it may have sent changes after the snapshot's LSN, which were not decoded
@@ -238,10 +257,8 @@ class Capture:
         decoder.signals += self._signal_topic.poll()
         records = []
         if decoder.signals or time.monotonic() >= self._refresh_due_s:
-            self._refresh_due_s = time.monotonic() + settings.refresh_ms / 1000
             with suppress(psycopg.errors.LockNotAvailable):  # the next refresh tries again
-                self._captured = self._publication.prepare(strict=False)
-                self._note_tables(has_new_lists=False)
+                self._refresh()
             self._apply(decoder.signals)
         if heartbeat := self._heartbeats.due():
             if settings.heartbeat_query:

@@ -8,7 +8,6 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from moldau.connect.cdc import schemas
 from moldau.connect.cdc.incremental import IncrementalSnapshot
 from moldau.connect.cdc.names import TableId
 from moldau.connect.cdc.postgresql import pgoutput
@@ -31,10 +30,10 @@ from moldau.connect.cdc.postgresql.pgoutput import (
 )
 from moldau.connect.cdc.postgresql.position import StreamPlace
 from moldau.connect.cdc.postgresql.snapshot import Snapshot
-from moldau.connect.cdc.postgresql.source_info import SOURCE, Provenance, source_info
+from moldau.connect.cdc.postgresql.source_info import Provenance, source_info
 from moldau.connect.cdc.postgresql.tables import CapturedTable, TableContext
 from moldau.connect.cdc.signals import Signal, parse_signal
-from moldau.connect.records import Position, Schema, SourceRecord
+from moldau.connect.records import Position, SourceRecord
 from moldau.core.base.errors import ConfigError
 
 logger = logging.getLogger("moldau.connect")
@@ -46,7 +45,11 @@ _OPS = {INSERT: "c", UPDATE: "u", DELETE: "d"}
 class ChangeDecoder:
     """`place` is always the place after the records that were returned."""
 
-    def __init__(self, context: TableContext, place: StreamPlace, position: Position | None) -> None:
+    def __init__(
+        self, context: TableContext, place: StreamPlace, position: Position | None, announce: Callable[[TableId], None]
+    ) -> None:
+        """`announce` is called before the first change of a captured table is decoded. It may set `snapshot`."""
+        self._announce = announce
         self._context = context
         self._settings = settings = context.settings
         self._skipped = frozenset(settings.skipped_operations)
@@ -214,6 +217,8 @@ class ChangeDecoder:
     def _relation(self, relation: pgoutput.Relation) -> None:
         settings, table = self._settings, None
         is_signal_table, is_captured = settings.is_signal_table(relation.table), settings.captures(relation.table)
+        if is_captured:
+            self._announce(relation.table)
         if is_signal_table or is_captured:
             table = CapturedTable(self._context, relation, read_facts(self._context.connection, relation.oid))
         if is_signal_table and table is not None:
@@ -306,7 +311,7 @@ class ChangeDecoder:
 
     def _skip_keyless_delete(self, table: CapturedTable) -> list[SourceRecord]:
         problem = (
-            f"a delete in {table.id} lacks the columns of the record's key, because they are not in the table's replica "
+            f"a delete in {table.id} lacks the columns of the record's key, which are not in the table's replica "
             "identity. For later deletes, set REPLICA IDENTITY FULL on the table"
         )
         if self._settings.failure_mode == "fail":
@@ -333,9 +338,10 @@ class ChangeDecoder:
     def _signal(self, row: RawRow) -> None:
         kind, data = [*row, None, None, None][1:3]
         # Debezium writes its watermarks into the signal table.
-        if isinstance(kind, bytes) and not kind.startswith(b"snapshot-window-"):
-            if signal := parse_signal(self._settings, kind.decode(), data):
-                self.signals.append(signal)
+        if not isinstance(kind, bytes) or kind.startswith(b"snapshot-window-"):
+            return
+        if signal := parse_signal(self._settings, kind.decode(), data):
+            self.signals.append(signal)
 
     def _truncate(self, lsn: int, oids: Sequence[int]) -> list[SourceRecord]:
         is_repeated, records = self._is_repeated(lsn), []
@@ -364,7 +370,9 @@ class ChangeDecoder:
                 return []
             self._advance(message.lsn)
             self.place.lsn = max(self.place.lsn, self._live.lsn)
-            source = source_info(settings, TableId("", ""), Provenance(now_us, None, self._previous_commit), message.lsn)
+            source = source_info(
+                settings, TableId("", ""), Provenance(now_us, None, self._previous_commit), message.lsn
+            )
         if message.prefix == WATERMARK or not settings.messages.match(message.prefix):
             return []
         return [self._messages.record(message, source)]

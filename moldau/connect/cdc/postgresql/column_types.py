@@ -74,7 +74,9 @@ _FIXED = {
     "vector": _vector("DoubleVector", schemas.DOUBLE),
     "halfvec": _vector("FloatVector", schemas.FLOAT),
     "sparsevec": ColumnType(_SPARSE_VECTOR, literals.sparse_vector),
-    "timetz": ColumnType(schemas.ZONED_TIME, lambda text: temporal.iso_time(temporal.time_micros(text)), "", b"00:00:00"),
+    "timetz": ColumnType(
+        schemas.ZONED_TIME, lambda text: temporal.iso_time(temporal.time_micros(text)), "", b"00:00:00"
+    ),
 }
 
 
@@ -130,7 +132,9 @@ class ColumnTypes:
             case "interval" if settings.interval_mode == "string":
                 return ColumnType(schemas.INTERVAL, temporal.iso_interval, zero=b"PT0S")
             case "interval":
-                return ColumnType(schemas.MICRO_DURATION, lambda text: _int64(temporal.interval_micros(text)), zero=b"PT0S")
+                return ColumnType(
+                    schemas.MICRO_DURATION, lambda text: _int64(temporal.interval_micros(text)), zero=b"PT0S"
+                )
             case "date":
                 return _date(settings.time_mode)._replace(zero=b"1970-01-01", length=13, scale=0)
             case "time":
@@ -241,10 +245,13 @@ def _timestamp(mode: str, digits: int) -> ColumnType:
         )
     if mode == "isostring":
         return ColumnType(
-            schemas.ISO_TIMESTAMP, lambda text: text.decode() if text in infinite else temporal.iso_timestamp(micros(text))
+            schemas.ISO_TIMESTAMP,
+            lambda text: text.decode() if text in infinite else temporal.iso_timestamp(micros(text)),
         )
     if mode == "nanoseconds":
-        return ColumnType(schemas.NANO_TIMESTAMP, lambda text: infinite.get(text) or _int64(micros(text) * 1000), "number")
+        return ColumnType(
+            schemas.NANO_TIMESTAMP, lambda text: infinite.get(text) or _int64(micros(text) * 1000), "number"
+        )
     if mode.startswith("adaptive") and digits <= 3:
         return ColumnType(schemas.TIMESTAMP, lambda text: infinite.get(text) or micros(text) // 1000, "number")
     return ColumnType(schemas.MICRO_TIMESTAMP, lambda text: infinite.get(text) or _int64(micros(text)), "number")

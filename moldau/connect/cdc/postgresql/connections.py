@@ -81,9 +81,13 @@ class Connections:
         if found := re.search(r'no pg_hba.conf entry for (?:replication connection from )?host "([^"]+)"', why):
             address = f"{found[1]}/{128 if ':' in found[1] else 32}"
             line = f'host "{settings.database}" "{settings.user}" {address} scram-sha-256'
-            return ConfigError(f"{problem}. Add this line to pg_hba.conf:\n  {line}\nand run:\n  SELECT pg_reload_conf();")
+            return ConfigError(
+                f"{problem}. Add this line to pg_hba.conf:\n  {line}\nand run:\n  SELECT pg_reload_conf();"
+            )
         if "max_wal_senders" in why:
-            return ConfigError(f"{problem}. Raise it with ALTER SYSTEM SET max_wal_senders = ...; and restart PostgreSQL")
+            return ConfigError(
+                f"{problem}. Raise it with ALTER SYSTEM SET max_wal_senders = ...; and restart PostgreSQL"
+            )
         return ConnectionError(problem)
 
     def cancel(self) -> None:

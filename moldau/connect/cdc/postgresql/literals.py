@@ -11,7 +11,9 @@ _QUOTED = rb'"((?:[^"\\]|\\.)*)"'
 _ELEMENT = re.compile(_QUOTED + rb"|([^,{}]+)", re.DOTALL)
 _PAIR = re.compile(_QUOTED + rb"=>(?:" + _QUOTED + rb"|NULL)", re.DOTALL)
 _BACKSLASH = re.compile(rb"\\(.)", re.DOTALL)
-_CONSTANT = re.compile(r"\(*(?:B?'((?:[^']|'')*)'|(-?[0-9.]+(?:e[+-]?[0-9]+)?|true|false))(?:\)|::[\w .\"]+(?:\([0-9,]+\))?[\w ]*)*")
+_CONSTANT = re.compile(
+    r"\(*(?:B?'((?:[^']|'')*)'|(-?[0-9.]+(?:e[+-]?[0-9]+)?|true|false))(?:\)|::[\w .\"]+(?:\([0-9,]+\))?[\w ]*)*"
+)
 _HAS_SRID = 0x20000000
 
 

@@ -1,11 +1,11 @@
 """The connector's source offset. It has Debezium's fields, so each can continue from the other's.
 
-    lsn_commit      every transaction that committed before this LSN is in the topics
-    moldau_commit   inside a transaction: the LSN of its commit, and
-    moldau_changes  how many of its changes are in the topics
-    lsn, lsn_proc   the last change; txId, ts_usec: its transaction
-    moldau_snapshot the tables that a snapshot has yet to read, and the last key read
-    moldau_lists    a checksum of the lists that select tables; only Moldau's offsets have it
+lsn_commit      every transaction that committed before this LSN is in the topics
+moldau_commit   inside a transaction: the LSN of its commit, and
+moldau_changes  how many of its changes are in the topics
+lsn, lsn_proc   the last change; txId, ts_usec: its transaction
+moldau_snapshot the tables that a snapshot has yet to read, and the last key read
+moldau_lists    a checksum of the lists that select tables; only Moldau's offsets have it
 """
 
 from __future__ import annotations

@@ -21,7 +21,8 @@ _MANAGED = "Moldau adds the captured tables to this publication"
 _SERVER = """
 SELECT current_setting('wal_level'), current_setting('max_replication_slots')::int,
        current_setting('max_wal_senders')::int, rolsuper, quote_ident(rolname),
-       rolreplication OR EXISTS (SELECT FROM pg_roles r WHERE r.rolname = 'rds_replication' AND pg_has_role(r.oid, 'member'))
+       rolreplication
+       OR EXISTS (SELECT FROM pg_roles r WHERE r.rolname = 'rds_replication' AND pg_has_role(r.oid, 'member'))
 FROM pg_roles WHERE rolname = current_user
 """
 _PUBLICATION = """
@@ -139,22 +140,20 @@ class Publication:
         captured = [each.id for each in wanted if each.id in published and settings.captures(each.id)]
         settings.gauges["captured_tables"] = len(captured)
         settings.gauges["unpublished_tables"] = sum(each.id not in published for each in wanted)
-        if strict:
-            self._check_partitions(tables, wanted, via_root)
+        if strict and not via_root:
+            self._check_partitions(tables, wanted)
         return captured
 
-    def _check_partitions(self, tables: Sequence[_Table], wanted: Sequence[_Table], via_root: bool) -> None:
+    def _check_partitions(self, tables: Sequence[_Table], wanted: Sequence[_Table]) -> None:
         """A partitioned table that is selected without its partitions would give no record at all."""
-        roots = {each.root for each in wanted}
+        roots = {each.root for each in tables if not each.is_partitioned} - {each.root for each in wanted}
         for each in tables:
-            is_named = self._settings.tables.include.match(str(each.id)) and each.root == each.oid
-            if is_named and each.is_partitioned and not via_root and each.oid not in roots:
-                if any(other.root == each.oid and not other.is_partitioned for other in tables):
-                    raise ConfigError(
-                        f"the changes of {each.id} are published under the names of its partitions. Add these to "
-                        "table.include.list, or set publish.via.partition.root=true and run:\n"
-                        f"  ALTER PUBLICATION {self._name} SET (publish_via_partition_root = true);"
-                    )
+            if each.is_partitioned and each.oid in roots and self._settings.tables.include.match(str(each.id)):
+                raise ConfigError(
+                    f"the changes of {each.id} are published under the names of its partitions. Add these to "
+                    "table.include.list, or set publish.via.partition.root=true and run:\n"
+                    f"  ALTER PUBLICATION {self._name} SET (publish_via_partition_root = true);"
+                )
 
     def _published(self) -> set[TableId]:
         return {TableId(*row) for row in self._connection.execute(_PUBLISHED, [self._settings.publication])}

@@ -27,7 +27,11 @@ class RowOrder:
     @classmethod
     def of(cls, table: StoredTable, available: Sequence[str]) -> RowOrder:
         key = table.facts.row_key
-        return cls(table, key, is_hashed=False) if key and {*key} <= {*available} else cls(table, available, is_hashed=True)
+        return (
+            cls(table, key, is_hashed=False)
+            if key and {*key} <= {*available}
+            else cls(table, available, is_hashed=True)
+        )
 
     @classmethod
     def resumed(cls, table: StoredTable, cursor: Cursor) -> RowOrder | None:

@@ -65,7 +65,10 @@ class PostgresSettings(CaptureSource):
     ssl_key = Setting("database.sslkey", str, None, doc="The file with the client's key.")
     ssl_password = Setting("database.sslpassword", Secret, None, doc="The password of that key.")
     initial_statements = Setting(
-        "database.initial.statements", str, None, doc="Run in each SQL connection; separated by ; (;; is a literal one)."
+        "database.initial.statements",
+        str,
+        None,
+        doc="Run in each SQL connection; separated by ; (;; is a literal one).",
     )
     plugin = Setting(
         "plugin.name",
@@ -94,7 +97,9 @@ class PostgresSettings(CaptureSource):
     schema_exclude = Setting("schema.exclude.list", str, None, doc="Regular expressions of the schemas to leave out.")
     message_include = Setting("message.prefix.include.list", str, None, doc="The logical messages to capture.")
     message_exclude = Setting("message.prefix.exclude.list", str, None, doc="The logical messages to leave out.")
-    hstore_mode = Setting("hstore.handling.mode", str, "json", allowed=["json", "map"], doc="The type of hstore values.")
+    hstore_mode = Setting(
+        "hstore.handling.mode", str, "json", allowed=["json", "map"], doc="The type of hstore values."
+    )
     interval_mode = Setting(
         "interval.handling.mode", str, "numeric", allowed=["numeric", "string"], doc="The type of intervals."
     )
@@ -129,7 +134,9 @@ class PostgresSettings(CaptureSource):
         rules = []
         for rule in filter(str.strip, (self.identity_values or "").split(",")):
             if not (found := _IDENTITY.fullmatch(rule.strip())):
-                raise ValueError(f"{rule.strip()!r} is not TABLE:DEFAULT, TABLE:FULL, TABLE:NOTHING or TABLE:INDEX NAME")
+                raise ValueError(
+                    f"{rule.strip()!r} is not TABLE:DEFAULT, TABLE:FULL, TABLE:NOTHING or TABLE:INDEX NAME"
+                )
             rules.append((Patterns([found[1]]), found[2].split()[0].upper(), found[3]))
         return rules
 

@@ -44,7 +44,7 @@ def find_slot(connection: Connection, settings: PostgresSettings) -> Slot | None
     plugin, database, restart, confirmed, log_end, is_lost = row
     if (plugin, database) != ("pgoutput", settings.database):
         raise ConfigError(
-            f"replication slot {settings.slot} is for the plugin {plugin} and the database {database}, not for pgoutput "
+            f"replication slot {settings.slot} is for plugin {plugin} and database {database}, not for pgoutput "
             f"and {settings.database}. Choose another slot.name, or, if nothing reads it any more, run:\n"
             f"  SELECT pg_drop_replication_slot('{settings.slot}');"
         )

@@ -55,12 +55,14 @@ class Snapshot:
         self._provenance = Provenance(time.time_ns() // 1000, xid, snapshot="true")
         self._is_first = True
         self._cursors = {each.table: (each, self._resumed_order(each)) for each in pending if each.cursor}
-        self._unread = {each.table for each in pending if self._covers_all(each)}
+        self._unread: set[TableId] = set()
+        self.note_pending()
         self._batches = self._read_all()
 
-    def _covers_all(self, pending: PendingTable) -> bool:
-        """Whether the snapshot stands in for the changes to rows that it has yet to read."""
-        return pending.is_new and self._settings.snapshot_select(pending.table) is None
+    def note_pending(self) -> None:
+        """Call it after adding tables. The user's own statement may not select the rows that change."""
+        select = self._settings.snapshot_select
+        self._unread = {each.table for each in self._pending if each.is_new and select(each.table) is None}
 
     def _stored(self, table: TableId) -> StoredTable | None:
         return read_table(self._connection, table, self._settings.publication)
@@ -128,7 +130,8 @@ class Snapshot:
         is_small = size <= _SMALL_TABLE_BYTES and not (stored.is_partitioned or is_overridden or pending.cursor)
         is_ordered = not (order.is_hashed and is_small)
         query = sql.SQL("SELECT {} {}").format(
-            sql.SQL(", ").join(sql.Identifier(name) if name in available else sql.NULL for name in table.names), selection
+            sql.SQL(", ").join(sql.Identifier(name) if name in available else sql.NULL for name in table.names),
+            selection,
         )
         if pending.cursor:
             query += sql.SQL(" AND ") + order.compared(">", pending.cursor.after)

@@ -8,7 +8,7 @@ from decimal import Decimal
 
 DAY_US = 86_400_000_000
 
-_EPOCH = datetime(1970, 1, 1)  # noqa: DTZ001 - for timestamps without a time zone
+_EPOCH = datetime(1970, 1, 1)
 _EPOCH_DAY = _EPOCH.toordinal()
 _MICROSECOND = timedelta(microseconds=1)
 _CYCLE_DAYS = 146_097  # the calendar repeats after 400 years
