@@ -13,6 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from moldau.streams import App, TestDriver, col, count, max, mean, min, sum, tumbling
+from moldau.streams.engine.engine import StreamEngine
 
 SIZE, GRACE = 10, 5
 PAGES = ["/a", "/b", "ü"]
@@ -126,3 +127,24 @@ def fold(sizes: list[int]) -> tuple[int, int, int]:
     for size in sizes:
         total += size
     return total, ordered[0], ordered[-1]
+
+
+def test_operators_handle_few_rows_in_a_commit_while_memory_is_tight(monkeypatch):
+    monkeypatch.setattr("moldau.streams.engine.work_budget._TIGHT_ROWS", 10)
+    commit, calls = StreamEngine.commit, []
+
+    def counted(engine, now_ms):
+        calls.append(0)
+        commit(engine, now_ms)
+
+    def on_record(_value, _ctx):
+        calls[-1] += 1
+
+    monkeypatch.setattr(StreamEngine, "commit", counted)
+    app = App("test")
+    app.stream("numbers", value=int).group_by("value").process("seen", on_record, state=int)
+    driver = TestDriver(app, partitions=2, memory_bytes=1 << 20)
+    for number in range(45):
+        driver.put("numbers", number, partition=0)
+    driver.run()
+    assert [each for each in calls if each] == [10, 10, 10, 10, 5]
