@@ -35,6 +35,7 @@ class KeyedView:
     def __init__(self, entries: OrderedMap) -> None:
         self._map = entries
         self.lock = entries.lock  # no commit becomes visible while it is held
+        self.prepare_ranges = entries.prepare_ranges  # call it before taking the lock for `range`
 
     def get(self, key: bytes) -> bytes | None:
         with self._map.lock:
@@ -44,7 +45,8 @@ class KeyedView:
     def range(
         self, start: bytes, stop: bytes | None = None, *, reverse: bool = False, most: int = 100
     ) -> list[tuple[bytes, bytes]]:
-        """The first `most` entries with `start <= key < stop`. It takes about 0.1 s per million keys in memory."""
+        """The first `most` entries with `start <= key < stop`. The first call sorts the keys in memory."""
+        self.prepare_ranges()
         with self._map.lock:
             found = self._map.committed_items(*_bounds(start, stop), reverse, most)
             return [(key[1:], _whole(self._map.committed_get, key[1:], value)) for key, value in found]

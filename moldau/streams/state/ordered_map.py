@@ -3,15 +3,17 @@
 _before    what this transaction has replaced in `_values`; queries read it
 _values    everything since the last spill; None hides an entry on disk
 _disk      everything until the last spill
+_queried   the committed keys of `_values` in order, from the first range query until the next spill
 """
 
 from __future__ import annotations
 
-import heapq
 from collections.abc import Callable, Iterable, Iterator
 from enum import Enum
 from itertools import islice
 from threading import RLock
+
+import polars as pl
 
 from moldau.streams.state.disk_store import DiskStore
 from moldau.streams.state.memory_budget import MemoryBudget
@@ -22,6 +24,7 @@ _ENTRY_BYTES = 170  # two bytes objects, a slot of a dict that may be growing, a
 _SKIPS_MAX = 1024
 
 Entry = tuple[bytes, bytes]
+_KeyChange = tuple[bytes, bool]  # whether the key was added or removed
 
 
 class _Absent(Enum):
@@ -33,7 +36,7 @@ _Stored = bytes | None | _Absent
 
 
 class OrderedMap:
-    """For one thread, except for `committed_get` and `committed_items`. `logged`: its owner calls `take_changes`."""
+    """For one thread, except for `committed_*` and `prepare_ranges`. `logged`: its owner calls `take_changes`."""
 
     def __init__(self, budget: MemoryBudget | None = None, *, logged: bool = True) -> None:
         self.memory_bytes = 0
@@ -44,6 +47,8 @@ class OrderedMap:
         self._sorted: SortedKeys | None = None  # the keys that have a value in `_values`; built by the first range
         self._before: dict[bytes, _Stored] = {}
         self._taken: dict[bytes, _Stored] = {}  # `_before`, between `take_changes` and the commit
+        self._queried: SortedKeys | None = None
+        self._missed: dict[object, list[_KeyChange]] = {}  # for each query that is sorting: what was committed since
         self._disk: DiskStore | None = None
         self._skips: dict[bytes, bytes] = {}  # from a range's start up to this key, `_values` hides all of the disk
         self.get: Callable[[bytes], bytes | None] = self._values.get
@@ -123,6 +128,7 @@ class OrderedMap:
     def take_changes(self) -> list[tuple[bytes, bytes | None]]:
         """What has changed since the last call."""
         with self.lock:
+            self._publish()
             self._taken, self._before = self._before, {}
         changes: list[tuple[bytes, bytes | None]] = []
         get, grown = self._values.get, 0
@@ -145,7 +151,22 @@ class OrderedMap:
             self.take_changes()
         if self._taken:
             with self.lock:
-                self._taken = {}
+                self._publish()
+
+    def _publish(self) -> None:
+        """Show the taken changes to queries. The caller holds the lock."""
+        taken, self._taken = self._taken, {}
+        if self._queried is None and not self._missed:
+            return
+        changes = [
+            (key, is_present)
+            for key, old in taken.items()
+            if (is_present := isinstance(self._committed(key), bytes)) != isinstance(old, bytes)
+        ]
+        for missed in self._missed.values():
+            missed += changes
+        if self._queried is not None:
+            _update(self._queried, changes)
 
     def committed_get(self, key: bytes) -> bytes | None:
         with self.lock:
@@ -155,16 +176,50 @@ class OrderedMap:
             return None if self._disk is None else self._disk.get_many([key])[0]
 
     def committed_items(self, start: bytes, stop: bytes, reverse: bool, most: int) -> list[Entry]:
-        """Scans the keys in memory, because their index belongs to the processing thread."""
+        """Holds the lock for the entries that it returns, and for the deleted ones on disk between them."""
+        while True:
+            with self.lock:
+                if self._queried is not None:
+                    keys = (self._queried.last if reverse else self._queried.first)(start, stop, most)
+                    return self._committed_entries(keys, start, stop, reverse, most)
+            self.prepare_ranges()
+
+    def _committed_entries(self, keys: list[bytes], start: bytes, stop: bytes, reverse: bool, most: int) -> list[Entry]:
+        found = [(key, value) for key in keys if isinstance(value := self._committed(key), bytes)]
+        if self._disk is None:
+            return found
+        if keys and len(keys) == most:
+            start, stop = (keys[-1], stop) if reverse else (start, keys[-1])
+        spilled = (each for each in self._disk.scan(start, stop, reverse) if self._committed(each[0]) is _ABSENT)
+        return sorted([*found, *islice(spilled, most)], reverse=reverse)[:most]
+
+    def prepare_ranges(self) -> None:
+        """Build `_queried`, while commits continue. `_sorted` belongs to their thread and has uncommitted keys."""
+        if self._queried is not None:
+            return
+        query = object()
+        try:
+            with self.lock:
+                self._missed[query] = []
+                values = self._values.copy()  # first, because `put` changes it last
+                uncommitted = self._before | self._taken
+            keys = [key for key, value in values.items() if value is not None and key not in uncommitted]
+            del values
+            keys += [key for key, old in uncommitted.items() if isinstance(old, bytes)]
+            order = pl.Series(keys, dtype=pl.Binary).arg_sort().to_numpy()  # unlike `sorted`, it releases the GIL
+            index = SortedKeys(map(keys.__getitem__, order))
+            with self.lock:
+                if query in self._missed and self._queried is None:
+                    _update(index, self._missed[query])
+                    self._queried = index
+        finally:
+            with self.lock:
+                self._missed.pop(query, None)
+
+    def _drop_query_index(self) -> None:
         with self.lock:
-            keys = {
-                key for each in (self._values, self._before, self._taken) for key in list(each) if start <= key < stop
-            }
-            known = {key: value for key in keys if (value := self._committed(key)) is not _ABSENT}
-            found = [(key, value) for key, value in known.items() if value is not None]
-            if self._disk is not None:
-                found += islice((each for each in self._disk.scan(start, stop, reverse) if each[0] not in known), most)
-        return heapq.nlargest(most, found) if reverse else heapq.nsmallest(most, found)
+            self._queried = None
+            self._missed.clear()
 
     def _committed(self, key: bytes) -> _Stored:
         value = self._values.get(key, _ABSENT)  # first, because `put` changes it last
@@ -173,6 +228,7 @@ class OrderedMap:
     def restore(self, records: Iterable[tuple[bytes | None, bytes | None]]) -> None:
         """Apply committed changes, and spill if the budget is exceeded."""
         self._sorted = None
+        self._drop_query_index()
         values, grown = self._values, 0
         for key, value in records:
             if key is None:
@@ -229,6 +285,13 @@ class OrderedMap:
     def _clear(self) -> None:
         with self.lock:
             self._values.clear()
+            self._drop_query_index()
         self._sorted = None
         self._skips.clear()
         self.memory_bytes = 0
+
+
+def _update(index: SortedKeys, changes: Iterable[_KeyChange]) -> None:
+    for key, is_added in changes:
+        (index.add if is_added else index.remove)(key)
+    index.first(b"", b"", 1)  # sorts the added keys in, so that no query has to do it for many commits

@@ -1,13 +1,15 @@
 """The contract of the keyed store, in memory and spilled, against a dict."""
 
 import random
+import threading
 
 import pytest
 
-from moldau.streams.state import keyed_store, sorted_keys
+from moldau.streams.state import keyed_store, ordered_map, sorted_keys
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.snapshot_file import LoadedSnapshot
+from moldau.streams.state.sorted_keys import SortedKeys
 from tests.support.scale import amount
 
 
@@ -79,3 +81,33 @@ def test_a_store_equals_a_dict(seed, limit, monkeypatch, tmp_path):
     assert bool(list(tmp_path.glob("*.spill"))) == (limit < 1 << 30)
     budget.close()
     assert not list(tmp_path.glob("*.spill"))
+
+
+def test_commits_continue_while_the_first_range_query_sorts(monkeypatch):
+    store = KeyedStore()
+    for key in (b"a", b"b", b"c"):
+        store.put(key, b"1")
+    store.take_changes()
+    store.committed()
+    store.put(b"d", b"1")
+    sorts = []
+
+    def commit():
+        store.delete(b"a")
+        store.take_changes()
+        store.committed()
+        store.put(b"uncommitted", b"1")
+
+    def sorted_during_a_commit(keys):
+        sorts.append(thread := threading.Thread(target=commit))
+        thread.start()
+        thread.join(30)
+        assert not thread.is_alive()
+        return SortedKeys(keys)
+
+    monkeypatch.setattr(ordered_map, "SortedKeys", sorted_during_a_commit)
+    assert [key for key, _ in store.view.range(b"")] == [b"b", b"c", b"d"]
+    store.take_changes()
+    store.committed()
+    assert store.view.range(b"c", reverse=True, most=2) == [(b"uncommitted", b"1"), (b"d", b"1")]
+    assert len(sorts) == 1

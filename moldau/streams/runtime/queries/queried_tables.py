@@ -211,6 +211,12 @@ def _readable(row: Row, kinds: Sequence[tuple[str, FieldType]]) -> Row:
     return row
 
 
+def _has_ranges_per_key(plan: OperatorPlan) -> bool:
+    if isinstance(plan.what, StoredAggregationNode):
+        return any(each.kind == "collect" for each in plan.what.aggregation.aggregates.values())
+    return isinstance(plan.what, DynamicWindowNode)
+
+
 class _OperatorPartition:
     """A store is ordered by the bytes of its keys. That is their order only for strings; other ranges read all rows."""
 
@@ -228,6 +234,8 @@ class _OperatorPartition:
     def pages(self, query: RowQuery, window: int) -> Iterator[list[Row]]:
         table = self._table
         if query.key:
+            if _has_ranges_per_key(self._task.plan):
+                self._task.store.view.prepare_ranges()
             with self._task.store.view.lock:  # a row may have several entries, which must be of one commit
                 found = self._of_key(key_of(query.key), query, window)
             yield found
