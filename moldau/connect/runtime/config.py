@@ -16,6 +16,7 @@ from moldau.client.config import from_java
 from moldau.client.connector_secrets import hide_value
 from moldau.connect.connector import Connector, SourceConnector
 from moldau.connect.converters import Converter
+from moldau.connect.runtime import topic_creation
 from moldau.connect.runtime.plugins import find
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.settings import BadSettings, Setting, declared, parse_settings, under
@@ -206,6 +207,10 @@ def _validated(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorCon
         problems |= bad.problems
     if isinstance(settings, SourceSettings):
         settings.topic_creation = under(resolved, "topic.creation.")
+        try:
+            topic_creation.check(settings.topic_creation)
+        except BadSettings as bad:
+            problems |= bad.problems
     problems |= _check_support(resolved, is_source)
     made: dict[str, Converter] = {}
     for side in ("key", "value"):

@@ -151,9 +151,8 @@ class ExtractNewRecordState(ReadsStructs):
         fields = list(row.fields.items())
         if self._deletes == "rewrite":
             fields.append((_DELETED, Schema("string", optional=True)))
-        for each in self._fields:
-            if found := each.schema_in(envelope):
-                fields.append((each.name, structs.replace(found, optional=True, default=None)))
+        added = [(each.name, each.schema_in(envelope)) for each in self._fields]
+        fields += [(name, structs.replace(found, optional=True, default=None)) for name, found in added if found]
         return struct_like(row, fields)
 
     def _drop_fields(self, record: Record) -> None:

@@ -1,0 +1,195 @@
+"""`moldau connect preview`: the first records of a connector before and after each transform."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.options import connection_options
+from moldau.cli.common.output import emit_rows, message
+
+if TYPE_CHECKING:
+    from moldau.client.config import Connection
+    from moldau.connect.runtime.config import ConnectorConfig
+    from moldau.connect.runtime.preview import Trace
+    from moldau.connect.runtime.worker_settings import WorkerSettings
+    from moldau.connect.transforms import Record
+
+
+@click.command()
+@click.argument("files", nargs=-1, required=True, type=click.Path(exists=True, dir_okay=False), metavar="FILE...")
+@click.option("-n", "--count", type=click.IntRange(1), default=5, show_default=True, help="Records per connector.")
+@click.option(
+    "--wait", type=click.FloatRange(0.1), default=10.0, show_default=True, help="Seconds to wait for them, at most."
+)
+@click.option("-o", "--output", type=click.Choice(["text", "json", "ndjson"]), default="text", help="Output format.")
+@connection_options
+def preview(files: tuple[str, ...], count: int, wait: float, output: str, connection: Connection) -> int:
+    """Show the first records of the connectors in FILE before and after each transform.
+
+    Nothing is written: no record, offset, schema, table or replication slot. A source reads from its beginning and
+    needs no broker. For a sink, its topics are read from their beginning.
+
+    \b
+    Example:
+      moldau connect preview logs.json -n 3
+    """
+    sys.path.insert(0, os.getcwd())  # for the user's own connectors and transforms
+    from moldau.connect.runtime import config_files
+    from moldau.connect.runtime.worker_settings import WorkerSettings
+
+    found = config_files.read({name: Path(name).read_bytes() for name in files})
+    if not found.connectors:
+        raise CliError("no file has a connector.class", code=Exit.USAGE)
+    settings = WorkerSettings(found.worker)
+    configs = validated_connectors(found.connectors, settings)
+    connection = worker_connection(settings, connection)
+    rows = []
+    for config in configs:
+        traces = _traces(config, settings, connection, count, wait)
+        if not traces:
+            message(f"{config.name}: no records are available")
+        for number, trace in enumerate(traces, 1):
+            rows.append(_trace_row(config.name, trace))
+            if output == "text":
+                click.echo("\n".join(_lines(number, rows[-1])))
+    if output != "text":
+        emit_rows(output, (), rows)
+    return Exit.OK
+
+
+def validated_connectors(connectors: list[dict[str, str]], settings: WorkerSettings) -> list[ConnectorConfig]:
+    """Validate all connectors before any starts. Raises CliError with every problem."""
+    from moldau.connect import BadSettings
+    from moldau.connect.runtime.config import validate_config
+
+    configs, wrong = [], []
+    for each in connectors:
+        try:
+            configs.append(validate_config(each, settings))
+        except BadSettings as bad:
+            wrong += [f"connector {each['name']}: {name}: {why}" for name, why in bad.problems.items()]
+    if wrong:
+        raise CliError("\n       ".join(wrong), code=Exit.USAGE)
+    return configs
+
+
+def worker_connection(settings: WorkerSettings, connection: Connection) -> Connection:
+    """Add the client settings of the worker's file. The command line and the profile take precedence."""
+    from moldau.client.config import from_java, with_hosts
+
+    try:
+        merged = {**from_java(settings.client), **connection.settings}
+    except ValueError as error:
+        raise CliError(f"the worker's settings: {error}", code=Exit.USAGE) from None
+    context = click.get_current_context()
+    if "bootstrap.servers" in settings.client and not (context.params["bootstrap"] or context.params["profile"]):
+        merged["bootstrap.servers"] = with_hosts(settings.client["bootstrap.servers"])
+    return replace(connection, bootstrap=merged["bootstrap.servers"], settings=merged)
+
+
+def _traces(
+    config: ConnectorConfig, settings: WorkerSettings, connection: Connection, count: int, wait_s: float
+) -> list[Trace]:
+    from moldau.cli.common.errors import describe_error
+    from moldau.connect.runtime.preview import preview as trace_records
+    from moldau.connect.runtime.tasks import summary
+
+    try:
+        return list(trace_records(config, connection, count, wait_s))
+    except Exception as error:
+        if not config.is_source and describe_error(error) is not None:
+            raise
+        # A connector may raise anything, and its message may quote a password.
+        redactor = settings.redactor(config.given, connection.settings)
+        raise CliError(f"{config.name} failed: {redactor(summary(error))}") from None
+
+
+def _trace_row(connector: str, trace: Trace) -> dict[str, Any]:
+    steps = [
+        {"name": step.name, "type": step.type, "records": list(map(_record_row, step.records)), "error": step.error}
+        for step in trace.steps
+    ]
+    return {"connector": connector, "input": _record_row(trace.record), "error": trace.error, "steps": steps}
+
+
+def _record_row(record: Record) -> dict[str, Any]:
+    from moldau.connect.converters.json_envelope import schema_to_json
+
+    schemas = {"key_schema": record.key_schema, "value_schema": record.value_schema}
+    row = {
+        **{name: getattr(record, name) for name in ("topic", "partition", "offset", "timestamp", "key", "value")},
+        "headers": record.headers,
+        **{name: schema and schema_to_json(schema, True) for name, schema in schemas.items()},
+    }
+    return {name: _readable(value) for name, value in row.items()}
+
+
+def _readable(value: Any) -> Any:
+    """JSON for people: bytes, decimals and times are text."""
+    import math
+
+    import msgspec
+
+    if isinstance(value, msgspec.Raw):
+        return json.loads(bytes(value))
+    if isinstance(value, dict):
+        return {str(name): _readable(each) for name, each in value.items()}
+    if isinstance(value, list | tuple):
+        return list(map(_readable, value))
+    if isinstance(value, bytes):
+        return value.decode(errors="backslashreplace")
+    is_json = isinstance(value, str | int | None) or (isinstance(value, float) and math.isfinite(value))
+    return value if is_json else str(value)
+
+
+def _lines(number: int, row: Mapping[str, Any]) -> Iterator[str]:
+    """After a step, only what it changed is shown."""
+    yield f"{row['connector']}, record {number}"
+    before = [row["input"]]
+    yield from _changes(row["input"], {"headers": []} | dict.fromkeys(("partition", "offset", "timestamp")), False)
+    if row["error"]:
+        yield f"  rejected: {row['error']}"
+    for step in row["steps"]:
+        title, records = f"  after {step['name']} ({step['type'].rpartition('transforms.')[2]})", step["records"]
+        if not records:
+            yield f"{title}: rejected: {step['error']}" if step["error"] else f"{title}: dropped"
+        elif records == before:
+            yield f"{title}: unchanged"
+        else:
+            for index, record in enumerate(records):
+                yield title if len(records) == 1 else f"{title}, {index + 1} of {len(records)}"
+                yield from _changes(record, before[index if len(before) == len(records) else 0], True)
+        before = records
+    yield ""
+
+
+def _changes(record: Mapping[str, Any], before: Mapping[str, Any], after_step: bool) -> Iterator[str]:
+    for name, value in record.items():
+        if name in before and json.dumps(before[name]) == json.dumps(value):
+            continue
+        if not name.endswith("_schema"):
+            shown = json.dumps(value, ensure_ascii=False).encode(errors="backslashreplace").decode()
+            yield f"    {name:<12} {shown}"
+        elif value is not None or after_step:
+            yield f"    {name.replace('_', ' '):<12} {'none' if value is None else _outline(value)}"
+
+
+def _outline(schema: Mapping[str, Any]) -> str:
+    """A schema on one line, without the fields of nested structs."""
+    if "fields" not in schema:
+        return _type_name(schema)
+    fields = ", ".join(f"{each['field']}: {_type_name(each)}" for each in schema["fields"])
+    return f"{schema.get('name', 'struct')} {{{fields}}}"
+
+
+def _type_name(schema: Mapping[str, Any]) -> str:
+    return f"{schema.get('name', schema['type']).rpartition('.')[2]}{'?' * schema['optional']}"

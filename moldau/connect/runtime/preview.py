@@ -1,0 +1,148 @@
+"""Runs the transforms of a connector on its first records, and writes nothing.
+
+A source starts without offsets, and is never told of a commit. For a sink only its topics are read, outside any group:
+the connector itself does not start.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from copy import deepcopy
+from dataclasses import replace
+from itertools import islice
+from typing import NamedTuple
+
+from confluent_kafka import OFFSET_BEGINNING, KafkaError, KafkaException, Message, TopicPartition
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.connect.connector import SourceConnector
+from moldau.connect.records import Positions
+from moldau.connect.runtime import sink_conversion, source_conversion
+from moldau.connect.runtime.config import MAX_POLL_RECORDS, ConnectorConfig, SinkSettings
+from moldau.connect.runtime.dead_letter_queue import Failure
+from moldau.connect.runtime.sink_task import group_of
+from moldau.connect.transforms.base import Record
+from moldau.connect.transforms.chain import Chain, Step
+
+_POLL_S = 0.25
+
+
+class StepResult(NamedTuple):
+    """The records after a step: none if it dropped or rejected them."""
+
+    name: str
+    type: str
+    records: list[Record]
+    error: str | None = None
+
+
+class Trace(NamedTuple):
+    """One record on its way. `error` says why a sink's converters could not read it; then it has its bytes."""
+
+    record: Record
+    steps: list[StepResult]
+    error: str | None = None
+
+
+def preview(config: ConnectorConfig, connection: Connection, count: int, timeout_s: float) -> Iterator[Trace]:
+    """Up to `count` records that are available within `timeout_s`. Raises what the source or the consumer raises."""
+    steps = config.make_chain().steps
+    inputs = _of_source(config, timeout_s) if config.is_source else _of_sink(config, connection, timeout_s)
+    with closing(inputs):  # type: ignore[type-var]
+        for record, error in islice(inputs, count):
+            yield Trace(record, [] if error else _traced(steps, record), error)
+
+
+def _traced(steps: Sequence[Step], record: Record) -> list[StepResult]:
+    results, records = [], [record]
+    for step in steps:
+        after = Chain([step]).apply([_copied(each) for each in records])
+        error = next((each.why for each in after.rejected.values()), None)
+        records = [] if error else after.records
+        results.append(StepResult(step.name, step.type, records, error))
+        if not records:
+            break
+    return results
+
+
+def _copied(record: Record) -> Record:
+    """What is shown before a step must not change, even if a user's class breaks the rule against it."""
+    value, key = (deepcopy(each) if isinstance(each, dict | list) else each for each in (record.value, record.key))
+    return record.replace(value=value, key=key)
+
+
+def _of_source(config: ConnectorConfig, timeout_s: float) -> Iterator[tuple[Record, str | None]]:
+    divider = _source(config)
+    try:
+        shares = divider.divide(1)
+    finally:
+        divider.stop()
+    for share in shares:
+        source = _source(config)
+        source.share = share
+        try:
+            source.start(Positions())
+            deadline = time.monotonic() + timeout_s
+            while time.monotonic() < deadline and (batch := source.poll(min(timeout_s, 1.0))) is not None:
+                yield from ((source_conversion.to_record(each), None) for each in batch.records)
+        finally:
+            source.stop()
+
+
+def _source(config: ConnectorConfig) -> SourceConnector:
+    source = config.make()
+    assert isinstance(source, SourceConnector)
+    source.previewing = source.once = True
+    source.fixed_schemas = config.key_converter.fixed_schemas or config.value_converter.fixed_schemas
+    return source
+
+
+def _of_sink(config: ConnectorConfig, connection: Connection, timeout_s: float) -> Iterator[tuple[Record, str | None]]:
+    config.key_converter.exact_numbers = config.value_converter.exact_numbers = getattr(
+        config.kind, "exact_numbers", False
+    )
+    conversion = sink_conversion.SinkConversion(config, Chain(()), takes_rows=False, tolerates=True)
+    with config.open_converters(connection.settings):
+        for message in _messages(config, connection, timeout_s):
+            decoded = conversion.decoded_alone(message)
+            if isinstance(decoded, Failure):
+                raw = Record(message.topic() or "", message.value(), message.key())
+                yield raw.replace(partition=message.partition(), offset=message.offset()), decoded.why
+            else:
+                yield sink_conversion.to_record(decoded), None
+
+
+def _messages(config: ConnectorConfig, connection: Connection, timeout_s: float) -> Iterator[Message]:
+    assert isinstance(config.common, SinkSettings)
+    pattern = config.common.pattern
+    topics = Admin(connection).topics(config.common.topics) if pattern is None else Admin(connection).topics()
+    unread = {
+        (topic.name, partition)
+        for topic in topics
+        if pattern is None or re.fullmatch(pattern, topic.name)
+        for partition in range(len(topic.partitions))
+    }
+    overrides = {name: value for name, value in config.client.items() if name != MAX_POLL_RECORDS}
+    fixed = {
+        "group.id": group_of(config.name),  # librdkafka needs one; nothing joins it or commits to it
+        "enable.auto.commit": "false",
+        "enable.partition.eof": "true",
+        "allow.auto.create.topics": "false",
+    }
+    reader = replace(connection, settings={**connection.settings, **overrides, **fixed})
+    with closing(reader.consumer({**fixed, "isolation.level": "read_committed", "fetch.wait.max.ms": 100})) as consumer:
+        consumer.assign([TopicPartition(*place, OFFSET_BEGINNING) for place in sorted(unread)])
+        deadline = time.monotonic() + timeout_s
+        while unread and time.monotonic() < deadline:
+            if (message := consumer.poll(_POLL_S)) is None:
+                continue
+            if (error := message.error()) is None:
+                yield message
+            elif error.code() == KafkaError._PARTITION_EOF:
+                unread.discard((message.topic(), message.partition()))  # type: ignore[arg-type]
+            else:
+                raise KafkaException(error)
