@@ -19,6 +19,8 @@ from moldau.connect.sql.fields import column_schema
 from moldau.connect.sql.values import ColumnKind, convert, kind_of
 
 OFFSETS_TABLE = "moldau_connect_offsets"
+KEY_CHANGES_TABLE = "moldau_connect_key_changes"
+OWN_TABLES = (OFFSETS_TABLE, KEY_CHANGES_TABLE)
 _UNSEEN_WRITERS_S = 10
 
 
@@ -50,6 +52,7 @@ class TableTraits(NamedTuple):
     required: frozenset[str] = frozenset()  # NOT NULL without a default
     numbered: frozenset[str] = frozenset()  # with a default from a sequence
     comparable: frozenset[str] = frozenset()  # whose values are equal in the database exactly if they are in Python
+    unwritable: str | None = None  # why no sink may write to it
 
     def is_independent(self, keys: Sequence[str]) -> bool:
         """Whether the order of changes with different keys makes no difference."""
@@ -377,6 +380,41 @@ class Database(ABC):
         return value
 
     # For the sink. The result of each call is that of its rows applied one by one.
+
+    family: ClassVar[str] = "generic"  # or postgresql, mysql, sqlite: it decides the types of new columns
+    has_transactional_ddl: ClassVar[bool] = False
+    statement_rows = 3000  # the most rows in one statement, where a statement has several
+
+    def folded(self, name: str) -> str:
+        """The name that an unquoted one stands for."""
+        dialect = self._engine.dialect
+        # SQLAlchemy has names in lower case where the database folds them to upper case.
+        if dialect.name == "postgresql" or dialect.requires_name_normalize:
+            return "".join(each.lower() if each.isascii() else each for each in name)
+        return name
+
+    def is_transient(self, error: BaseException) -> bool:
+        """Whether the driver's error is a conflict with another transaction, after which this one may be repeated."""
+        return getattr(error, "sqlstate", None) in ("40001", "40P01")
+
+    def hold(self, names: Sequence[str]) -> None:  # noqa: B027 - other databases end an idle transaction, or cannot
+        """Mark this transaction with these names, for `take_over`."""
+
+    def take_over(self, names: Sequence[str]) -> None:  # noqa: B027
+        """End other transactions that hold one of these names, unless they end soon."""
+
+    def fill(self, table: SqlTable, column: str, value: Any) -> None:
+        """Set a column in all rows."""
+        target = self.writable(table, [column])
+        self.connection.execute(target.update().values({target.c[column]: value}))
+
+    def lookup(
+        self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], key: Sequence[Any]
+    ) -> Sequence[Any] | None:
+        """A row's values in these columns, in a form that `fitted` takes for them; None if the key has no row."""
+        target = self.writable(table, list(dict.fromkeys([*columns, *keys])))
+        same = [target.c[name] == value for name, value in zip(keys, key, strict=True)]
+        return self.connection.execute(sa.select(*(target.c[name] for name in columns)).where(*same)).first()
 
     def fitted(self, table: SqlTable, column: str, values: Sequence[Any]) -> Sequence[Any]:
         """Values for a column. Raises ValueError for one that does not fit, or that the column would change."""

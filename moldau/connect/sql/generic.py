@@ -19,6 +19,8 @@ from moldau.connect.records import Partition, Schema
 from moldau.connect.sql.address import GenericAddress
 from moldau.connect.sql.database import Column, Database, Rows, SqlTable, TableName, unseen_writers
 from moldau.connect.sql.fields import field, is_read_as_text
+from moldau.connect.sql.precision import require_type_keeps
+from moldau.connect.sql.sqlite import require_sqlite_keeps
 from moldau.connect.sql.values import ColumnKind, kind_of, text_of
 
 logger = logging.getLogger("moldau.connect")
@@ -83,8 +85,8 @@ class GenericDatabase(Database):
         super().create(name, {**columns, **texts}, keys)
 
     def own_type(self, column: TypeEngine[Any]) -> TypeEngine[Any]:
-        if type(column) is sa.Numeric and column.precision is None and self._engine.dialect.name == "mssql":
-            return sa.Numeric(38, 10)  # it would have no fraction
+        if type(column) is sa.Numeric and self._engine.dialect.name not in ("postgresql", "sqlite"):
+            return sa.Numeric(38, 10 if column.scale is None else column.scale)  # by default it would have no fraction
         return sa.Text() if isinstance(column, sa.JSON) else column
 
     def partition(self, name: TableName) -> Partition:
@@ -134,6 +136,14 @@ class GenericDatabase(Database):
 
     def time_operand(self, value: Any, column: TypeEngine[Any]) -> sa.ColumnElement[Any]:
         return sa.literal(datetime.fromisoformat(value) if isinstance(value, str) else value, column)
+
+    def fitted(self, table: SqlTable, column: str, values: Sequence[Any]) -> Sequence[Any]:
+        values = super().fitted(table, column, values)
+        if self._engine.dialect.name == "sqlite":  # it ignores the limits that its types declare, and has its own
+            require_sqlite_keeps(table.kinds[column], values)
+        else:
+            require_type_keeps(type(table.columns[column]).__name__, table.columns[column], values)
+        return values
 
     def insert_defaults(self, table: SqlTable, count: int) -> None:
         for _ in range(count):

@@ -44,6 +44,8 @@ class SQLite(Database):
         except sa.exc.OperationalError as error:
             raise ConnectionError(f"cannot open the SQLite database {address.path}: {error.orig}") from None
 
+    family = "sqlite"
+    has_transactional_ddl = True
     has_schemas = False
     has_late_rows = False  # there is one writer at a time
 
@@ -143,6 +145,23 @@ class SQLite(Database):
                 values = [value for column, value in zip(columns, row, strict=True) if column not in keys]
                 cursor.execute(f"UPDATE {name} SET {assigned} WHERE {same}", values + key)
 
+    def update(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
+        numbered = {column: f"{self.quote(column)} = ?{number}" for number, column in enumerate(columns, 1)}
+        same = " AND ".join(numbered.pop(key) for key in keys)
+        if numbered:
+            statement = f"UPDATE {self.quote(table.name)} SET {', '.join(numbered.values())} WHERE {same}"
+            self._many(statement, table, columns, rows)
+
+    def fill(self, table: SqlTable, column: str, value: Any) -> None:
+        self._many(f"UPDATE {self.quote(table.name)} SET {self.quote(column)} = ?", table, [column], [(value,)])
+
+    def lookup(
+        self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], key: Sequence[Any]
+    ) -> Sequence[Any] | None:
+        where = " AND ".join(f"{self.quote(each)} = ?" for each in keys)
+        select = f"SELECT {', '.join(map(self.quote, columns))} FROM {self.quote(table.name)} WHERE {where} LIMIT 1"
+        return next(iter(self.driver.execute(select, _stored(table, keys, [key])[0]).fetchall()), None)
+
     def delete(self, table: SqlTable, keys: Sequence[str], rows: Rows) -> None:
         where = " AND ".join(f"{self.quote(key)} = ?" for key in keys)
         self._many(f"DELETE FROM {self.quote(table.name)} WHERE {where}", table, keys, rows)
@@ -156,9 +175,17 @@ class SQLite(Database):
 
     def fitted(self, table: SqlTable, column: str, values: Sequence[Any]) -> Sequence[Any]:
         values = super().fitted(table, column, values)
-        if table.kinds[column] in (ColumnKind.FLOAT, ColumnKind.ANY) and any(map(ne, values, values)):
-            raise ValueError("SQLite would store NaN as NULL: use a TEXT column")
+        require_sqlite_keeps(table.kinds[column], values)
         return values
+
+
+def require_sqlite_keeps(kind: ColumnKind, values: Sequence[Any]) -> None:
+    """Raises ValueError for a converted value that SQLite would store as another."""
+    if kind in (ColumnKind.FLOAT, ColumnKind.ANY) and any(map(ne, values, values)):
+        raise ValueError("SQLite would store NaN as NULL: use a TEXT column")
+    if kind is ColumnKind.DECIMAL:
+        for value in filter(None, values):
+            _number(value)
 
 
 def _stored(table: SqlTable, columns: Sequence[str], rows: Rows) -> Rows:

@@ -10,7 +10,7 @@ import base64
 import math
 import re
 from collections.abc import Callable, Sequence
-from datetime import UTC, date, datetime, time, timedelta
+from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from decimal import Context, Decimal
 from enum import Enum
 from typing import Any
@@ -80,6 +80,25 @@ def convert(kind: ColumnKind, values: Sequence[Any]) -> Sequence[Any]:
         return values
     to = _CONVERSIONS[kind]
     return [None if value is None else to(value) for value in values]
+
+
+def in_zone(kind: ColumnKind, values: Sequence[Any], zone: tzinfo) -> Sequence[Any]:
+    """Timestamps for a database whose times without a zone are in `zone`. `convert` rejects what is left unchanged."""
+
+    def local(value: Any) -> Any:
+        try:
+            _require_microseconds(value)
+            at = datetime.fromisoformat(value) if isinstance(value, str) else value
+            at = _EPOCH + timedelta(milliseconds=at) if type(at) is int else at
+            if not isinstance(at, datetime):
+                return value
+            if kind is ColumnKind.TIMESTAMP:
+                return at if at.tzinfo else at.replace(tzinfo=zone).astimezone(UTC)
+            return at.astimezone(zone).replace(tzinfo=None) if at.tzinfo else at
+        except (ValueError, OverflowError):
+            return value
+
+    return list(map(local, values)) if kind in (ColumnKind.TIMESTAMP, ColumnKind.LOCAL_TIMESTAMP) else values
 
 
 _AS_IS: dict[ColumnKind, set[type]] = {

@@ -1,56 +1,297 @@
-"""The statements that write rows to MySQL and MariaDB."""
+"""The statements that write rows to MySQL and MariaDB: many rows in each, up to max_allowed_packet.
+
+ON DUPLICATE KEY UPDATE acts on any unique index, and would overwrite another key's row. It is used only where the key
+is the table's one unique index. Other tables get a lookup and a statement for each row.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from datetime import UTC, datetime
-from typing import Any
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from functools import cached_property
+from typing import Any, NamedTuple
 
+import pymysql
 import sqlalchemy as sa
+from pymysql.constants import ER
 from sqlalchemy.dialects import mysql
 from sqlalchemy.types import TypeEngine
 
-from moldau.connect.sql.database import Database, Rows, SqlTable, TableName, TableTraits
+from moldau.connect.sql.database import Database, Rows, SqlTable, TableChanged, TableName, TableTraits
+from moldau.connect.sql.mysql.literals import fitted, literal
+
+_STATEMENT_BYTES = 1 << 20  # larger statements are no faster
+_PACKET_MARGIN = 16
+_KEY_BYTES, _FIXED_KEY_BYTES = 3072, 32  # InnoDB's longest key, and the most that a number or a time takes of it
+_FROZEN_S = 30  # the server ends a transaction that is idle this long; less than a successor's lock wait
+_COUNTER = re.compile(r" AUTO_INCREMENT=[0-9]+")
+_EXACT_COLLATION = re.compile(r"binary|.*_(nopad|0900)_bin")
+_COMPARABLE = re.compile(r"(tiny|small|medium|big)?int|decimal|date|timestamp|varbinary")
+_CHANGED_VALUE = (1264, 1265, 1292, 1366)  # warnings that a value was stored as another
+# Errors that one record causes. The driver reports most of them as OperationalError, like a lost connection.
+_BAD_RECORD = frozenset(
+    {
+        *_CHANGED_VALUE,
+        *(1059, 1166, 1300),  # a field's name
+        *(1117, 1118),  # too many columns, too large a row
+        *(1267, 1270, 1271, 3854, 3988),  # text that a column's character set does not have
+        *(1364, 1367, 1416, 1423, 1690, 3140, 3157),  # a missing or invalid value
+        *(1369, 1526, 1644, 3819, 4025),  # a view's condition, no partition, a trigger's SIGNAL, a CHECK
+        *(1906, 3105),  # a value for a generated column
+    }
+)
+_TABLE = """
+SELECT table_type, engine, (SELECT transactions FROM information_schema.engines WHERE engine = t.engine)
+FROM information_schema.tables AS t WHERE table_schema = COALESCE(%s, DATABASE()) AND table_name = %s
+"""
+_TRIGGERS = """
+SELECT 1 FROM information_schema.triggers
+WHERE event_object_schema = COALESCE(%s, DATABASE()) AND event_object_table = %s
+"""
+_REFERENCES = """
+SELECT table_name FROM information_schema.referential_constraints
+WHERE unique_constraint_schema = COALESCE(%s, DATABASE()) AND referenced_table_name = %s
+"""
+
+
+class _Description(NamedTuple):
+    declared: Mapping[str, str]  # each column's type
+    definition: str | None  # of a table that is not a view
 
 
 class MySQLWrites(Database):
     """The half of the dialect that the sink uses."""
 
+    family = "mysql"
+    is_mariadb: bool
+    _writes: bool
+
+    @cached_property
+    def _described(self) -> dict[TableName, _Description]:
+        return {}
+
+    @cached_property
+    def _written(self) -> dict[TableName, str | None]:
+        """The definitions that this transaction's statements relied on."""
+        return {}
+
+    @cached_property
+    def _packet_bytes(self) -> int:
+        return int(self._rows("SELECT @@max_allowed_packet")[0][0]) - _PACKET_MARGIN
+
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        if not self._writes:
+            with super().transaction():
+                yield
+            return
+        self._written.clear()
+        self.execute(f"SET wait_timeout = {_FROZEN_S}")  # or a frozen task would keep its locks for hours
+        driver = self.driver
+        try:
+            with super().transaction():
+                yield
+                for name, definition in self._written.items():  # its lock now keeps the table as it is
+                    if definition is not None and self._definition(name) != definition:
+                        raise TableChanged(f"the table {name} was altered meanwhile")
+        finally:
+            with suppress(pymysql.Error):
+                driver.cursor().execute("SET wait_timeout = DEFAULT")
+
+    def is_transient(self, error: BaseException) -> bool:
+        return isinstance(error, pymysql.OperationalError) and error.args[0] == ER.LOCK_DEADLOCK
+
     def traits(self, name: TableName) -> TableTraits:
-        del name
-        return TableTraits()
+        quoted = self.quote(name)
+        found = self._rows(_TABLE, tuple(name))
+        table_type, engine, has_transactions = found[0] if found else ("VIEW", None, None)
+        definition = None if table_type == "VIEW" else self._definition(name)  # first, to notice a concurrent change
+        declared, not_null, required, numbered, comparable = {}, set(), set(), set(), set()
+        for column, type_, collation, nullable, _, default, extra, *_ in self._rows(f"SHOW FULL COLUMNS FROM {quoted}"):
+            declared[column] = text = type_ if isinstance(type_, str) else type_.decode()
+            if "auto_increment" in extra:
+                numbered.add(column)
+            elif nullable == "NO":
+                not_null.add(column)
+                if default is None and "GENERATED" not in extra:
+                    required.add(column)
+            if _COMPARABLE.match(text) or (text.startswith("varchar") and _EXACT_COLLATION.fullmatch(collation)):
+                comparable.add(column)
+        self._described[name] = _Description(declared, definition)
+        if definition is None:
+            return TableTraits(is_view=True, not_null=frozenset(not_null))
+        references = [table for (table,) in self._rows(_REFERENCES, tuple(name))]
+        unwritable = (
+            f"the table {name} has the engine {engine}, which cannot roll back, so records could be written twice: "
+            f"run ALTER TABLE {quoted} ENGINE=InnoDB"
+        )
+        return TableTraits(
+            row_by_row=name.table in references or bool(self._rows(_TRIGGERS, tuple(name))),
+            is_ordered=bool(references),
+            has_checks=bool(re.search(r"CHECK \(|GENERATED ALWAYS|PARTITION BY", definition)),
+            unique=self._unique(quoted),
+            not_null=frozenset(not_null),
+            required=frozenset(required),
+            numbered=frozenset(numbered),
+            comparable=frozenset(comparable),
+            unwritable=None if has_transactions == "YES" else unwritable,
+        )
+
+    def _unique(self, quoted: str) -> frozenset[frozenset[str]]:
+        indexes: dict[str, list[str | None]] = {}
+        for _, repeats, index, _, column, _, _, prefix, *_ in self._rows(f"SHOW INDEX FROM {quoted}"):
+            if not int(repeats):
+                indexes.setdefault(index, []).append(None if prefix else column)
+        return frozenset(frozenset(() if None in each else filter(None, each)) for each in indexes.values())
+
+    def _definition(self, name: TableName) -> str:
+        return _COUNTER.sub("", self._rows(f"SHOW CREATE TABLE {self.quote(name)}")[0][1])
 
     def own_type(self, column: TypeEngine[Any]) -> TypeEngine[Any]:
         if isinstance(column, sa.DateTime):
-            return mysql.DATETIME(fsp=6)
+            return mysql.DATETIME(fsp=6)  # TIMESTAMP ends in 2038
         if isinstance(column, sa.Time):
             return mysql.TIME(fsp=6)
-        return sa.Numeric(65, 30) if type(column) is sa.Numeric else column
+        if type(column) is sa.Numeric:
+            return mysql.DECIMAL(65, 30 if column.scale is None else min(column.scale, 30))
+        if isinstance(column, sa.Text):
+            return mysql.LONGTEXT(charset="utf8mb4")
+        return mysql.LONGBLOB() if isinstance(column, sa.LargeBinary) else column
+
+    def create(self, name: TableName, columns: Mapping[str, TypeEngine[Any]], keys: Sequence[str]) -> None:
+        types = {column: self._type_text(type_) for column, type_ in columns.items()}
+        long = [key for key in keys if isinstance(columns[key], sa.String | sa.LargeBinary | sa.JSON)]
+        # The default collations take "a", "A" and "a " for one key.
+        collation = "utf8mb4_nopad_bin" if self.is_mariadb else "utf8mb4_0900_bin"
+        for key in long:
+            room = (_KEY_BYTES - _FIXED_KEY_BYTES * (len(keys) - len(long))) // len(long)
+            text = f"VARCHAR({room // 4}) CHARACTER SET utf8mb4 COLLATE {collation}"
+            types[key] = f"VARBINARY({room})" if isinstance(columns[key], sa.LargeBinary) else text
+        parts = [f"{self.quote(column)} {type_}" for column, type_ in types.items()]
+        if keys:
+            parts.append(f"PRIMARY KEY ({self._names(keys)})")
+        self._run(
+            f"CREATE TABLE IF NOT EXISTS {self.quote(name)} ({', '.join(parts)}) ENGINE=InnoDB ROW_FORMAT=DYNAMIC"
+        )
+
+    def add_columns(self, name: TableName, columns: Mapping[str, TypeEngine[Any]]) -> None:
+        added = [f"ADD COLUMN {self.quote(column)} {self._type_text(type_)}" for column, type_ in columns.items()]
+        self._run(f"ALTER TABLE {self.quote(name)} {', '.join(added)}")
+
+    def _type_text(self, column: TypeEngine[Any]) -> str:
+        return self.own_type(column).compile(dialect=self._engine.dialect)
+
+    def fitted(self, table: SqlTable, column: str, values: Sequence[Any]) -> Sequence[Any]:
+        if column in table.traits.not_null and None in values:  # a TIMESTAMP would silently get the present time
+            raise ValueError(f"the column {column} cannot be null")
+        return fitted(self._described[table.name].declared[column], table.columns[column], values)
 
     def insert_defaults(self, table: SqlTable, count: int) -> None:
-        self.execute(f"INSERT INTO {self.quote(table.name)} () VALUES {','.join(['()'] * count)}")
+        self.insert(table, (), [()] * count)
 
     def insert(self, table: SqlTable, columns: Sequence[str], rows: Rows) -> None:
-        self._insert(table, columns, rows, "")
+        self._run_many(table, self._into(table, columns), map(_tuple, rows), ",")
 
     def upsert(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
-        del keys
-        changes = ", ".join(f"{name} = VALUES({name})" for name in map(self.quote, columns))
-        self._insert(table, columns, rows, f" ON DUPLICATE KEY UPDATE {changes}")
+        traits, absent = table.traits, table.columns.keys() - set(columns)
+        # INSERT checks the new row before it finds the conflict, so a partial row that exists needs an UPDATE.
+        is_partial = absent & traits.required or (absent and (traits.has_checks or traits.row_by_row))
+        if traits.unique == {frozenset(keys)} and not is_partial:
+            changes = ", ".join(f"{name} = VALUES({name})" for name in map(self.quote, columns))
+            end = f" ON DUPLICATE KEY UPDATE {changes}"
+            self._run_many(table, self._into(table, columns), map(_tuple, rows), ",", end)
+            return
+        for row in rows:
+            if not self._update(table, columns, keys, row):
+                self.insert(table, columns, [row])
+
+    def update(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
+        for row in rows:
+            self._update(table, columns, keys, row)
+
+    def _update(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], row: Sequence[Any]) -> int:
+        """The number of rows with the key."""
+        pairs = dict(zip(columns, self._pairs(columns, row), strict=True))
+        same = " AND ".join(pairs[key] for key in keys)
+        # A key that the column's collation takes for the same one gets its new spelling.
+        changes = [
+            pair for column, pair in pairs.items() if column not in keys or column not in table.traits.comparable
+        ]
+        return self._run(
+            f"UPDATE {self.quote(table.name)} SET {', '.join(changes or pairs.values())} WHERE {same}", table
+        )
 
     def delete(self, table: SqlTable, keys: Sequence[str], rows: Rows) -> None:
-        names = ", ".join(map(self.quote, keys))
-        self.execute(f"DELETE FROM {self.quote(table.name)} WHERE ({names}) IN ({self._values(rows)})")
+        start = f"DELETE FROM {self.quote(table.name)} WHERE "
+        conditions = (" AND ".join(self._pairs(keys, row)) for row in rows)
+        if table.traits.row_by_row or table.traits.is_ordered:
+            for condition in conditions:
+                self._run(start + condition, table)
+        elif len(keys) == 1:
+            self._run_many(table, f"{start}{self.quote(keys[0])} IN (", (literal(key) for (key,) in rows), ",", ")")
+        else:  # some versions scan the table for (a, b) IN (...)
+            self._run_many(table, start, conditions, " OR ")
 
-    def _insert(self, table: SqlTable, columns: Sequence[str], rows: Rows, end: str) -> None:
-        names = ", ".join(map(self.quote, columns))
-        self.execute(f"INSERT INTO {self.quote(table.name)} ({names}) VALUES {self._values(rows)}{end}")
+    def fill(self, table: SqlTable, column: str, value: Any) -> None:
+        self._run(f"UPDATE {self.quote(table.name)} SET {self.quote(column)} = {literal(value)}", table)
 
-    def _values(self, rows: Rows) -> str:
-        literal = self.driver.escape
-        return ",".join(f"({','.join(literal(_in_utc(value)) for value in row)})" for row in rows)
+    def lookup(
+        self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], key: Sequence[Any]
+    ) -> Sequence[Any] | None:
+        same = " AND ".join(self._pairs(keys, key))
+        select = f"SELECT {self._names(columns)} FROM {self.quote(table.name)} WHERE {same} LIMIT 1 FOR UPDATE"
+        return next(iter(self._rows(select)), None)
+
+    def _names(self, columns: Sequence[str]) -> str:
+        return ", ".join(map(self.quote, columns))
+
+    def _pairs(self, columns: Sequence[str], row: Sequence[Any]) -> list[str]:
+        return [f"{self.quote(column)} = {literal(value)}" for column, value in zip(columns, row, strict=True)]
+
+    def _into(self, table: SqlTable, columns: Sequence[str]) -> str:
+        return f"INSERT INTO {self.quote(table.name)} ({self._names(columns)}) VALUES "
+
+    def _run_many(self, table: SqlTable, start: str, items: Iterable[str], separator: str, end: str = "") -> None:
+        """Run as few statements with these items as the limits allow."""
+        room = min(self._packet_bytes, _STATEMENT_BYTES) - len((start + end).encode())
+        part: list[str] = []
+        size = 0
+        for item in items:
+            length = len(separator) + (len(item) if item.isascii() else len(item.encode()))
+            if part and (size + length > room or len(part) >= self.statement_rows):
+                self._run(start + separator.join(part) + end, table)
+                part, size = [], 0
+            part.append(item)
+            size += length
+        if part:
+            self._run(start + separator.join(part) + end, table)
+
+    def _run(self, statement: str, table: SqlTable | None = None) -> int:
+        """The number of rows that it found. Raises ValueError where a record is at fault."""
+        if (size := len(statement.encode())) > self._packet_bytes:  # the server would close the connection
+            raise ValueError(f"its statement has {size} bytes: raise the server's max_allowed_packet")
+        if table is not None:
+            self._written.setdefault(table.name, self._described[table.name].definition)
+        with self.driver.cursor() as cursor:
+            try:
+                count: int = cursor.execute(statement)
+            except pymysql.DatabaseError as error:
+                if error.args[0] in _BAD_RECORD:
+                    raise ValueError(error.args[1]) from error
+                raise
+            has_warnings = cursor.warning_count
+        for _, code, message in self._rows("SHOW WARNINGS") if has_warnings else ():
+            if code in _CHANGED_VALUE:
+                raise ValueError(message)
+        return count
+
+    def _rows(self, statement: str, arguments: Sequence[Any] | None = None) -> Sequence[Any]:
+        with self.driver.cursor() as cursor:
+            cursor.execute(statement, arguments)
+            rows: Sequence[Any] = cursor.fetchall()
+        return rows
 
 
-def _in_utc(value: Any) -> Any:
-    """The driver drops the zone, and the session is in UTC."""
-    return value.astimezone(UTC) if isinstance(value, datetime) and value.tzinfo else value
+def _tuple(row: Sequence[Any]) -> str:
+    return f"({','.join(map(literal, row))})"

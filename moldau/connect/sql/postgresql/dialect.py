@@ -27,7 +27,7 @@ from moldau.connect.records import Partition, Schema
 from moldau.connect.sql.address import PostgreSQLAddress
 from moldau.connect.sql.database import Column, Database, Rows, Selected, SqlTable, TableChanged, TableName
 from moldau.connect.sql.fields import field, is_read_as_text, parsed_times
-from moldau.connect.sql.postgresql import catalog
+from moldau.connect.sql.postgresql import catalog, takeover
 from moldau.connect.sql.postgresql.literals import input_text, literal
 from moldau.connect.sql.postgresql.precision import BaseType, changed, require_unchanged
 from moldau.connect.sql.sink.statement_groups import without_repeats
@@ -75,6 +75,8 @@ class PostgreSQL(Database):
         psycopg.errors.WithCheckOptionViolation,
     )
     statement_errors = (psycopg.ProgrammingError,)
+    family = "postgresql"
+    has_transactional_ddl = True
     inserts_asynchronously = True
 
     def __init__(self, address: PostgreSQLAddress, *, writes: bool = True, once: bool = False) -> None:
@@ -177,7 +179,13 @@ class PostgreSQL(Database):
         return super().quote(name)
 
     def own_type(self, column: TypeEngine[Any]) -> TypeEngine[Any]:
-        return JSONB() if isinstance(column, sa.JSON) else column
+        return JSONB() if type(column) is sa.JSON else column
+
+    def hold(self, names: Sequence[str]) -> None:
+        takeover.hold(self.driver, str(self._schema), names)
+
+    def take_over(self, names: Sequence[str]) -> None:
+        takeover.end_holders(self.driver, self.transaction, str(self._schema), names)
 
     has_late_rows = True
 
@@ -405,6 +413,39 @@ class PostgreSQL(Database):
             select += f" WHERE NOT EXISTS (SELECT FROM {name} AS target WHERE {same})"
         statements.append(f"{self._into(table, columns)} {select} {self._conflict(table, columns, keys)}")
         self._stage(table, columns, rows, statements)
+
+    def update(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
+        name, others = self.quote(table.name), [column for column in columns if column not in keys]
+        if not others:
+            return
+        if len(rows) >= _STAGE_ROWS and table.traits.can_stage and table.traits.is_independent(keys):
+            places = [columns.index(key) for key in keys]
+            identities = table.identities(keys, ([row[place] for place in places] for row in rows))
+            if len(set(identities)) == len(rows):
+                assigned = ", ".join(f"{each} = staged.{each}" for each in self._names(others))
+                update = f"UPDATE {name} AS target SET {assigned} FROM {_STAGING} AS staged WHERE {self._same(keys)}"
+                self._stage(table, columns, rows, [update])
+                return
+        names, statements = self._names(columns), []
+        for row in rows:
+            pairs = {
+                column: f"{each} = {literal(value)}" for column, each, value in zip(columns, names, row, strict=True)
+            }
+            same = " AND ".join(pairs.pop(key) for key in keys)
+            statements.append(f"UPDATE {name} SET {', '.join(pairs.values())} WHERE {same}")
+        self._queue(table, statements)
+
+    def fill(self, table: SqlTable, column: str, value: Any) -> None:
+        self._queue(table, [f"UPDATE {self.quote(table.name)} SET {self.quote(column)} = {literal(value)}"])
+
+    def lookup(
+        self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], key: Sequence[Any]
+    ) -> Sequence[Any] | None:
+        selected = [self.quote(each) + ("" if table.kinds[each] is ColumnKind.BYTES else "::text") for each in columns]
+        same = " AND ".join(f"{name} = {literal(value)}" for name, value in zip(self._names(keys), key, strict=True))
+        select = f"SELECT {', '.join(selected)} FROM {self.quote(table.name)} WHERE {same} LIMIT 1"
+        found: Sequence[Any] | None = self.driver.execute(select).fetchone()
+        return found
 
     def delete(self, table: SqlTable, keys: Sequence[str], rows: Rows) -> None:
         name, traits = self.quote(table.name), table.traits

@@ -1,72 +1,297 @@
-"""Debezium's named types. Their numbers are not in the units that a plain number has for a column."""
+"""Debezium's semantic types: the columns that they get, and their values in the form that a column reads.
+
+A column of the type that carries the value, such as bigint for microseconds, gets the value as it is.
+"""
 
 from __future__ import annotations
 
+import re
+import struct
+from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from functools import partial
 from typing import Any
 
+import msgspec
 import sqlalchemy as sa
-from sqlalchemy.dialects.postgresql import INTERVAL
-from sqlalchemy.types import TypeEngine
+from sqlalchemy.dialects import mysql, postgresql
+from sqlalchemy.types import TypeEngine, UserDefinedType
 
-from moldau.connect.converters.logical_types import scaled
+from moldau.connect.converters.logical_types import PRECISION, scaled
 from moldau.connect.records import Schema
+from moldau.connect.sql.values import ColumnKind, abbreviate_value, column_type, kind_of, text_of
 
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+Reader = Callable[[Any], Any]
+
+_EPOCH = datetime(1970, 1, 1)
 _DAY_US = 86_400_000_000
+_CYCLE_US = 146_097 * _DAY_US  # the calendar repeats every 400 years
 _INFINITIES = {9223372036825200000: "infinity", -9223372036832400000: "-infinity"}
-_DECIMAL = "io.debezium.data.VariableScaleDecimal"
+# Debezium has these days for infinite dates, far before the first date of any database.
+_INFINITE_DAYS = {-2147472692: "infinity", -2147472691: "-infinity"}
+_SIGNED_YEAR = re.compile(r"([-+][0-9]{4,}|0000)(-[0-9]{2}-[0-9]{2})(?:T([0-9:.]+))?Z")
+_SQLITE_DIGITS = 15
+_MYSQL_BITS = 64
+_SRID_FLAG = 0x20000000  # of the type in PostGIS's extended WKB
+
+_TIME, _DATA = "io.debezium.time.", "io.debezium.data."
+_DECIMAL, _BITS, _POINT = f"{_DATA}VariableScaleDecimal", f"{_DATA}Bits", f"{_DATA}geometry.Point"
+_GEOMETRIES = (_POINT, f"{_DATA}geometry.Geometry", f"{_DATA}geometry.Geography")
+_ISO_TEXTS = tuple(_TIME + name for name in ("ZonedTimestamp", "IsoDate", "IsoTime", "IsoTimestamp"))
+# Numbers since 1970 in UTC, for fields that a setting declares to be timestamps.
+INSTANTS = {
+    "microseconds": Schema("int64", name="moldau.connect.EpochMicros"),
+    "nanoseconds": Schema("int64", name="moldau.connect.EpochNanos"),
+}
 # What the number is, and its unit in nanoseconds.
-_TIMES = {
-    f"io.debezium.time.{name}": meaning
-    for name, meaning in {
-        "Date": ("timestamp", _DAY_US * 1000),
-        "Time": ("time", 1_000_000),
-        "MicroTime": ("time", 1000),
-        "NanoTime": ("time", 1),
-        "Timestamp": ("timestamp", 1_000_000),
-        "MicroTimestamp": ("timestamp", 1000),
-        "NanoTimestamp": ("timestamp", 1),
-        "MicroDuration": ("duration", 1000),
-        "NanoDuration": ("duration", 1),
-    }.items()
+_NUMBERS = {
+    f"{_TIME}Date": ("date", _DAY_US * 1000),
+    f"{_TIME}Time": ("time", 1_000_000),
+    f"{_TIME}MicroTime": ("time", 1000),
+    f"{_TIME}NanoTime": ("time", 1),
+    f"{_TIME}Timestamp": ("timestamp", 1_000_000),
+    f"{_TIME}MicroTimestamp": ("timestamp", 1000),
+    f"{_TIME}NanoTimestamp": ("timestamp", 1),
+    f"{_TIME}MicroDuration": ("duration", 1000),
+    f"{_TIME}NanoDuration": ("duration", 1),
+    INSTANTS["microseconds"].name: ("instant", 1000),
+    INSTANTS["nanoseconds"].name: ("instant", 1),
 }
 
 
-def is_debezium_type(schema: Schema) -> bool:
-    return (
-        schema.name in _TIMES
-        or schema.name == _DECIMAL
-        or (schema.items is not None and is_debezium_type(schema.items))
-    )
+class _Point(UserDefinedType[Any]):
+    cache_ok = True
+
+    def get_col_spec(self, **_: Any) -> str:
+        return "point"
 
 
-def for_column(schema: Schema, value: Any, column: TypeEngine[Any]) -> Any:
-    """The value in a form that the column reads correctly. A column for numbers gets the number. Raises ValueError."""
-    if isinstance(value, list) and schema.items is not None and isinstance(column, sa.ARRAY):
-        return [for_column(schema.items, each, column.item_type) for each in value]
-    if schema.name == _DECIMAL and isinstance(value, dict) and isinstance(column, sa.Numeric | sa.Float | sa.Integer):
-        if not isinstance(value.get("value"), bytes) or not isinstance(value.get("scale"), int):
-            raise ValueError(f"a {_DECIMAL} has a scale and a value")
-        return scaled(value["value"], value["scale"])
-    is_temporal = isinstance(column, sa.Date | sa.Time | sa.DateTime | INTERVAL)
-    if schema.name not in _TIMES or type(value) is not int or not is_temporal:
+_BY_MEANING: dict[str, TypeEngine[Any]] = {
+    "date": sa.Date(),
+    "time": sa.Time(),
+    "timestamp": sa.DateTime(),
+    "instant": sa.DateTime(),
+}
+_COLUMNS: dict[str | None, TypeEngine[Any]] = {
+    **{name: _BY_MEANING[meaning] for name, (meaning, _) in _NUMBERS.items() if meaning in _BY_MEANING},
+    f"{_TIME}ZonedTimestamp": sa.DateTime(timezone=True),
+    f"{_TIME}IsoDate": sa.Date(),
+    f"{_TIME}IsoTime": sa.Time(),
+    f"{_TIME}IsoTimestamp": sa.DateTime(),
+    f"{_DATA}Json": sa.JSON(),
+    f"{_DATA}Uuid": sa.String(36),
+    _DECIMAL: sa.Numeric(),
+    _BITS: sa.Text(),
+}
+_POSTGRESQL_COLUMNS: dict[str | None, TypeEngine[Any]] = {
+    f"{_TIME}ZonedTime": sa.Time(timezone=True),
+    f"{_TIME}Interval": postgresql.INTERVAL(),
+    f"{_TIME}MicroDuration": postgresql.INTERVAL(),
+    f"{_TIME}NanoDuration": postgresql.INTERVAL(),
+    f"{_DATA}Json": postgresql.JSON(),  # it keeps the text, which jsonb would not for a source column of json
+    f"{_DATA}Uuid": sa.Uuid(),
+    _BITS: postgresql.BIT(varying=True),
+    _POINT: _Point(),
+}
+
+
+def new_column(schema: Schema, family: str, *, captured: bool) -> TypeEngine[Any]:
+    """The type of a new column in a family of databases. `captured`: the field is from an envelope."""
+    if family == "postgresql":
+        if schema.parameters.get("__debezium.source.column.type", "").lower() == "jsonb":
+            return postgresql.JSONB()
+        if schema.name in _POSTGRESQL_COLUMNS:
+            return _POSTGRESQL_COLUMNS[schema.name]
+        if captured and schema.type == "array" and schema.items is not None:
+            item = new_column(schema.items, family, captured=True)
+            return item if isinstance(item, sa.ARRAY) else sa.ARRAY(item)
+    if family == "mysql" and schema.name == _BITS and 0 < _bit_length(schema) <= _MYSQL_BITS:
+        return mysql.BIT(_bit_length(schema))
+    if family in ("mysql", "generic") and schema.type == "decimal" and schema.scale is not None:
+        return sa.Numeric(scale=max(schema.scale, 0))  # the dialect gives it the most digits that it can
+    if family == "sqlite":
+        is_wide = captured and schema.type == "decimal" and int(schema.parameters.get(PRECISION, 99)) > _SQLITE_DIGITS
+        if is_wide or schema.name in (_DECIMAL, f"{_DATA}Json"):  # SQLite would turn their text into floats
+            return sa.Text()
+    found = _COLUMNS.get(schema.name) or column_type(schema, ())
+    assert found is not None
+    return found
+
+
+def reader(schema: Schema, column: TypeEngine[Any], family: str, *, captured: bool) -> Reader | None:
+    """What turns a field's values into a form that the column reads correctly, and raises ValueError.
+
+    None if they have such a form. Readers return values of other types than their schema's unchanged.
+    """
+    kind, name = kind_of(column), schema.name
+    if schema.type == "array" and schema.items is not None:
+        if isinstance(column, sa.ARRAY):
+            item = reader(schema.items, column.item_type, family, captured=captured)
+        elif name in (f"{_DATA}FloatVector", f"{_DATA}DoubleVector") and kind is ColumnKind.OTHER:
+            return _only(list, text_of)
+        else:
+            item = reader(schema.items, sa.Text(), family, captured=True) if captured else None
+        return item and partial(_items, item)
+    if isinstance(column, postgresql.HSTORE):
+        return _hstore if schema.type == "map" or name == f"{_DATA}Json" else None
+    if name in _NUMBERS:
+        meaning, unit_ns = _NUMBERS[name]
+        if isinstance(column, postgresql.INTERVAL):
+            return _only(int, partial(_interval, name, meaning, unit_ns))
+        if kind in (ColumnKind.INTEGER, ColumnKind.DECIMAL, ColumnKind.FLOAT, ColumnKind.JSON):
+            return None
+        if meaning == "duration" and not isinstance(column, sa.Date | sa.Time | sa.DateTime):
+            return None
+        return partial(_temporal, name, meaning, unit_ns)
+    if name in _ISO_TEXTS and kind not in (ColumnKind.TEXT, ColumnKind.JSON):
+        return _only(str, partial(_iso_text, name == _ISO_TEXTS[0]))
+    if kind is ColumnKind.JSON:
+        return None
+    if name == _DECIMAL:
+        return _only(dict, _decimal)
+    if name == _BITS and kind is not ColumnKind.BYTES:
+        as_number = isinstance(column, mysql.BIT) or kind in (ColumnKind.INTEGER, ColumnKind.BOOLEAN)
+        length = _bit_length(schema)
+        return _only(
+            bytes, _bits if as_number else lambda value: f"{_bits(value):0{length}b}" if value or length else ""
+        )
+    if name in _GEOMETRIES and kind is ColumnKind.OTHER:
+        return _only(dict, _mysql_geometry if family == "mysql" else _point if name == _POINT else _extended_wkb)
+    return None
+
+
+def schemaless_reader(column: TypeEngine[Any]) -> Reader | None:
+    """The same for a field of an envelope without a schema."""
+
+    def reject(value: int) -> None:
+        raise ValueError(
+            f"without a schema, {value} could be milliseconds or microseconds: capture with schemas, or use a bigint "
+            "column"
+        )
+
+    if isinstance(column, sa.ARRAY):
+        item = schemaless_reader(column.item_type)
+        return item and partial(_items, item)
+    return _only(int, reject) if isinstance(column, sa.Time | sa.DateTime | postgresql.INTERVAL) else None
+
+
+def has_constant_default(schema: Schema) -> bool:
+    """For a default such as now() or nextval(), Debezium reports the type's zero."""
+    default = schema.default
+    if schema.type in ("date", "time", "timestamp") or (schema.name or "").startswith(_TIME):
+        return bool(default) and not str(default).startswith(("1970-01-01", "00:00:00"))
+    return default is not None and not (schema.name == f"{_DATA}Uuid" and not default.strip("0-"))
+
+
+def _only(kind: type, read: Reader) -> Reader:
+    return lambda value: read(value) if type(value) is kind else value
+
+
+def _items(read: Reader, value: Any) -> Any:
+    if not isinstance(value, list):
         return value
-    meaning, unit_ns = _TIMES[schema.name]
-    if meaning == "timestamp" and value in _INFINITIES:
-        return _INFINITIES[value]
+    return [_items(read, each) if isinstance(each, list) else read(each) for each in value]
+
+
+def _micros(name: str, unit_ns: int, value: int) -> int:
     micros, nanos = divmod(value * unit_ns, 1000)
     if nanos:
-        raise ValueError(f"the {schema.name} {value} has nanoseconds, and a column keeps only microseconds")
-    if meaning != "timestamp" and isinstance(column, INTERVAL):
-        return f"{micros} microseconds"
-    if meaning == "time" and micros == _DAY_US:
-        return "24:00:00"
+        raise ValueError(f"the {name} {value} has nanoseconds, and a column keeps only microseconds")
+    return micros
+
+
+def _interval(name: str, meaning: str, unit_ns: int, value: int) -> str:
+    if meaning not in ("time", "duration"):
+        raise ValueError(f"the {name} {value} is not an interval")
+    return f"{_micros(name, unit_ns, value)} microseconds"
+
+
+def _temporal(name: str, meaning: str, unit_ns: int, value: Any) -> Any:
+    if type(value) is not int:
+        return value
+    if meaning == "duration":
+        raise ValueError(f"the {name} {value} is out of range for its column")
+    if meaning != "time" and (infinity := (_INFINITE_DAYS if meaning == "date" else _INFINITIES).get(value)):
+        return infinity
+    micros = _micros(name, unit_ns, value)
+    if meaning == "time":
+        return (_EPOCH + timedelta(0, 0, micros)).time() if 0 <= micros < _DAY_US else _long_time(micros)
     try:
-        if meaning == "timestamp":
-            return _EPOCH + timedelta(microseconds=micros)
-        if meaning == "time" and 0 <= micros < _DAY_US:
-            return (_EPOCH + timedelta(microseconds=micros)).time()
+        at = _EPOCH + timedelta(0, 0, micros)
     except OverflowError:
-        pass
-    raise ValueError(f"the {schema.name} {value} is out of range for its column")
+        cycles, rest = divmod(micros, _CYCLE_US)
+        at = _EPOCH + timedelta(0, 0, rest)
+        return _far(at.year + 400 * cycles, f"{at:-%m-%d}" if meaning == "date" else f"{at:-%m-%d %H:%M:%S.%f}")
+    return at.date() if meaning == "date" else at.replace(tzinfo=UTC) if meaning == "instant" else at
+
+
+def _long_time(micros: int) -> str:
+    """PostgreSQL has 24:00:00, and MySQL has times of up to 838 hours with a sign."""
+    seconds, fraction = divmod(abs(micros), 1_000_000)
+    text = f"{'-' * (micros < 0)}{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}"
+    return f"{text}.{fraction:06}" if fraction else text
+
+
+def _far(year: int, rest: str) -> str:
+    """PostgreSQL's text for a year that Python does not have."""
+    return f"{year}{rest}" if year > 0 else f"{1 - year:04}{rest} BC"
+
+
+def _iso_text(is_zoned: bool, value: str) -> str:
+    if far := _SIGNED_YEAR.fullmatch(value):
+        return _far(int(far[1]), far[2] + (f" {far[3]}{'+00' * is_zoned}" if far[3] else ""))
+    return value if is_zoned else value.removesuffix("Z")  # the other types have no zone, whatever the Z says
+
+
+def _decimal(value: dict[str, Any]) -> Decimal:
+    if not isinstance(value.get("value"), bytes) or not isinstance(value.get("scale"), int):
+        raise ValueError(f"a {_DECIMAL} has a scale and a value")
+    return scaled(value["value"], value["scale"])
+
+
+def _bit_length(schema: Schema) -> int:
+    """0 if it is not known: Debezium gives the largest integer for a varying length."""
+    length = schema.parameters.get("length", "")
+    return int(length) if length.isdecimal() and int(length) < 2**31 - 1 else 0
+
+
+def _bits(value: bytes) -> int:
+    return int.from_bytes(value, "little")
+
+
+def _wkb(value: dict[str, Any]) -> tuple[bytes, int]:
+    wkb, srid = value.get("wkb"), value.get("srid") or 0
+    if not isinstance(wkb, bytes) or len(wkb) < 5 or type(srid) is not int or not 0 <= srid < 2**32:
+        raise ValueError(f"{abbreviate_value(value)} is not a geometry")
+    return wkb, srid
+
+
+def _mysql_geometry(value: dict[str, Any]) -> bytes:
+    wkb, srid = _wkb(value)
+    return srid.to_bytes(4, "little") + wkb
+
+
+def _extended_wkb(value: dict[str, Any]) -> str:
+    wkb, srid = _wkb(value)
+    order = "<" if wkb[0] else ">"
+    (type_,) = struct.unpack_from(f"{order}I", wkb, 1)
+    if srid and not type_ & _SRID_FLAG:
+        wkb = wkb[:1] + struct.pack(f"{order}II", type_ | _SRID_FLAG, srid) + wkb[5:]
+    return wkb.hex()
+
+
+def _point(value: dict[str, Any]) -> str:
+    return f"({value.get('x')},{value.get('y')})"
+
+
+def _hstore(value: Any) -> Any:
+    if isinstance(value, str) and value.startswith("{"):
+        value = msgspec.json.decode(value)
+    if not isinstance(value, dict):
+        return value
+    return ",".join(f"{_quoted(key)}=>{'NULL' if each is None else _quoted(each)}" for key, each in value.items())
+
+
+def _quoted(value: Any) -> str:
+    return '"' + text_of(value).replace("\\", "\\\\").replace('"', '\\"') + '"'

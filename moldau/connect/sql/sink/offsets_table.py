@@ -10,24 +10,29 @@ column.
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 import sqlalchemy as sa
+from sqlalchemy.dialects import mysql
 
-from moldau.connect.records import Offsets, TopicPartition
+from moldau.connect.records import Offsets, SinkRecord, TopicPartition
 from moldau.connect.sql.database import OFFSETS_TABLE, Database, TableName
 
 logger = logging.getLogger("moldau.connect")
 
 _NAME = TableName(None, OFFSETS_TABLE)
+# MySQL's default collations would take the topics Orders and orders for one.
+_TEXT = sa.String(250).with_variant(mysql.VARCHAR(250, charset="utf8mb4", collation="utf8mb4_bin"), "mysql", "mariadb")
 _TABLE = sa.Table(
     OFFSETS_TABLE,
     sa.MetaData(),
-    sa.Column("connector", sa.String(250), primary_key=True),
-    sa.Column("topic", sa.String(250), primary_key=True),
+    sa.Column("connector", _TEXT, primary_key=True),
+    sa.Column("topic", _TEXT, primary_key=True),
     sa.Column("partition", sa.Integer, primary_key=True, autoincrement=False),
     sa.Column("next_offset", sa.BigInteger, nullable=False),
     sa.Column("topic_id", sa.String(36)),
+    mysql_engine="InnoDB",
+    mariadb_engine="InnoDB",
 )
 _MOVE = (  # built once: SQLAlchemy takes longer to build it than to run it
     _TABLE.update()
@@ -42,6 +47,10 @@ _MOVE = (  # built once: SQLAlchemy takes longer to build it than to run it
 _MOVE_IN_TOPIC = _MOVE.where(_TABLE.c.topic_id == sa.bindparam("of_id"))
 
 
+class OffsetsMoved(RuntimeError):
+    """The stored offset is not the one that this task knows. Nothing was written, and a restart reads the new one."""
+
+
 class SinkOffsetsTable:
     """One connector's offsets. `known` has those that this task has read or committed."""
 
@@ -50,6 +59,8 @@ class SinkOffsetsTable:
         self._db = database
         self._connector = connector
         self._ids: Mapping[str, str] = {}
+        self._opened: set[TopicPartition] = set()
+        self._reopened: set[TopicPartition] = set()  # those that have had no record since
         self._create_table()
         self._has_ids = self._has_id_column() or self._add_id_column()
 
@@ -87,6 +98,7 @@ class SinkOffsetsTable:
         mine = sa.select(_TABLE.c.topic, _TABLE.c.partition, _TABLE.c.next_offset, stored_id)
         wanted = set(partitions)
         offsets: dict[TopicPartition, int] = {}
+        self._db.take_over(self._lock_names(partitions))
         with self._db.transaction():
             found = self._db.connection.execute(mine.where(_TABLE.c.connector == self._connector)).all()
             for topic, number, offset, topic_id in found:
@@ -105,22 +117,63 @@ class SinkOffsetsTable:
                     offsets[place] = 0
                 row = _TABLE.update().where(self._of(place), _TABLE.c.next_offset == offset)
                 self._db.connection.execute(row.values(topic_id=current, next_offset=offsets[place]))
+        self.close(partitions)
         self.known.update(offsets)
+        self._reopened |= self._opened & offsets.keys()
+        self._opened |= wanted
         return offsets
 
+    def close(self, partitions: Sequence[TopicPartition]) -> None:
+        for place in partitions:
+            self.known.pop(place, None)
+            self._reopened.discard(place)
+
+    def require_current(self, records: Sequence[SinkRecord]) -> None:
+        """Reject records that were read before their partition was away: `move` has since learnt the new offset."""
+        for record in records if self._reopened else ():
+            if (place := record.origin) in self._reopened:
+                if record.offset < self.known[place]:
+                    raise self._moved(place)
+                self._reopened.remove(place)
+
+    def hold(self, partitions: Iterable[TopicPartition]) -> None:
+        """Mark this transaction, so that the next owner of a partition can end it if this task freezes."""
+        self._db.hold(self._lock_names(partitions))
+
+    def _lock_names(self, partitions: Iterable[TopicPartition]) -> list[str]:
+        return [f"{self._connector} {topic} {number}" for topic, number in partitions]
+
+    def _moved(self, place: TopicPartition) -> OffsetsMoved:
+        return OffsetsMoved(
+            f"another worker writes {place.topic}-{place.partition} for the connector {self._connector}: "
+            "the stored offsets have moved"
+        )
+
     def move(self, after: Offsets) -> None:
-        """Compare and set the offsets, in a transaction. Fails if another worker has moved them."""
-        for place, offset in after.items():
+        """Compare and set the offsets, in a transaction. Raises OffsetsMoved."""
+        self.hold(after)
+        for place, offset in sorted(after.items()):  # in one order, or two tasks could deadlock
             known, topic_id = self.known.get(place), self._ids.get(place.topic)
             if known is None:
-                self._insert(place, offset, topic_id)
-                continue
-            values = {"name": self._connector, "of_topic": place.topic, "of_partition": place.partition}
-            values |= {"known": known, "after": offset, **({"of_id": topic_id} if topic_id else {})}
-            if self._db.connection.execute(_MOVE_IN_TOPIC if topic_id else _MOVE, values).rowcount != 1:
-                raise RuntimeError(
-                    f"another worker writes {place.topic}-{place.partition} for the connector {self._connector}"
-                )
+                try:
+                    self._insert(place, offset, topic_id)
+                except sa.exc.IntegrityError:
+                    raise self._moved(place) from None
+            elif not self._compare_and_set(place, known, offset, topic_id):
+                raise self._moved(place)
+
+    def _compare_and_set(self, place: TopicPartition, known: int, offset: int, topic_id: str | None) -> bool:
+        connection = self._db.connection
+        values = {"name": self._connector, "of_topic": place.topic, "of_partition": place.partition}
+        values |= {"known": known, "after": offset, **({"of_id": topic_id} if topic_id else {})}
+        move = _MOVE_IN_TOPIC if topic_id else _MOVE
+        if connection.dialect.supports_sane_rowcount:
+            return connection.execute(move, values).rowcount == 1
+        assert move.whereclause is not None
+        if connection.scalar(sa.select(_TABLE.c.next_offset).where(move.whereclause).with_for_update(), values) is None:
+            return False
+        connection.execute(move, values)
+        return True
 
     def change(self, offsets: Mapping[TopicPartition, int | None] | None) -> None:
         """Set or delete offsets; None deletes all."""

@@ -41,10 +41,20 @@ class TestSqlSink(SinkContract):
         sink = self._make()
         sink.start()  # the table may not be there yet
         sink.stop()
-        tables = "SELECT name FROM sqlite_master" if self.target.sqlite else "SELECT tablename FROM pg_tables"
+        tables = (
+            "SELECT name FROM sqlite_master"
+            if self.target.sqlite
+            else "SELECT table_name FROM information_schema.tables"
+        )
         if ("contract",) not in self.target.sql(tables):
             return []
         return [row[0] for row in self.target.sql("SELECT id FROM contract")]
+
+
+class TestGenericSqlSink(TestSqlSink):
+    @pytest.fixture(autouse=True)
+    def _target(self, generic: Target) -> None:
+        self.target = generic
 
 
 def records(*pairs: tuple[Any, Any], topic: str = "t", **more: Any) -> list[SinkRecord]:
@@ -422,10 +432,12 @@ def test_rows_whose_key_the_database_makes_are_changed(postgresql: Target) -> No
 
 def test_arrays_of_any_json(target: Target) -> None:
     """Also those whose items are of several types, and objects."""
-    floats, objects = ("", "") if target.sqlite else ("float8[]", "jsonb[]")
+    floats, objects = (
+        ("float8[]", "jsonb[]") if target.kind == "postgresql" else ("", "") if target.sqlite else ("text",) * 2
+    )
     target.sql(f"CREATE TABLE t (numbers {floats}, objects {objects})")
     run(target, {}, records((None, {"numbers": [1, 2.5, None], "objects": [{"a": 1}, None]})))
-    if target.sqlite:
+    if target.kind != "postgresql":
         assert target.sql("SELECT * FROM t") == [("[1,2.5,null]", '[{"a":1},null]')]
     else:
         assert target.sql("SELECT * FROM t") == [([1.0, 2.5, None], [{"a": 1}, None])]

@@ -13,8 +13,8 @@ from tests.support.apps.connect_rig import until
 
 PLACE = TopicPartition("t", 0)
 WITHOUT_TOPIC_IDS = """CREATE TABLE moldau_connect_offsets (
-    connector VARCHAR(250) NOT NULL, topic VARCHAR(250) NOT NULL, partition INTEGER NOT NULL,
-    next_offset BIGINT NOT NULL, PRIMARY KEY (connector, topic, partition)
+    connector VARCHAR(250) NOT NULL, topic VARCHAR(250) NOT NULL, "partition" INTEGER NOT NULL,
+    next_offset BIGINT NOT NULL, PRIMARY KEY (connector, topic, "partition")
 )"""
 
 

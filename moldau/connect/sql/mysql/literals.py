@@ -1,0 +1,98 @@
+"""Values for MySQL's columns, and as constants of a statement. Even a strict sql_mode lets the server change some."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Callable, Sequence
+from datetime import UTC, date, datetime, time
+from decimal import Decimal
+from typing import Any
+
+from sqlalchemy.types import TypeEngine
+
+from moldau.connect.sql.precision import fits_scale, require_fit, require_type_keeps
+from moldau.connect.sql.values import ColumnKind, abbreviate_value, convert, kind_of
+
+_MEMBER = re.compile(r"'((?:[^']|'')*)'")
+_FLOAT_SCALE = re.compile(r"(?:float|double)\([0-9]+,([0-9]+)\)")
+_DECIMAL_DIGITS = 65
+# Text that only MySQL reads: a time outside of a day, and a date with zeros.
+_LONG_TIME = re.compile(r"-?[0-9]{2,3}:[0-5][0-9]:[0-5][0-9](\.[0-9]{1,6})?")
+_ZERO_DATE = re.compile(r"(0000-[0-9]{2}-[0-9]{2}|[0-9]{4}-(00-[0-9]{2}|[0-9]{2}-00))( [0-9:.]{8,15})?")
+_OWN_TEXT = {
+    ColumnKind.TIME: _LONG_TIME,
+    ColumnKind.DATE: _ZERO_DATE,
+    ColumnKind.TIMESTAMP: _ZERO_DATE,
+    ColumnKind.LOCAL_TIMESTAMP: _ZERO_DATE,
+}
+
+
+def fitted(declared: str, type_: TypeEngine[Any], values: Sequence[Any]) -> Sequence[Any]:
+    """The values for a column, whose type SHOW COLUMNS gives as `declared`. Raises ValueError."""
+    name, kind = declared.partition("(")[0], kind_of(type_)
+    if name in ("bit", "year"):
+        return [None if each is None else _bits(each) if name == "bit" else _year(each) for each in values]
+    if kind in _OWN_TEXT and str in map(type, values):
+        values = [_temporal(kind, each) for each in values]
+    else:
+        values = convert(kind, values)
+    require_type_keeps(declared, type_, values)
+    if (fits := _test(declared, name, type_)) is not None:
+        require_fit(declared, fits, values)
+    return values
+
+
+def _test(declared: str, name: str, type_: TypeEngine[Any]) -> Callable[[Any], bool] | None:
+    if name in ("enum", "set"):  # it would take another spelling, or a number, for one of its members
+        members = {each.replace("''", "'").replace("\\\\", "\\") for each in _MEMBER.findall(declared)}
+        return members.__contains__ if name == "enum" else lambda value: not value or members >= set(value.split(","))
+    if name == "binary":  # it would append zeros
+        return lambda value: len(value) == getattr(type_, "length", 1)
+    if found := _FLOAT_SCALE.match(declared):
+        return lambda value: fits_scale(Decimal(repr(value)), int(found[1]))
+    return None
+
+
+def _temporal(kind: ColumnKind, value: Any) -> Any:
+    return value if isinstance(value, str) and _OWN_TEXT[kind].fullmatch(value) else convert(kind, [value])[0]
+
+
+def _bits(value: Any) -> int:
+    if isinstance(value, bytes):
+        return int.from_bytes(value)
+    number: int = int(value, 2) if isinstance(value, str) else convert(ColumnKind.INTEGER, [value])[0]
+    if number < 0:
+        raise ValueError(f"{number} is not a sequence of bits")
+    return number
+
+
+def _year(value: Any) -> int:
+    if type(value) is date and (value.month, value.day) == (1, 1):
+        value = value.year
+    year: int = 0 if value == "0000" else convert(ColumnKind.INTEGER, [value])[0]
+    if 0 < year < 100:
+        raise ValueError(f"a YEAR column would add a century to {year}")
+    return year
+
+
+def literal(value: Any) -> str:
+    """For a session in UTC and utf8mb4, without NO_BACKSLASH_ESCAPES. Raises ValueError."""
+    kind = type(value)
+    if kind is str:
+        return "'" + value.replace("\\", "\\\\").replace("'", "''") + "'"  # type: ignore[no-any-return]
+    if kind is int:
+        return str(value)
+    if value is None:
+        return "NULL"
+    if isinstance(value, datetime):
+        return f"'{value.astimezone(UTC).replace(tzinfo=None) if value.tzinfo else value}'"
+    if isinstance(value, date | time):
+        return f"'{value.replace(tzinfo=None) if isinstance(value, time) else value}'"
+    if isinstance(value, bytes):
+        return f"x'{value.hex()}'"
+    if isinstance(value, float) and math.isfinite(value):
+        return repr(value) if "e" in repr(value) else f"{value!r}e0"  # else it is a DECIMAL, of limited length
+    if isinstance(value, Decimal) and value.is_finite() and abs(value.adjusted()) <= _DECIMAL_DIGITS:
+        return format(value, "f")
+    raise ValueError(f"MySQL cannot store {abbreviate_value(value)} in a column for numbers")

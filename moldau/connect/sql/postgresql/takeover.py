@@ -1,0 +1,51 @@
+"""Ends the transaction of a sink task that froze while it was writing, so that its successor does not wait forever.
+
+No timeout of the server does that: the session may be in the middle of a COPY. Each batch takes a shared advisory lock
+per partition, which blocks nobody and only says whose transaction it is.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import logging
+import time
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
+
+from moldau.connect.sql.postgresql.catalog import Connection
+
+logger = logging.getLogger("moldau.connect")
+
+GRACE_S = 3.0  # a task that is only slow may finish its batch
+_POLL_S = 0.1
+_HOLD = "SELECT count(pg_try_advisory_xact_lock_shared(id)) FROM unnest(%s::bigint[]) AS id"
+_HOLDERS = """
+FROM pg_locks JOIN pg_stat_activity USING (pid)
+WHERE locktype = 'advisory' AND objsubid = 1 AND (classid::bigint << 32 | objid::bigint) = ANY (%s::bigint[])
+AND datname = current_database() AND usename = current_user AND pid <> pg_backend_pid()
+"""
+
+
+def _ids(schema: str, names: Sequence[str]) -> list[int]:
+    return [int.from_bytes(hashlib.sha256(f"{schema} {name}".encode()).digest()[:8]) >> 1 for name in names]
+
+
+def hold(connection: Connection, schema: str, names: Sequence[str]) -> None:
+    connection.execute(_HOLD, (_ids(schema, names),))
+
+
+def end_holders(
+    connection: Connection, transaction: Callable[[], AbstractContextManager[None]], schema: str, names: Sequence[str]
+) -> None:
+    """Wait until no other transaction of this user holds one of the names, and end those that take too long."""
+    ids = _ids(schema, names)
+    deadline = time.monotonic() + GRACE_S
+    while time.monotonic() < deadline:
+        with transaction():
+            if not connection.execute(f"SELECT pid {_HOLDERS}", (ids,)).fetchall():
+                return
+        time.sleep(_POLL_S)
+    with transaction():
+        ended = f"SELECT pid, pg_terminate_backend(pid) FROM (SELECT DISTINCT pid {_HOLDERS}) AS holders"
+        for pid, _ in connection.execute(ended, (ids,)):
+            logger.warning("ended the PostgreSQL session %d of a sink task that no longer owns its partitions", pid)

@@ -1,0 +1,73 @@
+"""Rejects converted values that a column of any database would silently round or truncate."""
+
+from __future__ import annotations
+
+import re
+import struct
+from collections.abc import Callable, Sequence
+from datetime import datetime, time
+from decimal import MAX_PREC, Context, Decimal
+from typing import Any
+
+import sqlalchemy as sa
+from sqlalchemy.types import TypeEngine
+
+from moldau.connect.sql.values import ColumnKind, abbreviate_value, is_nearest, kind_of
+
+_EXACT = Context(prec=MAX_PREC)
+_REAL = struct.Struct("f")
+_FRACTION = re.compile(r"[.]([0-9]+)")
+_TIMES = (ColumnKind.TIME, ColumnKind.TIMESTAMP, ColumnKind.LOCAL_TIMESTAMP)
+
+
+def changed_value(declared: str, value: Any) -> ValueError:
+    return ValueError(f"{declared} would round or truncate {abbreviate_value(value)}: use a wider column type")
+
+
+def require_fit(declared: str, fits: Callable[[Any], bool], values: Sequence[Any]) -> None:
+    """Raises ValueError."""
+    for value in values:
+        if value is not None and not fits(value):
+            raise changed_value(declared, value)
+
+
+def require_type_keeps(declared: str, type_: TypeEngine[Any], values: Sequence[Any]) -> None:
+    """Check the limits that SQLAlchemy's type shows. Raises ValueError."""
+    kind = kind_of(type_)
+    if isinstance(type_, sa.REAL):
+        require_fit(declared, fits_real, values)
+    elif kind is ColumnKind.DECIMAL and getattr(type_, "precision", None) is not None:
+        scale = getattr(type_, "scale", None) or 0
+        require_fit(declared, lambda value: fits_scale(Decimal(value), scale), values)
+    elif kind is ColumnKind.TEXT and (length := getattr(type_, "length", None)):
+        require_fit(declared, lambda value: len(value) <= length, values)  # spaces beyond it would be dropped
+    elif kind in _TIMES:
+        # MySQL's types have `fsp`, and none means whole seconds.
+        digits = (type_.fsp or 0) if hasattr(type_, "fsp") else getattr(type_, "precision", None)
+        if digits is not None and digits < 6:
+            require_fit(declared, lambda value: fits_precision(value, digits), values)
+        if kind is ColumnKind.TIME and not getattr(type_, "timezone", False):
+            require_fit(declared, lambda value: isinstance(value, str) or not value.utcoffset(), values)
+
+
+def fits_precision(value: time | datetime | str, digits: int) -> bool:
+    if isinstance(value, str):  # one that Python does not have
+        return all(len(fraction.rstrip("0")) <= digits for fraction in _FRACTION.findall(value))
+    return not value.microsecond % 10 ** (6 - digits)
+
+
+def fits_scale(value: Decimal, scale: int) -> bool:
+    if not value.is_finite():
+        return True
+    shifted = value.scaleb(scale, _EXACT)
+    return shifted == shifted.to_integral_value()
+
+
+def fits_real(value: float) -> bool:
+    try:
+        (stored,) = _REAL.unpack(_REAL.pack(value))
+    except OverflowError:
+        return False
+    if stored == value or value != value:
+        return True
+    return is_nearest(stored, Decimal(repr(value)).normalize())

@@ -1,0 +1,282 @@
+"""What both SQL sinks do with a batch: write its rows and its offsets in one transaction, and find its bad records.
+
+A batch gives the same tables as its records applied one by one, and the same records are rejected.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+from abc import abstractmethod
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
+from operator import attrgetter
+from typing import TypeVar
+
+import sqlalchemy as sa
+
+from moldau.connect.connector import BadRecords, SinkConnector
+from moldau.connect.records import Offsets, RowRecords, SinkRecord, TopicPartition
+from moldau.connect.settings import Setting
+from moldau.connect.sql.database import Database, TableChanged
+from moldau.connect.sql.sink.batch_writer import BatchWriter
+from moldau.connect.sql.sink.envelopes import PLACEHOLDER, Placeholder
+from moldau.connect.sql.sink.offsets_table import SinkOffsetsTable
+from moldau.connect.sql.sink.options import SinkOptions
+from moldau.connect.sql.sink.tables import NeedsDdl, format_problem
+
+logger = logging.getLogger("moldau.connect")
+
+T = TypeVar("T")
+
+_PLACE, _OFFSET = attrgetter("topic", "original_topic", "partition"), attrgetter("offset")
+_WARNINGS = {
+    "skipped_deletes": "skips deletes, because delete.enabled is false",
+    "skipped_truncates": "skips truncates, because truncate.enabled is false",
+    "unavailable_values": "lacks a large value of a row whose key changed; give its source REPLICA IDENTITY FULL",
+}
+
+
+class _TrialEnded(Exception):
+    """Rolls back a transaction that only looked for bad records."""
+
+
+class BaseSqlSink(SinkConnector):
+    """A subclass declares the other settings, and translates them to `SinkOptions`."""
+
+    insert_mode = Setting(
+        "insert.mode",
+        str,
+        "insert",
+        allowed=("insert", "upsert", "update"),
+        doc="upsert updates the row with the same key, or inserts it; update does only the former.",
+    )
+    deletes = Setting("delete.enabled", bool, False, doc="Whether tombstones and delete events delete their key's row.")
+    placeholder = Setting(
+        "unavailable.value.placeholder", str, PLACEHOLDER, doc="The source's text for a value that did not change."
+    )
+    exact_numbers = True
+    stores_offsets = True
+    _database: Database | None = None
+    _unfinished: ExitStack | None = None  # the transaction whose rows are sent but not yet committed
+
+    def __init__(self, name: str, settings: Mapping[str, str]) -> None:
+        self.interrupted = threading.Event()
+        super().__init__(name, settings)
+
+    @abstractmethod
+    def _sink_options(self) -> SinkOptions:
+        """Valid only if the settings are."""
+
+    @abstractmethod
+    def _open_database(self) -> Database:
+        """Raises ConnectionError."""
+
+    def _option_problems(self, options: SinkOptions) -> dict[str, str]:
+        names, problems = options.names, {}
+        if options.insert_mode != "insert" and options.pk_mode == "none":
+            problems[names.pk_mode] = (
+                f"insert.mode={options.insert_mode} needs a key: kafka, record_key or record_value"
+            )
+        if options.deletes and options.pk_mode != "record_key":
+            problems["delete.enabled"] = f"it needs {names.pk_mode}=record_key: a record without value has only its key"
+        if options.pk_mode == "kafka" and len(options.pk_fields) not in (0, 3):
+            problems[names.pk_fields] = (
+                f"for {names.pk_mode}=kafka, three names: of the topic, the partition and the offset"
+            )
+        if problem := format_problem(options.table_format):
+            problems[names.table_format] = problem
+        try:
+            if not Placeholder(options.placeholder).text:
+                problems["unavailable.value.placeholder"] = "it must not be empty"
+        except ValueError:
+            problems["unavailable.value.placeholder"] = "hex: must be followed by pairs of hexadecimal digits"
+        return problems
+
+    def start(self) -> None:
+        self._options = options = self._sink_options()
+        self._database = self._open_database()
+        self._database.statement_rows = options.statement_rows
+        is_changed = options.is_written or options.field_types or "${source." in options.table_format
+        self.takes_rows = options.pk_mode == "none" and not is_changed  # the values are the rows
+        self._writer = BatchWriter(self._database, options, self.name)
+        self._offsets = SinkOffsetsTable(self._database, self.name)
+        self._warnings = dict(_WARNINGS)
+
+    def interrupt(self) -> None:
+        self.interrupted.set()
+        if self._database is not None:
+            self._database.interrupt()
+
+    def stop(self) -> None:
+        try:
+            if self._unfinished is not None:
+                error = InterruptedError("the sink is stopping")
+                self._unfinished.__exit__(type(error), error, None)
+        finally:
+            if self._database is not None:
+                self._database.close()
+
+    def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
+        return self._offsets.open(partitions, self.topic_ids)
+
+    def change_offsets(self, offsets: Mapping[TopicPartition, int | None] | None) -> None:
+        self._offsets.change(offsets)
+
+    def close(self, partitions: Sequence[TopicPartition]) -> None:
+        self._offsets.close(partitions)
+
+    def put(self, records: Sequence[SinkRecord]) -> None:
+        self.begin_put(records)()
+
+    def begin_put(self, records: Sequence[SinkRecord]) -> Callable[[], None]:
+        if not records:
+            return lambda: None
+        self._offsets.require_current(records)
+        self._writer.tables.begin_batch()
+        after = _after(records)
+        retries = iter(range(self._options.retries))
+
+        def write_again() -> None:
+            self._send(records, after)
+            self._commit(records, after)
+
+        def finish() -> None:
+            self._with_retries(partial(self._commit, records, after), write_again, retries)
+
+        send = partial(self._send, records, after)
+        self._with_retries(send, send, retries)
+        if not self._db.inserts_asynchronously:
+            finish()
+        return finish
+
+    @property
+    def _db(self) -> Database:
+        assert self._database is not None, "start comes first"
+        return self._database
+
+    def _with_retries(self, step: Callable[[], None], again: Callable[[], None], retries: Iterator[int]) -> None:
+        """Retry after a deadlock, or a change of the table. Any other error fails the task, which is restarted."""
+        while True:
+            try:
+                return step()
+            except Exception as error:
+                is_stale = isinstance(error, TableChanged)
+                if not (is_stale or self._db.is_transient(_of_driver(error))) or next(retries, None) is None:
+                    raise
+                logger.warning("%s writes a batch again: %s", self.name, self._reason(error))
+                self.counts["retried_batches"] += 1
+                if self.interrupted.wait(0 if is_stale else self._options.retry_backoff_ms / 1000):
+                    raise
+                step = again
+
+    def _with_ddl(self, attempt: Callable[[], T]) -> T:
+        while True:
+            try:
+                return attempt()
+            except NeedsDdl as needed:
+                self._writer.tables.run(needed)
+
+    def _send(self, records: Sequence[SinkRecord], after: Offsets) -> None:
+        def attempt() -> ExitStack:
+            with ExitStack() as transaction:
+                transaction.enter_context(self._db.transaction())
+                self._offsets.move(after)  # first: a task that lost its partitions gets no further
+                self._write(records)
+                return transaction.pop_all()
+
+        with self._as_bad_records(records):
+            self._unfinished = self._with_ddl(attempt)
+
+    def _commit(self, records: Sequence[SinkRecord], after: Offsets) -> None:
+        unfinished, self._unfinished = self._unfinished, None
+        if unfinished is None:
+            return
+        with self._as_bad_records(records):
+            unfinished.close()
+        self._offsets.known.update(after)
+        for name, count in (+self._writer.counts).items():
+            self.counts[name] += count
+            if warning := self._warnings.pop(name, None):
+                logger.warning("%s %s", self.name, warning)
+
+    def _write(self, records: Sequence[SinkRecord]) -> None:
+        try:
+            self._writer.write(records)
+        except sa.exc.DBAPIError as error:
+            if isinstance(error.orig, self._db.data_errors):
+                raise error.orig from None
+            raise
+
+    @contextmanager
+    def _as_bad_records(self, records: Sequence[SinkRecord]) -> Iterator[None]:
+        """Turn the database's rejection of these records into BadRecords."""
+        try:
+            yield
+        except BaseException as error:
+            self._writer.tables.forget()
+            if not isinstance(error, self._db.data_errors) and not isinstance(_of_driver(error), self._db.data_errors):
+                raise
+            reasons = self._rejected(records)
+            if not reasons:
+                raise
+            raise BadRecords(reasons) from None if self._options.hides_values else error
+
+    def _rejected(self, records: Sequence[SinkRecord]) -> dict[int, str]:
+        """Why individual records are rejected, each tried after those before it. All is rolled back."""
+        # Most records are good, so bisect first.
+        count = len(records)
+        for parts in ([range(count)], [range(index, index + 1) for index in range(count)]):
+            if reasons := self._with_ddl(partial(self._bisect, records, parts)):
+                break
+        return reasons
+
+    def _bisect(self, records: Sequence[SinkRecord], parts: Sequence[range]) -> dict[int, str]:
+        """Write ranges of the records, bisecting those that are rejected."""
+        reasons: dict[int, str] = {}
+        left = list(reversed(parts))
+        tables = self._writer.tables
+        with ExitStack() as stack, suppress(_TrialEnded), self._db.transaction():
+            stack.callback(tables.forget)
+            self._offsets.hold(_after(records))
+            while left:
+                part = left.pop()
+                try:
+                    with self._db.savepoint():
+                        self._write(records[part.start : part.stop])
+                        self._db.finish()
+                except self._db.data_errors as error:
+                    if tables.has_altered:  # that is rolled back; looking a table up costs more than the attempt
+                        tables.forget()
+                    if len(part) == 1:
+                        reasons[part.start] = self._reason(error)
+                        if not self.skips_bad_records:
+                            break
+                    else:
+                        middle = len(part) // 2
+                        left += [part[middle:], part[:middle]]
+            raise _TrialEnded("only a trial")
+        return reasons
+
+    def _reason(self, error: Exception) -> str:
+        if self._options.hides_values:
+            return f"{type(_of_driver(error)).__name__} (trim.sensitive.log hides the details)"
+        return str(_of_driver(error)).partition("\n")[0]
+
+
+def _of_driver(error: BaseException) -> BaseException:
+    """SQLAlchemy wraps the driver's errors of the statements that it runs, such as COMMIT."""
+    return error.orig or error if isinstance(error, sa.exc.DBAPIError) else error
+
+
+def _after(records: Sequence[SinkRecord]) -> Offsets:
+    """The offsets after these records, in the partitions that they were read from."""
+    if isinstance(records, RowRecords):
+        return records.after
+    last = dict(zip(map(_PLACE, records), map(_OFFSET, records), strict=True))
+    after: dict[TopicPartition, int] = {}
+    for (topic, original_topic, partition), offset in last.items():
+        origin = TopicPartition(original_topic or topic, partition)
+        after[origin] = max(after.get(origin, 0), offset + 1)
+    return after

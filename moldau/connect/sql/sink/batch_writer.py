@@ -1,0 +1,184 @@
+"""Writes a batch of records: finds their tables, and turns Debezium's events into flat records and truncates."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import groupby
+from operator import attrgetter, itemgetter
+from typing import Any
+
+from msgspec import structs
+
+from moldau.connect.records import RowRecords, SinkRecord
+from moldau.connect.sql.database import Database, TableName
+from moldau.connect.sql.sink.envelopes import MARKERS, EventKind, Placeholder, event_kind, row_schema
+from moldau.connect.sql.sink.key_changes import NEW_KEY, OLD_KEY, KeyChanges, header
+from moldau.connect.sql.sink.options import SinkOptions
+from moldau.connect.sql.sink.row_writer import RowWriter
+from moldau.connect.sql.sink.tables import TargetTables
+
+_Events = Sequence[tuple[SinkRecord, EventKind | None]]
+
+
+class BatchWriter:
+    def __init__(self, database: Database, options: SinkOptions, connector: str) -> None:
+        self.tables = TargetTables(database, options)
+        self.counts: Counter[str] = Counter()  # of the last `write`
+        self._options = options
+        self._placeholder = Placeholder(options.placeholder)
+        self._rows = RowWriter(database, options, self.tables)
+        self._key_changes = KeyChanges(database, self.tables, self._rows, connector)
+
+    def write(self, records: Sequence[SinkRecord]) -> None:
+        """Call it in a transaction. Raises the database's `data_errors` for a bad record, and NeedsDdl."""
+        self.counts.clear()
+        if isinstance(records, RowRecords) and MARKERS.isdisjoint(records.rows.fields):
+            self._rows.write_rows(records)
+            return
+        for name, of_table in self._by_table(records):
+            kinds = list(map(event_kind, of_table))
+            if not any(kinds):
+                self._write_flat(name, of_table)
+                continue
+            events = list(zip(of_table, kinds, strict=True))
+            samples = {kind: record for record, kind in reversed(events) if kind is not None}
+            stored = {kind for kind, record in samples.items() if self._is_stored(name, record, kind)}
+            for is_flat, run in groupby(_with_flatness(events, stored), itemgetter(0)):
+                if is_flat:
+                    self._write_flat(name, [record for _, record, _ in run])
+                else:
+                    self._write_events(name, [(record, kind) for _, record, kind in run])
+
+    def _by_table(self, records: Sequence[SinkRecord]) -> Iterator[tuple[TableName, list[SinkRecord]]]:
+        if not self.tables.by_source:
+            for topic, of_topic in groupby(records, attrgetter("topic")):
+                yield self.tables.name_for(topic), list(of_topic)
+            return
+        # A tombstone names no table, and the delete event before it has done its work.
+        named = [each for each in records if each.value is not None and event_kind(each) is not EventKind.METADATA]
+        for name, of_table in groupby(named, self.tables.name):
+            yield name, list(of_table)
+
+    def _is_stored(self, name: TableName, record: SinkRecord, kind: EventKind) -> bool:
+        """Whether such events are rows themselves, as in a table that logs changes."""
+        options, value = self._options, record.value
+        if options.envelopes != "auto":
+            return options.envelopes == "store"
+        if options.whitelist:
+            return not value.keys().isdisjoint(options.whitelist) and _row(value).keys().isdisjoint(options.whitelist)
+        table = self.tables.get(name)
+        if table is None:
+            is_own_key = options.pk_mode == "record_value" and value.keys() >= set(options.pk_fields)
+            return is_own_key or options.pk_mode in ("none", "kafka")
+        own = {field for field in value if table.column(field) is not None} - _row(value).keys()
+        if kind is EventKind.METADATA:
+            return own >= {field for field, each in value.items() if each is not None}
+        return own >= {"op", "source"}
+
+    def _write_flat(self, name: TableName, records: Sequence[SinkRecord]) -> None:
+        options = self._options
+        if options.skips_disabled and not options.deletes:
+            count, records = len(records), [record for record in records if record.value is not None]
+            self.counts["skipped_deletes"] += count - len(records)
+        if options.insert_mode != "insert":
+            records = list(map(self._without_placeholders, records))
+        if records:
+            self._rows.write(name, records)
+
+    def _without_placeholders(self, record: SinkRecord) -> SinkRecord:
+        """ExtractNewRecordState keeps them. A record not known to be Debezium's is only checked for the text."""
+        value, schema = record.value, record.value_schema
+        if not isinstance(value, dict):
+            return record
+        is_row = schema is not None and schema.name is not None and schema.name.endswith(".Value")
+        if (is_row or self._placeholder.text in value.values()) and (unchanged := self._placeholder.fields(value)):
+            return structs.replace(record, value=_without(value, unchanged))
+        return record
+
+    def _write_events(self, name: TableName, events: _Events) -> None:
+        pending: list[SinkRecord] = []
+
+        def write_pending() -> None:
+            if pending:
+                self._rows.write(name, pending, captured=True)
+                pending.clear()
+
+        paired = self._complete_key_changes(events)
+        for record, kind in events:
+            if kind is EventKind.METADATA:
+                self.counts["skipped_metadata_records"] += 1
+                continue
+            operation = "d" if kind is None else record.value["op"]
+            if operation == "t":
+                if self._is_enabled(self._options.truncates, "truncate"):
+                    write_pending()
+                    self._rows.truncate(name)
+                continue
+            lsn = _key_change_lsn(record, operation) if kind is not None and record.headers else None
+            is_moved = lsn is not None and lsn not in paired and self._options.deletes
+            if operation == "d":
+                is_repeated = kind is None and pending and pending[-1].value is None and pending[-1].key == record.key
+                if is_repeated or not self._is_enabled(self._options.deletes, "delete"):
+                    continue
+                flat = structs.replace(record, value=None, value_schema=row_schema(record))
+                if is_moved:
+                    write_pending()
+                    self._key_changes.save(name, lsn, flat)
+            else:
+                row = record.value.get("after")
+                if not isinstance(row, dict):
+                    raise ValueError(f"its operation is {operation}, but it has no row in `after`")
+                unchanged = self._placeholder.fields(row) if operation == "u" or lsn is not None else ()
+                flat = structs.replace(record, value=_without(row, unchanged), value_schema=row_schema(record))
+                if lsn is not None and lsn not in paired:
+                    write_pending()
+                    found = self._key_changes.take(name, lsn, flat, unchanged)
+                    self.counts["unavailable_values"] += len(unchanged) - len(found)
+                    flat = structs.replace(flat, value=flat.value | found)
+            pending.append(flat)
+        write_pending()
+
+    def _complete_key_changes(self, events: _Events) -> set[object]:
+        """The LSNs of key changes that need no old values and are wholly in this batch, so they stay in the bulk."""
+        deletes, creates = set(), set()
+        for record, kind in events:
+            if record.headers and kind is EventKind.CHANGE:
+                operation = record.value["op"]
+                if operation == "d":
+                    deletes.add(_key_change_lsn(record, operation))
+                elif not self._placeholder.fields(_row(record.value)):
+                    creates.add(_key_change_lsn(record, operation))
+        return deletes & creates
+
+    def _is_enabled(self, is_enabled: bool, operation: str) -> bool:
+        if not is_enabled:
+            if not self._options.skips_disabled:
+                raise ValueError(f"it is a {operation}, which needs {operation}.enabled=true")
+            self.counts[f"skipped_{operation}s"] += 1
+        return is_enabled
+
+
+def _with_flatness(events: _Events, stored: set[EventKind]) -> Iterator[tuple[bool, SinkRecord, EventKind | None]]:
+    """Whether each record is written as it is. A tombstone stays with the records before it."""
+    is_flat = True
+    for record, kind in events:
+        if record.value is not None:
+            is_flat = kind is None or kind in stored
+        yield is_flat, record, kind
+
+
+def _key_change_lsn(record: SinkRecord, operation: str) -> object:
+    """None unless the event is one half of a key change in PostgreSQL."""
+    lsn = record.value["source"].get("lsn")
+    is_half = header(record, NEW_KEY if operation == "d" else OLD_KEY) is not None
+    return lsn if is_half and isinstance(lsn, int | str) else None
+
+
+def _row(envelope: Mapping[str, Any]) -> Mapping[str, Any]:
+    row = envelope.get("after") or envelope.get("before")
+    return row if isinstance(row, dict) else {}
+
+
+def _without(row: dict[str, Any], fields: Sequence[str]) -> dict[str, Any]:
+    return {name: value for name, value in row.items() if name not in fields} if fields else row

@@ -1,0 +1,47 @@
+"""What a SQL sink does with records, whichever connector's settings say so."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import UTC, tzinfo
+from typing import NamedTuple
+
+from moldau.connect.records import Schema
+
+
+class SettingNames(NamedTuple):
+    """How messages name the settings that the two connectors spell differently."""
+
+    table_format: str = "table.name.format"
+    pk_mode: str = "pk.mode"
+    pk_fields: str = "pk.fields"
+    creates: str = "auto.create=true"
+    evolves: str = "auto.evolve=true"
+
+
+@dataclass(frozen=True)
+class SinkOptions:
+    table_format: str
+    insert_mode: str
+    pk_mode: str
+    pk_fields: Sequence[str]
+    deletes: bool
+    truncates: bool
+    creates: bool
+    evolves: bool
+    placeholder: str
+    retries: int
+    retry_backoff_ms: int
+    statement_rows: int
+    names: SettingNames = field(default_factory=SettingNames)
+    envelopes: str = "apply"  # or store, or auto
+    whitelist: Sequence[str] = ()
+    is_written: Callable[[str, str], bool] | None = None  # by topic and field; None: all fields
+    skips_disabled: bool = False  # whether deletes and truncates that are not enabled are skipped; else rejected
+    topic_dot: str = "."  # what a dot of a topic becomes in the name of a table
+    quotes: bool = True  # False: names are folded as the database folds unquoted ones
+    zone: tzinfo = UTC  # of timestamps without one
+    field_types: Mapping[str, Schema] = field(default_factory=dict)  # they override the records' schemas
+    replaces_nulls: bool = False
+    hides_values: bool = False  # whether errors must not show the values of records

@@ -1,0 +1,69 @@
+"""Turns records into changes of rows: which fields are written, and which are the key."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from moldau.connect.records import Schema, SinkRecord
+from moldau.connect.sql.sink.options import SinkOptions
+from moldau.connect.sql.sink.statement_groups import RowChange
+
+_KAFKA_COLUMNS = ("__connect_topic", "__connect_partition", "__connect_offset")
+_NO_FIELDS = "its value has no fields; is value.converter the one that wrote it?"
+
+
+def change_of(options: SinkOptions, record: SinkRecord) -> RowChange:
+    """Raises ValueError."""
+    key = key_of(options, record)
+    fields = record.value
+    if fields is None:
+        if not options.deletes:
+            raise ValueError("it has no value; with delete.enabled=true it would delete the row of its key")
+        return RowChange(None, key)
+    if not isinstance(fields, dict):
+        raise ValueError(_NO_FIELDS)
+    if options.replaces_nulls and record.value_schema is not None:
+        known = record.value_schema.fields
+        fields = {
+            name: known[name].default if each is None and name in known else each for name, each in fields.items()
+        }
+    if options.is_written is not None:
+        fields = {name: each for name, each in fields.items() if name in key or options.is_written(record.topic, name)}
+    if options.pk_mode in ("kafka", "record_key"):
+        fields = {**fields, **key}
+    return RowChange(fields, key)
+
+
+def key_of(options: SinkOptions, record: SinkRecord) -> Mapping[str, Any]:
+    """Raises ValueError."""
+    mode, names = options.pk_mode, options.pk_fields
+    if mode == "none":
+        return {}
+    if mode == "kafka":
+        return dict(zip(names or _KAFKA_COLUMNS, (record.topic, record.partition, record.offset), strict=True))
+    part, which = (record.key, "key") if mode == "record_key" else (record.value, "value")
+    if part is None:
+        raise ValueError(f"it has no {which}, from which {options.names.pk_mode} takes the primary key")
+    if not isinstance(part, dict):
+        if mode == "record_value":
+            raise ValueError(_NO_FIELDS)
+        if len(names) != 1:
+            raise ValueError(f"its key is a single value: {options.names.pk_fields} must name the one column for it")
+        return {names[0]: part}
+    key = {name: part.get(name) for name in names} if names else part
+    if None in key.values():
+        missing = next(name for name, value in key.items() if value is None)
+        raise ValueError(f"its {which} has no {missing}, which is in the primary key")
+    return key
+
+
+def field_schemas(options: SinkOptions, record: SinkRecord, key: Mapping[str, Any]) -> dict[str, Schema]:
+    """The schemas of a record's fields, as far as it has any."""
+    found = {} if record.value_schema is None else dict(record.value_schema.fields)
+    if options.pk_mode == "record_key" and (of_key := record.key_schema) is not None:
+        for name in key:
+            schema = of_key.fields.get(name) if of_key.type == "struct" else of_key
+            if schema is not None:
+                found[name] = schema
+    return found | dict(options.field_types)

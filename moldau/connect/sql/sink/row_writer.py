@@ -1,0 +1,182 @@
+"""Writes flat records to one table, in as few statements as give the result of one statement for each."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import UTC
+from functools import partial
+from typing import Any
+
+import sqlalchemy as sa
+
+from moldau.connect.records import RowRecords, Schema, SinkRecord
+from moldau.connect.settings import BadSettings
+from moldau.connect.sql.database import Database, SqlTable, TableName
+from moldau.connect.sql.sink import debezium_types, statement_groups
+from moldau.connect.sql.sink.debezium_types import Reader
+from moldau.connect.sql.sink.options import SinkOptions
+from moldau.connect.sql.sink.row_changes import change_of, field_schemas
+from moldau.connect.sql.sink.statement_groups import RowChange
+from moldau.connect.sql.sink.tables import TargetTables, Types
+from moldau.connect.sql.values import column_type, in_zone
+
+_Rows = Sequence[tuple[Any, ...]]
+
+
+class RowWriter:
+    """Its methods run in the sink's transaction, and raise the database's `data_errors` for a bad record."""
+
+    def __init__(self, database: Database, options: SinkOptions, tables: TargetTables) -> None:
+        self._db = database
+        self._options = options
+        self._tables = tables
+
+    def write_rows(self, records: RowRecords) -> None:
+        fields, rows = records.rows
+
+        def types_of(missing: Sequence[str]) -> Types:
+            return self._types([], [dict(zip(fields, row, strict=True)) for row in rows], False, missing)
+
+        self._write_alike(self._tables.fitted(self._tables.name_for(records.topic), fields, (), types_of), fields, rows)
+
+    def write(self, name: TableName, records: Sequence[SinkRecord], *, captured: bool = False) -> None:
+        """`captured`: the records are the rows of Debezium's envelopes."""
+        options = self._options
+        changes = [change_of(options, record) for record in records]
+        if len({frozenset(fields) for fields in {tuple(change.key) for change in changes}}) > 1:
+            problem = f"the keys of records for {name} have different fields: list the fields to use"
+            raise BadSettings({options.names.pk_fields: problem})
+        keys = tuple(changes[0].key)
+        ids = [(id(record.value_schema), id(record.key_schema)) for record in records]
+        samples = dict(zip(ids, records, strict=True))
+        schemas = {each: field_schemas(options, record, changes[0].key) for each, record in samples.items()}
+        known = list(schemas.values())
+        written = [change.key if change.fields is None else change.fields for change in changes]
+        fields = dict.fromkeys(field for shape in dict.fromkeys(map(tuple, written)) for field in shape)
+        fill = partial(self._fill, known) if captured else None
+        table = self._tables.fitted(name, fields, keys, partial(self._types, known, written, captured), fill)
+        readers = {each: self._readers(table, fields, found, captured) for each, found in schemas.items()}
+        if any(readers.values()):
+            changes = [_read_change(readers[each], change) for each, change in zip(ids, changes, strict=True)]
+        self._apply(table, keys, changes)
+
+    def _apply(self, table: SqlTable, keys: Sequence[str], changes: Sequence[RowChange]) -> None:
+        is_keyed = self._options.insert_mode != "insert" or self._options.deletes
+        key_columns = [table.column(key) or key for key in keys] if is_keyed else []
+        groups = statement_groups.runs(changes)
+        if len(groups) > 1 and table.traits.is_independent(key_columns):
+            identities = table.identities(*self._keys(table, keys, changes)) if is_keyed else None
+            groups = statement_groups.by_key(changes, identities)
+        for group in groups:
+            if group[0].fields is None:
+                self._db.delete(table, *self._keys(table, keys, group))
+            else:
+                rows = [tuple(change.fields.values()) for change in group if change.fields is not None]
+                self._write_alike(table, tuple(group[0].fields), rows, key_columns)
+
+    def truncate(self, name: TableName) -> None:
+        # TRUNCATE would commit on some databases, and needs a privilege of its own on others.
+        if self._tables.get(name) is not None:
+            self._db.connection.execute(sa.delete(self._db.clause(name)))
+
+    def key_values(self, table: SqlTable, record: SinkRecord) -> tuple[list[str], tuple[Any, ...]]:
+        """The key columns of a captured record, and its values for them."""
+        change = change_of(self._options, record)
+        readers = self._readers(table, change.key, field_schemas(self._options, record, change.key), True)
+        columns, rows = self._keys(table, tuple(change.key), [RowChange(None, _read(readers, change.key))])
+        return columns, rows[0] if rows else ()
+
+    def _keys(self, table: SqlTable, keys: Sequence[str], changes: Sequence[RowChange]) -> tuple[list[str], _Rows]:
+        return self._columns(table, keys, [tuple(map(change.key.__getitem__, keys)) for change in changes])
+
+    def _types(
+        self,
+        schemas: Sequence[Mapping[str, Schema]],
+        rows: Sequence[Mapping[str, Any]],
+        captured: bool,
+        fields: Sequence[str],
+    ) -> Types:
+        """The types of new columns, from schemas or values. A field that is null everywhere gets none yet."""
+        types = {}
+        for field in fields:
+            if (schema := _first(schemas, field)) is not None:
+                types[field] = debezium_types.new_column(schema, self._db.family, captured=captured)
+            elif (inferred := column_type(None, [row.get(field) for row in rows])) is not None:
+                types[field] = inferred
+        return types
+
+    def _fill(self, schemas: Sequence[Mapping[str, Schema]], table: SqlTable, fields: Sequence[str]) -> None:
+        """Give existing rows the defaults of added columns. The source did the same, without any change event."""
+        for field in fields:
+            schema = _first(schemas, field)
+            if schema is not None and debezium_types.has_constant_default(schema):
+                value = _read(self._readers(table, [field], {field: schema}, True), {field: schema.default})[field]
+                (column,), rows = self._columns(table, [field], [(value,)])
+                self._db.fill(table, column, rows[0][0])
+
+    def _readers(
+        self, table: SqlTable, fields: Mapping[str, Any] | Sequence[str], schemas: Mapping[str, Schema], captured: bool
+    ) -> dict[str, Reader]:
+        readers = {}
+        for field in fields if schemas or captured else ():
+            if (column := table.column(field)) is None:
+                continue
+            if field in schemas:
+                read = debezium_types.reader(schemas[field], table.columns[column], self._db.family, captured=captured)
+            else:
+                read = debezium_types.schemaless_reader(table.columns[column]) if captured else None
+            if read is not None:
+                readers[field] = read
+        return readers
+
+    def _write_alike(self, table: SqlTable, fields: Sequence[str], rows: _Rows, keys: Sequence[str] = ()) -> None:
+        columns, values = self._columns(table, fields, rows)
+        mode = self._options.insert_mode
+        if not columns:
+            self._db.insert_defaults(table, len(rows))
+        elif mode == "insert":
+            self._db.insert(table, columns, values)
+        elif mode == "upsert":
+            self._db.upsert(table, columns, keys, values)
+        elif len(columns) > len(keys):
+            self._db.update(table, columns, keys, values)
+
+    def _columns(self, table: SqlTable, fields: Sequence[str], rows: _Rows) -> tuple[list[str], _Rows]:
+        """The columns for these fields, and the rows with values that fit them."""
+        columns: dict[str, Sequence[Any]] = {}
+        zone = self._options.zone
+        as_it_is = True
+        for field, values in zip(fields, zip(*rows, strict=True), strict=True):
+            column = table.column(field)
+            if column is None:
+                as_it_is = False
+                continue  # null in all records so far, so its type is unknown
+            if column in columns:
+                raise ValueError(f"two of its fields map to the column {column}")
+            try:
+                local = values if zone is UTC else in_zone(table.kinds[column], values, zone)
+                columns[column] = self._db.fitted(table, column, local)
+            except ValueError as error:
+                raise ValueError(f"{field}: {error}") from None
+            as_it_is = as_it_is and columns[column] is values
+        return list(columns), rows if as_it_is else list(zip(*columns.values(), strict=True))
+
+
+def _first(schemas: Sequence[Mapping[str, Schema]], field: str) -> Schema | None:
+    return next((each[field] for each in schemas if field in each), None)
+
+
+def _read_change(readers: Mapping[str, Reader], change: RowChange) -> RowChange:
+    fields, key = change
+    return RowChange(fields and _read(readers, fields), key if readers.keys().isdisjoint(key) else _read(readers, key))
+
+
+def _read(readers: Mapping[str, Reader], fields: Mapping[str, Any]) -> Mapping[str, Any]:
+    found = dict(fields)
+    for field, read in readers.items():
+        if (value := found.get(field)) is not None:
+            try:
+                found[field] = read(value)
+            except ValueError as error:
+                raise ValueError(f"{field}: {error}") from None
+    return found

@@ -1,0 +1,163 @@
+"""A sink's target tables: their names, their descriptions, and the DDL that gives them a column for each field."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from typing import Any
+
+from sqlalchemy.types import TypeEngine
+
+from moldau.connect.records import SinkRecord
+from moldau.connect.runtime.tasks import ConnectorTaskFailed
+from moldau.connect.sql.database import Database, SqlTable, TableName
+from moldau.connect.sql.sink.options import SinkOptions
+
+_PLACEHOLDER = re.compile(r"\$\{(?:topic|source\.(\w+))\}")
+_SEPARATOR = re.compile(r"\.(?![^{]*\})")  # a dot outside of placeholders
+_QUOTED = re.compile(r'"(.+)"|`(.+)`')
+
+Types = Mapping[str, TypeEngine[Any]]
+
+
+class UnusableTable(ConnectorTaskFailed):
+    """No record can be written to a table. It is not the records' fault, so errors.tolerance does not apply."""
+
+
+class NeedsDdl(Exception):
+    """DDL would commit the transaction, and with it the offsets. Roll back, call `TargetTables.run`, and try again."""
+
+    def __init__(self, what: Hashable, ddl: Callable[[], None]) -> None:
+        super().__init__(what)
+        self.what = what
+        self.ddl = ddl
+
+
+def format_problem(table_format: str) -> str | None:
+    if "${" in _PLACEHOLDER.sub("", table_format):
+        return "the supported placeholders are ${topic} and ${source.FIELD}, such as ${source.table}"
+    return None if table_format.strip() else "it must not be empty"
+
+
+class TargetTables:
+    def __init__(self, database: Database, options: SinkOptions) -> None:
+        self.has_altered = False  # whether the transaction has created or widened a table
+        self.by_source = "${source." in options.table_format
+        self._db = database
+        self._options = options
+        self._known: dict[TableName, SqlTable] = {}
+        self._outcomes: dict[Hashable, Exception | None] = {}  # of the DDL that was run for this batch
+        *qualifiers, table = _SEPARATOR.split(options.table_format) if database.has_schemas else [options.table_format]
+        self._formats = (".".join(qualifiers), table)
+
+    def name(self, record: SinkRecord) -> TableName:
+        """Raises ValueError. A dot in the name of a topic or of a source table is part of the table's name."""
+        return self.name_for(record.topic, record.value.get("source") if isinstance(record.value, dict) else None)
+
+    def name_for(self, topic: str, source: object = None) -> TableName:
+        def replace(found: re.Match[str]) -> str:
+            if found[1] is None:
+                return topic.replace(".", self._options.topic_dot)
+            if not isinstance(source, dict) or source.get(found[1]) is None:
+                raise ValueError(f"it has no source.{found[1]}, which {self._options.names.table_format} needs")
+            return str(source[found[1]])
+
+        schema, table = (self.identifier(_PLACEHOLDER.sub(replace, each)) for each in self._formats)
+        return TableName(schema or None, table)
+
+    def identifier(self, name: str) -> str:
+        """The name as the database stores it. Names are always quoted in statements."""
+        if self._options.quotes:
+            return name
+        quoted = _QUOTED.fullmatch(name)
+        return quoted[1] or quoted[2] if quoted else self._db.folded(name)
+
+    def forget(self) -> None:
+        """Call it after a rollback, which may have undone DDL."""
+        self._known.clear()
+        self.has_altered = False
+
+    def begin_batch(self) -> None:
+        self._outcomes.clear()
+        self.has_altered = False
+
+    def get(self, name: TableName) -> SqlTable | None:
+        return self._known.get(name) or self._find(name)
+
+    def _find(self, name: TableName) -> SqlTable | None:
+        try:
+            self._db.quote(name)
+        except ValueError as error:
+            raise UnusableTable(f"{error}: set {self._options.names.table_format}") from None
+        table = self._db.find(name)
+        if table is not None:
+            if table.traits.unwritable:
+                raise UnusableTable(table.traits.unwritable)
+            self._known[name] = table
+        return table
+
+    def fitted(
+        self,
+        name: TableName,
+        fields: Iterable[str],
+        keys: Sequence[str],
+        types_of: Callable[[Sequence[str]], Types],
+        fill: Callable[[SqlTable, Sequence[str]], None] | None = None,
+    ) -> SqlTable:
+        """The table, with a column for each field that `types_of` has a type for. `fill` is called for added ones."""
+        table, options = self.get(name), self._options
+        missing = [field for field in fields if table is None or table.column(field) is None]
+        if table is not None and not missing:
+            return table
+        types = types_of(missing)
+        if table is not None and types and options.evolves:  # another task may have added them
+            table = self._find(name) or table
+            types = {field: each for field, each in types.items() if table.column(field) is None}
+        if table is None:
+            if not options.creates:
+                raise UnusableTable(f"the table {name} does not exist: create it, or set {options.names.creates}")
+            if not types:
+                raise ValueError(f"it has only nulls, so the column types of table {name} cannot be inferred")
+        elif not types:
+            return table
+        elif not options.evolves:
+            raise ValueError(
+                f"the table {name} has no column {next(iter(types))}: add it, or set {options.names.evolves}"
+            )
+        columns = {self.identifier(field): each for field, each in types.items()}
+        if len(columns) < len(types):
+            raise ValueError("the names of two of its fields differ only in case")
+
+        def widen() -> None:
+            self._db.add_columns(name, columns)
+            if fill is not None and (wider := self._db.find(name)) is not None:
+                fill(wider, list(types))
+
+        if table is None:
+            return self.created(name, columns, list(map(self.identifier, keys)))
+        return self._altered(name, columns, widen)
+
+    def created(self, name: TableName, columns: Types, keys: Sequence[str]) -> SqlTable:
+        return self._altered(name, columns, lambda: self._db.create(name, columns, keys))
+
+    def _altered(self, name: TableName, columns: Types, ddl: Callable[[], None]) -> SqlTable:
+        if not self._db.has_transactional_ddl:
+            what = (name, *columns)
+            if what not in self._outcomes:
+                raise NeedsDdl(what, ddl)
+            raise self._outcomes[what] or UnusableTable(f"the table {name} lacks columns that were just added")
+        self.has_altered = True
+        ddl()
+        table = self._find(name)
+        assert table is not None
+        return table
+
+    def run(self, needed: NeedsDdl) -> None:
+        """Run DDL outside of the batch's transaction. If a record is at fault, the next attempt gets the error."""
+        self._known.clear()
+        self._outcomes[needed.what] = None
+        try:
+            with self._db.transaction():
+                needed.ddl()
+        except self._db.data_errors as error:
+            self._outcomes[needed.what] = error
