@@ -122,7 +122,8 @@ def parse_platform(
     registry_url = _registry_url(name, tables)
     sections = list(_sections(name, tables))
     connectors = {
-        each: texts(settings, f"{name}: connectors.{each}") for each, settings in _subtables(name, tables, "connectors")
+        each: _connector(f"{name}: connectors.{each}", settings)
+        for each, settings in _subtables(name, tables, "connectors")
     }
     if connectors and PartKind.CONNECT not in tables:
         raise InvalidPlatform(name, "connectors", "connectors need a worker: add the section [connect]")
@@ -134,6 +135,12 @@ def parse_platform(
     state = Path(os.path.expanduser(text_of(tables.get("state", ".moldau"), f"{name}: state"))).absolute()
     client, config = _client(name, tables), _supervisor_config(name, tables)
     return PlatformFile(name, state, sections, bootstrap, registry_url, client, connectors, resources, config)
+
+
+def _connector(where: str, table: Mapping[str, Any]) -> dict[str, str]:
+    """A TOML key cannot be both a value and a table, so the tables under `transforms` are the list, in their order."""
+    lists = {key: ",".join(table[key]) for key in ("transforms", "predicates") if isinstance(table.get(key), dict)}
+    return lists | texts(table, where)
 
 
 def unknown_key(key: str, known: Collection[str]) -> str:

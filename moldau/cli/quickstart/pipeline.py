@@ -160,7 +160,7 @@ class LogPipeline:
         config = self._connector.config
         # This aborts a killed run's transaction, which would block the reads below until its timeout.
         self._worker.change_offsets(config.name, [])
-        if list_offsets(config, self._worker.settings, self._connection):
+        if list_offsets(config.name, self._worker.settings, self._connection, is_source=True):
             return
         known = saved_positions(saved, *self._ids)
         known |= positions_in_topic(self._connection, self.topic, self.counts.nexts if known else {}, ends)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import os
 import signal
+import socket
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
@@ -18,11 +18,16 @@ import click
 from moldau.cli.common.errors import CliError, Exit, describe_error
 from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import message
+from moldau.cli.services.connect_new import new
+from moldau.cli.services.connect_preview import preview, validated_connectors, worker_connection
 from moldau.cli.services.listener_options import listener_options
 from moldau.worker.user_code import describe_user_error
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
+    from moldau.connect.cluster.member import ClusterMember
+    from moldau.connect.runtime.connector_file import ConnectorFile
+    from moldau.connect.runtime.rest import RestApi
     from moldau.connect.runtime.worker import ConnectWorker
     from moldau.connect.runtime.worker_settings import WorkerSettings
     from moldau.worker.listener import ListenerSecurity
@@ -34,6 +39,10 @@ def connect() -> None:
     """Run connectors that copy data into and out of topics."""
 
 
+connect.add_command(new)
+connect.add_command(preview)
+
+
 @connect.command()
 @click.argument("files", nargs=-1, required=True, type=click.Path(exists=True, dir_okay=False), metavar="FILE...")
 @click.option("--once", is_flag=True, help="Process the available data, then exit.")
@@ -43,7 +52,8 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
     """Run the connectors defined in FILE until Ctrl-C or SIGTERM.
 
     Files are JSON, properties or TOML. A file without connector.class holds worker settings, as in Kafka Connect. The
-    REST API listens on 127.0.0.1:8083 unless the worker setting `listeners` changes that.
+    REST API listens on 127.0.0.1:8083 unless the worker setting `listeners` changes that. Connectors that are created
+    there survive a restart. Workers with the setting `config.storage.topic` form a cluster and share them.
 
     \b
     Example:
@@ -52,6 +62,7 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
     sys.path.insert(0, os.getcwd())  # for the user's own connector classes
     from moldau.cli.common.readiness import notify_ready
     from moldau.connect.runtime import config_files
+    from moldau.connect.runtime.rest import RestApi
     from moldau.connect.runtime.worker import ConnectWorker
     from moldau.connect.runtime.worker_settings import WorkerSettings
     from moldau.core.base.file_descriptors import raise_open_files_limit
@@ -61,26 +72,46 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
     raise_open_files_limit()
     keep_freed_memory()
     reduce_gc_frequency()
-    found = config_files.read({name: Path(name).read_bytes() for name in files})
+    contents = {name: Path(name).read_bytes() for name in files}
+    found = config_files.read(contents)
     settings = WorkerSettings(found.worker)
     if settings.ignored:
         message(f"ignored worker settings: {', '.join(settings.ignored)}")
-    _check(found.connectors, settings)
-    worker = ConnectWorker(settings, _connection(settings, connection), once=once)
-    listener = _listener(worker, security.over(settings.security))
+    validated_connectors(found.connectors, settings)
+    connection = worker_connection(settings, connection)
+    is_alone = not once and not settings.config_topic
+    kept = _connector_file(settings, connection, contents) if is_alone else None
+    worker = ConnectWorker(settings, connection, once=once, file=kept)
+    api = RestApi(worker, lambda: worker_id)
+    listener = _listener(api, worker, security.over(settings.security))
+    worker_id = _worker_id(settings, listener.address)
+    cluster = None
+    if settings.config_topic and not once:
+        from moldau.connect.cluster.herder import ClusterHerder
+
+        api.cluster = herder = ClusterHerder(settings, connection, worker_id, lambda: worker.connectors)
+        cluster = herder.member
     stopping = ShutdownFlag()
-    with shutdown_on_signals(stopping), _stop_sources_on_signal(worker):
+    with shutdown_on_signals(stopping), _stop_sources_on_signal(worker, cluster):
         try:
-            listener.start()
+            if cluster is not None:
+                cluster.join([each["name"] for each in found.connectors], stopping.wait)
+            # Before the first request, which must not find a connector missing, or take its name.
             for each in found.connectors:
                 worker.create(each)
-            names = ", ".join(worker.connectors) or "none yet"
+            worker.restore()
+            listener.start()
+            names = ", ".join(worker.views()) or "none yet"
+            if cluster is not None:
+                names = f"those of group {settings.group}" + "".join(f", {name}" for name in worker.connectors)
             message(f"connectors: {names}; status: {listener.url}/connectors; Ctrl-C stops them")
             notify_ready()
             worker.wait(stopping.wait)
             failures = worker.failures() if once else []
         finally:
-            late = worker.close()
+            if cluster is not None:
+                cluster.request_stop()
+            late = worker.close() + ([] if cluster is None else cluster.leave())
             listener.close()
     if failures:
         raise _first_failure(failures)
@@ -88,12 +119,14 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
 
 
 @contextmanager
-def _stop_sources_on_signal(worker: ConnectWorker) -> Iterator[None]:
+def _stop_sources_on_signal(worker: ConnectWorker, cluster: ClusterMember | None) -> Iterator[None]:
     """SIGUSR1 stops the sources, so that the rest of a pipeline can drain. `moldau up` waits for the notification."""
     from moldau.cli.common.readiness import SOURCES_STOPPED, service_manager
 
     def stop() -> None:
         worker.stop_sources()
+        if cluster is not None:
+            cluster.stop_sources()
         service_manager().send(SOURCES_STOPPED)
 
     before = signal.signal(signal.SIGUSR1, lambda *_: threading.Thread(target=stop, daemon=True).start())
@@ -114,37 +147,47 @@ def _first_failure(failures: list[tuple[str, BaseException]]) -> BaseException:
     return error if describe_error(error) is not None else CliError(f"{name} failed: {describe_user_error(error)}")
 
 
-def _check(connectors: list[dict[str, str]], settings: WorkerSettings) -> None:
-    """Validate all connectors before any starts. Raises CliError with every problem."""
-    from moldau.connect import BadSettings
-    from moldau.connect.runtime.config import validate_config
+def _connector_file(
+    settings: WorkerSettings, connection: Connection, files: Mapping[str, bytes]
+) -> ConnectorFile | None:
+    """The loaded file of a worker alone. Raises ConfigError."""
+    from moldau.connect.runtime import config_files
+    from moldau.connect.runtime.connector_file import NO_FILE, SETTING, ConnectorFile, default_path
+    from moldau.connect.runtime.views import StorageUnavailable
 
-    wrong = []
-    for each in connectors:
-        try:
-            validate_config(each, settings)
-        except BadSettings as bad:
-            wrong += [f"connector {each['name']}: {name}: {why}" for name, why in bad.problems.items()]
-    if wrong:
-        raise CliError("\n       ".join(wrong), code=Exit.USAGE)
-
-
-def _connection(settings: WorkerSettings, connection: Connection) -> Connection:
-    """Add the client settings of the worker's file. The command line and the profile take precedence."""
-    from moldau.client.config import from_java, with_hosts
-
+    if settings.connectors_file == NO_FILE:
+        return None
+    # A pipe has another name in each run.
+    own = (name for name in files if os.path.isfile(name) and config_files.read({name: files[name]}).worker)
+    worker = {
+        "location": os.path.abspath(next(own, ".")),
+        "listeners": settings.listeners,
+        "group.id": settings.group,
+        "bootstrap.servers": ",".join(sorted(each.strip() for each in connection.bootstrap.split(","))),
+    }
+    chosen = os.path.expanduser(settings.connectors_file)
+    file = ConnectorFile(Path(chosen).absolute() if chosen else default_path(worker, os.environ), worker)
     try:
-        merged = {**from_java(settings.client), **connection.settings}
-    except ValueError as error:
-        raise CliError(f"the worker's settings: {error}", code=Exit.USAGE) from None
-    context = click.get_current_context()
-    if "bootstrap.servers" in settings.client and not (context.params["bootstrap"] or context.params["profile"]):
-        merged["bootstrap.servers"] = with_hosts(settings.client["bootstrap.servers"])
-    return replace(connection, bootstrap=merged["bootstrap.servers"], settings=merged)
+        file.load()
+    except StorageUnavailable as error:
+        if chosen:
+            raise CliError(str(error)) from None
+        message(f"warning: {error}")
+    if not chosen and not os.path.exists(file.path):
+        for path, difference in file.similar_files():
+            message(f"not starting the connectors of the worker with {difference}; {SETTING}={path} adopts them")
+    return file
 
 
-def _listener(worker: ConnectWorker, security: ListenerSecurity) -> RestServer:
-    from moldau.connect.runtime.rest import RestApi
+def _worker_id(settings: WorkerSettings, address: str) -> str:
+    """In a cluster, a wildcard address would name every worker."""
+    host, _, port = address.rpartition(":")
+    if settings.config_topic and host in ("0.0.0.0", "[::]"):
+        host = socket.gethostname()
+    return f"{settings.advertised_host or host}:{settings.advertised_port or port}"
+
+
+def _listener(api: RestApi, worker: ConnectWorker, security: ListenerSecurity) -> RestServer:
     from moldau.worker.listener import open_listener
 
     name = worker.settings.listeners
@@ -161,10 +204,8 @@ def _listener(worker: ConnectWorker, security: ListenerSecurity) -> RestServer:
             code=Exit.USAGE,
             hint="pass them with --certificate PATH, or set listeners.https.ssl.keystore.location",
         )
-    listener: RestServer
-    api = RestApi(worker, lambda: listener.address)
     try:
-        listener = open_listener(
+        return open_listener(
             host,
             port,
             api.routes(),
@@ -178,4 +219,3 @@ def _listener(worker: ConnectWorker, security: ListenerSecurity) -> RestServer:
             f"the REST API cannot listen on {host}:{port}: {error.strerror or error}",
             hint="set `listeners` in the worker's file, such as listeners=http://127.0.0.1:0",
         ) from None
-    return listener

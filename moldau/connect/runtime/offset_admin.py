@@ -37,15 +37,19 @@ class OffsetsNotAltered(MoldauError):
     """The cluster rejected the change."""
 
 
-def list_offsets(config: ConnectorConfig, settings: WorkerSettings, connection: Connection) -> list[dict[str, Any]]:
+def list_offsets(
+    name: str, settings: WorkerSettings, connection: Connection, *, is_source: bool
+) -> list[dict[str, Any]]:
     """Every offset of a connector. Raises Unreachable, KafkaError, KafkaException."""
-    if config.is_source:
-        stored = SourceOffsetStore(config.name)
-        stored.load(connection, offsets_topic(connection, settings, config.name))
+    if is_source:
+        stored = SourceOffsetStore(name)
+        topic = offsets_topic(connection, settings, name)
+        if Admin(connection).has_topic(topic):  # the first source that starts creates it
+            stored.load(connection, topic)
         return [{"partition": part, "offset": place} for part, place in stored.positions]
     return [
         {"partition": {_TOPIC: topic, _PARTITION: number}, "offset": {_OFFSET: offset}}
-        for (topic, number), offset in Admin(connection).committed(group_of(config.name)).items()
+        for (topic, number), offset in Admin(connection).committed(group_of(name)).items()
     ]
 
 

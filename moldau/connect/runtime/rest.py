@@ -1,4 +1,4 @@
-"""The REST API of Kafka Connect, for the connectors of one worker. Tools written for it work unchanged.
+"""The REST API of Kafka Connect, for a worker and its cluster. Tools written for it work unchanged.
 
     GET    /  /health  /connectors[?expand=status&expand=info]  /connector-plugins[/{plugin}/config]  /metrics
     POST   /connectors                                           GET    /activity (our own)
@@ -7,7 +7,7 @@
     PATCH  /connectors/{name}/config|/offsets                    DELETE /connectors/{name}[/offsets]
     POST   /connectors/{name}/restart|/tasks/{n}/restart
     PUT    /connector-plugins/{plugin}/config/validate           POST   /connectors/{name}/config/compare (our own)
-    GET    /admin/loggers[/{logger}]                             PUT    /admin/loggers/{logger}
+    GET    /admin/loggers[/{logger}]                             PUT    /admin/loggers/{logger}[?scope=cluster]
 
 Responses have `[hidden]` in place of secrets, and config provider references as they were written. With logins, GET
 shows the caller's own connectors (see `rest_views`), and everything else needs ALTER on the cluster.
@@ -15,27 +15,43 @@ shows the caller's own connectors (see `rest_views`), and everything else needs 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from hmac import compare_digest
 from typing import Any
 
 from moldau import __version__
 from moldau.client.admin.admin_client import Admin
 from moldau.client.connector_access import may_see_details
-from moldau.client.connector_secrets import hide_secrets, hide_value, restore_secrets
-from moldau.connect.connector import Connector, SourceConnector
-from moldau.connect.runtime.activity import activity_route
-from moldau.connect.runtime.config import SinkSettings, SourceSettings, validate_config
+from moldau.client.connector_secrets import restore_secrets
+from moldau.client.pipeline.reports import ACTIVITY_PATH
+from moldau.connect.runtime import rest_plugins
+from moldau.connect.runtime.activity import activity
+from moldau.connect.runtime.config import validate_config
 from moldau.connect.runtime.config_files import from_json, texts
-from moldau.connect.runtime.offset_admin import ConnectorOffsetChange, list_offsets, parse_offset_changes
-from moldau.connect.runtime.plugins import find, is_same_plugin, loadable
+from moldau.connect.runtime.metrics import worker_metrics
+from moldau.connect.runtime.offset_admin import (
+    ConnectorOffsetChange,
+    OffsetsNotAltered,
+    list_offsets,
+    parse_offset_changes,
+)
+from moldau.connect.runtime.plugins import is_same_plugin
 from moldau.connect.runtime.rest_views import shown_config, shown_offsets, shown_trace, visible
-from moldau.connect.runtime.tasks import TaskState, WorkerTask
-from moldau.connect.runtime.worker import ConnectorExists, ConnectWorker, UnknownConnector, WorkerConnector
-from moldau.connect.settings import TYPE_NAMES, BadSettings, Secret, Setting, declared, password_names
+from moldau.connect.runtime.tasks import TaskState
+from moldau.connect.runtime.views import (
+    ClusterHerderApi,
+    ConnectorExists,
+    ConnectorView,
+    Herder,
+    StorageUnavailable,
+    TaskView,
+    UnknownConnector,
+)
+from moldau.connect.runtime.worker import ConnectWorker
+from moldau.connect.settings import BadSettings
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import HIDDEN
-from moldau.core.base.prometheus import Gauges, Sample
 from moldau.security.acl import AclOperation
 from moldau.worker import log_levels
 from moldau.worker.access import any_user, anyone, metrics_route, on_cluster, require_cluster
@@ -43,12 +59,15 @@ from moldau.worker.rest import RestError, RestHandler, RestRequest, RestResponse
 
 
 class RestApi:
-    """`routes` are for a RestServer; `worker_id` is its address."""
+    """`routes` are for a RestServer; `worker_id` is its address.
+
+    In a cluster, set `cluster` before the server starts. It has all connectors except those of this worker's files.
+    """
 
     def __init__(self, worker: ConnectWorker, worker_id: Callable[[], str]) -> None:
+        self.cluster: ClusterHerderApi | None = None
         self._worker = worker
         self._worker_id = worker_id
-        self._metrics = _metrics(worker)
 
     def routes(self) -> list[RestRoute]:
         one = "/connectors/{name}"
@@ -56,14 +75,15 @@ class RestApi:
             ("/", self._root),
             ("/connectors", self._list),
             (one, lambda request: self._info(self._get(request), request)),
-            (f"{one}/config", lambda request: shown_config(self._get(request).config, request.caller)),
+            (f"{one}/config", lambda request: shown_config(self._get(request), request.caller)),
             (f"{one}/status", lambda request: self._status(self._get(request), request)),
             (f"{one}/tasks", self._tasks),
             (f"{one}/tasks/{{task}}/status", self._task_status),
             (f"{one}/offsets", self._offsets),
             (f"{one}/topics", self._topics),
-            ("/connector-plugins", self._plugins),
-            ("/connector-plugins/{plugin}/config", self._plugin_config),
+            ("/connector-plugins", rest_plugins.list_plugins),
+            ("/connector-plugins/{plugin}/config", rest_plugins.plugin_config),
+            (ACTIVITY_PATH, lambda request: activity(self._views(), request.caller)),
         ]
         administration: list[tuple[str, str, RestHandler]] = [
             ("POST", "/connectors", self._create),
@@ -79,16 +99,15 @@ class RestApi:
             ("PATCH", f"{one}/offsets", self._patch_offsets),
             ("DELETE", f"{one}/offsets", lambda request: self._change_offsets(request, None)),
             ("PUT", f"{one}/topics/reset", self._forget_topics),
-            ("GET", "/admin/loggers", lambda _: log_levels.levels()),
-            ("GET", "/admin/loggers/{logger}", lambda request: log_levels.level(request.path["logger"])),
-            ("PUT", "/admin/loggers/{logger}", _set_level),
+            ("GET", "/admin/loggers", self._levels),
+            ("GET", "/admin/loggers/{logger}", self._levels),
+            ("PUT", "/admin/loggers/{logger}", self._set_level),
             ("PUT", "/connector-plugins/{plugin}/config/validate", self._validate),
         ]
         may_alter = on_cluster(AclOperation.ALTER)
         return [
             route("GET", "/health", self._health, anyone),
-            metrics_route(self._metrics),
-            activity_route(self._worker),
+            metrics_route(worker_metrics(self._worker, lambda: self.cluster)),
             *(route("GET", path, self._translated(handler), any_user) for path, handler in reads),
             *(route(method, path, self._translated(handler), may_alter) for method, path, handler in administration),
         ]
@@ -101,26 +120,39 @@ class RestApi:
                 raise RestError(404, str(error)) from None
             except ConnectorExists as error:
                 raise RestError(409, str(error)) from None
+            except StorageUnavailable as error:
+                raise RestError(503, str(error)) from None
+            except OffsetsNotAltered as error:
+                raise RestError(500, str(error)) from None
             except BadSettings as error:
                 lines = "\n".join(f"{name}: {why}" for name, why in error.problems.items())
                 count = len(error.problems)
                 text = f"Connector configuration is invalid and contains the following {count} error(s):\n{lines}"
                 raise RestError(400, text) from None
             except ConfigError as error:
-                running = self._worker.connectors.get(request.path.get("name", ""))
-                given = running.config.given if running else {}
+                given: Mapping[str, str] = {}
+                with suppress(StorageUnavailable):
+                    given = found.given if (found := self._view(request.path.get("name", ""))) else {}
                 redactor = self._worker.settings.redactor(given, self._worker.connection.settings)
                 raise RestError(400, redactor.without_known(str(error))) from None
 
         return answer
 
-    def _find(self, request: RestRequest) -> WorkerConnector | None:
-        """A connector that the caller may not see looks like one that does not exist."""
-        name = request.path["name"]
-        found = self._worker.connectors.get(name)
-        return found if found is not None and visible({name: found}, request.caller) else None
+    def _herder(self, name: str) -> Herder:
+        return self._worker if self.cluster is None or name in self._worker.connectors else self.cluster
 
-    def _get(self, request: RestRequest) -> WorkerConnector:
+    def _view(self, name: str) -> ConnectorView | None:
+        return self._herder(name).view(name)
+
+    def _views(self) -> dict[str, ConnectorView]:
+        return ({} if self.cluster is None else self.cluster.views()) | self._worker.views()
+
+    def _find(self, request: RestRequest) -> ConnectorView | None:
+        """A connector that the caller may not see looks like one that does not exist."""
+        found = self._view(request.path["name"])
+        return found if found is not None and visible({found.name: found}, request.caller) else None
+
+    def _get(self, request: RestRequest) -> ConnectorView:
         found = self._find(request)
         if found is None:
             raise UnknownConnector(f"Connector {request.path['name']} not found")
@@ -128,10 +160,8 @@ class RestApi:
 
     def _with_secrets(self, given: Mapping[str, str]) -> tuple[dict[str, str], dict[str, str]]:
         """`given` with the stored secrets in place of hidden ones, and the problems of those that stay hidden."""
-        running = self._worker.connectors.get(given.get("name", ""))
-        if running is None:
-            return restore_secrets(given, {})
-        return restore_secrets(given, running.config.given, password_names(running.config.kind))
+        stored = self._view(given.get("name", ""))
+        return restore_secrets(given, {}) if stored is None else restore_secrets(given, stored.given, stored.passwords)
 
     def _complete(self, given: Mapping[str, str]) -> dict[str, str]:
         restored, problems = self._with_secrets(given)
@@ -143,37 +173,35 @@ class RestApi:
         return {"version": __version__, "commit": "", "kafka_cluster_id": Admin(self._worker.connection).id()}
 
     def _health(self, _request: RestRequest) -> Any:
+        if self.cluster is not None and (problem := self.cluster.problem):
+            return RestResponse({"status": "unhealthy", "message": problem}, 500)
         return {"status": "healthy", "message": "Worker has completed startup and is ready to handle requests."}
 
     def _list(self, request: RestRequest) -> Any:
         shown = {"status": self._status, "info": self._info}
         expand = [value for name, value in request.query_pairs if name == "expand" and value in shown]
-        connectors = visible(self._worker.connectors, request.caller)
+        connectors = visible(self._views(), request.caller)
         if not expand:
             return list(connectors)
         return {name: {each: shown[each](one, request) for each in expand} for name, one in connectors.items()}
 
-    def _info(self, running: WorkerConnector, request: RestRequest) -> dict[str, Any]:
-        config = running.config
+    def _info(self, connector: ConnectorView, request: RestRequest) -> dict[str, Any]:
         return {
-            "name": config.name,
-            "config": shown_config(config, request.caller),
-            "tasks": [{"connector": config.name, "task": index} for index in range(len(running.tasks))],
-            "type": _type(config.kind),
+            "name": connector.name,
+            "config": shown_config(connector, request.caller),
+            "tasks": [{"connector": connector.name, "task": index} for index in range(len(connector.tasks))],
+            "type": connector.type,
         }
 
-    def _status(self, running: WorkerConnector, request: RestRequest) -> dict[str, Any]:
-        config = running.config
-        return {
-            "name": config.name,
-            "connector": {"state": running.state, "worker_id": self._worker_id(), "version": config.kind.version},
-            "tasks": [self._one_task(config.kind, index, task, request) for index, task in enumerate(running.tasks)],
-            "type": _type(config.kind),
-        }
+    def _status(self, connector: ConnectorView, request: RestRequest) -> dict[str, Any]:
+        tasks = [{"id": index, **self._state(connector, task, request)} for index, task in enumerate(connector.tasks)]
+        own = self._state(connector, connector, request)
+        return {"name": connector.name, "connector": own, "tasks": tasks, "type": connector.type}
 
-    def _one_task(self, kind: type[Connector], index: int, task: WorkerTask, request: RestRequest) -> dict[str, Any]:
-        found = {"id": index, "state": task.state, "worker_id": self._worker_id(), "version": kind.version}
-        return {**found, "trace": shown_trace(task, request.caller)} if task.trace else found
+    def _state(self, connector: ConnectorView, part: ConnectorView | TaskView, request: RestRequest) -> dict[str, Any]:
+        worker_id = part.worker_id if connector.worker_id else self._worker_id()
+        found = {"state": part.state, "worker_id": worker_id, "version": connector.kind and connector.kind.version}
+        return {**found, "trace": shown_trace(part, request.caller)} if part.trace else found
 
     def _create(self, request: RestRequest) -> RestResponse:
         body = request.json()
@@ -183,20 +211,26 @@ class RestApi:
             if asked not in ("RUNNING", "PAUSED", "STOPPED"):
                 raise RestError(400, f"initial_state must be RUNNING, PAUSED or STOPPED, not {asked!r}")
             state = TaskState(asked)
-        running = self._worker.create(self._complete(from_json(body, "the request")), state)
-        return RestResponse(self._info(running, request), 201, headers={"Location": _location(running.config.name)})
+        given = self._complete(from_json(body, "the request"))
+        self._herder(given.get("name", "")).add(given, state)
+        return self._stored(given, request, is_new=True)
+
+    def _stored(self, given: Mapping[str, str], request: RestRequest, *, is_new: bool) -> RestResponse:
+        name = self._worker.settings.resolve({"name": given["name"]})["name"]
+        info = self._info(self._get(request._replace(path={"name": name})), request)
+        return RestResponse(info, 201, headers={"Location": _location(name)}) if is_new else RestResponse(info)
 
     def _put_config(self, request: RestRequest) -> RestResponse:
         return self._change(request, _object(request))
 
     def _patch_config(self, request: RestRequest) -> RestResponse:
         # The secrets are hidden first, so that a patch cannot send them to another address either.
-        changed = {**shown_config(self._get(request).config, request.caller), **_object(request)}
+        changed = {**shown_config(self._get(request), request.caller), **_object(request)}
         return self._change(request, {name: value for name, value in changed.items() if value is not None})
 
     def _compare(self, request: RestRequest) -> Any:
         """Which of the given settings the connector has with the same value: `moldau apply` cannot see its secrets."""
-        stored, given = self._get(request).config.given, texts(_object(request), "the request")
+        stored, given = self._get(request).given, texts(_object(request), "the request")
         return {
             "equal": [
                 name
@@ -212,56 +246,60 @@ class RestApi:
                 400,
                 f"Connector name configuration ({given['name']}) doesn't match connector name in the URL ({name})",
             )
-        is_new = self._worker.change(self._complete(given))
-        headers = {"Location": _location(name)} if is_new else {}
-        return RestResponse(self._info(self._worker.get(name), request), 201 if is_new else 200, headers=headers)
+        return self._stored(given, request, is_new=self._herder(name).change(self._complete(given)))
 
     def _delete(self, request: RestRequest) -> RestResponse:
-        self._worker.delete(request.path["name"])
+        name = request.path["name"]
+        self._herder(name).delete(name)
         return RestResponse(status=204)
 
     def _set_state(self, request: RestRequest, state: TaskState, status: int) -> RestResponse:
-        self._worker.set_state(request.path["name"], state)
+        name = request.path["name"]
+        self._herder(name).set_state(name, state)
         return RestResponse(status=status)
 
     def _restart(self, request: RestRequest) -> RestResponse:
         tasks = request.query.get("includeTasks", "false").lower() == "true"
         only_failed = request.query.get("onlyFailed", "false").lower() == "true"
         name = request.path["name"]
-        self._worker.restart(name, tasks=tasks, only_failed=only_failed)
+        self._herder(name).restart(name, tasks=tasks, only_failed=only_failed)
         if not tasks and not only_failed:
             return RestResponse(status=204)
-        return RestResponse(self._status(self._worker.get(name), request), 202)
+        return RestResponse(self._status(self._get(request), request), 202)
 
     def _tasks(self, request: RestRequest) -> Any:
-        running = self._get(request)
-        name = running.config.name
+        connector = self._get(request)
         return [
-            {"id": {"connector": name, "task": index}, "config": shown_config(running.config, request.caller)}
-            for index in range(len(running.tasks))
+            {"id": {"connector": connector.name, "task": index}, "config": shown_config(connector, request.caller)}
+            for index in range(len(connector.tasks))
         ]
 
-    def _task(self, request: RestRequest, refusal: str) -> tuple[WorkerConnector, int]:
-        running = self._get(request)
+    def _task(self, request: RestRequest, refusal: str) -> tuple[ConnectorView, int]:
+        connector = self._get(request)
         number = request.path["task"]
-        if not number.isdecimal() or int(number) >= len(running.tasks):
-            raise RestError(404, f"{refusal} {running.config.name}-{number}")
-        return running, int(number)
+        if not number.isdecimal() or int(number) >= len(connector.tasks):
+            raise RestError(404, f"{refusal} {connector.name}-{number}")
+        return connector, int(number)
 
     def _task_status(self, request: RestRequest) -> Any:
-        running, index = self._task(request, "No status found for task")
-        return self._one_task(running.config.kind, index, running.tasks[index], request)
+        connector, index = self._task(request, "No status found for task")
+        return {"id": index, **self._state(connector, connector.tasks[index], request)}
 
     def _restart_task(self, request: RestRequest) -> RestResponse:
-        running, index = self._task(request, "Unknown task:")
-        self._worker.restart_task(running.config.name, index)
+        connector, index = self._task(request, "Unknown task:")
+        self._herder(connector.name).restart_task(connector.name, index)
         return RestResponse(status=204)
 
     def _offsets(self, request: RestRequest) -> Any:
-        config = self._get(request).config
+        connector, settings = self._get(request), self._worker.settings
         if not may_see_details(request.caller):
             require_cluster(request, AclOperation.DESCRIBE_CONFIGS)
-        return {"offsets": shown_offsets(list_offsets(config, self._worker.settings, self._worker.connection))}
+        # Kafka Connect requires one of these settings of every sink.
+        is_sink = (
+            connector.type == "sink" if connector.kind else bool(connector.given.keys() & {"topics", "topics.regex"})
+        )
+        offsets = list_offsets(connector.name, settings, self._worker.connection, is_source=not is_sink)
+        return {"offsets": shown_offsets(offsets)}
 
     def _patch_offsets(self, request: RestRequest) -> Any:
         changes = parse_offset_changes(request.json())
@@ -270,7 +308,8 @@ class RestApi:
         return self._change_offsets(request, changes)
 
     def _change_offsets(self, request: RestRequest, changes: list[ConnectorOffsetChange] | None) -> Any:
-        self._worker.change_offsets(request.path["name"], changes)
+        name = request.path["name"]
+        self._herder(name).change_offsets(name, changes)
         done = "reset" if changes is None else "altered"
         return {"message": f"The offsets for this connector have been {done} successfully"}
 
@@ -279,19 +318,9 @@ class RestApi:
         return {request.path["name"]: {"topics": sorted(found.topics) if found is not None else []}}
 
     def _forget_topics(self, request: RestRequest) -> RestResponse:
-        found = self._worker.connectors.get(request.path["name"])
-        if found is not None:
-            found.forget_topics()
+        name = request.path["name"]
+        self._herder(name).forget_topics(name)
         return RestResponse(status=202)
-
-    def _plugins(self, _request: RestRequest) -> Any:
-        return [{"class": each.name, "type": _type(kind), "version": kind.version} for each, kind in loadable()]
-
-    def _plugin_config(self, request: RestRequest) -> Any:
-        plugin = request.path["plugin"]
-        if ":" in plugin:  # MODULE:CLASS, and importing a module runs it
-            require_cluster(request, AclOperation.ALTER)
-        return [_definition(setting, index) for index, setting in enumerate(_settings_of(plugin))]
 
     def _validate(self, request: RestRequest) -> Any:
         plugin = request.path["plugin"]
@@ -300,32 +329,29 @@ class RestApi:
             raise RestError(
                 400, f"Included connector type {given['connector.class']} does not match request type {plugin}"
             )
-        settings = _settings_of(plugin)
+        settings = rest_plugins.connector_settings(plugin)
         restored, problems = self._with_secrets(given)
         try:
             validate_config(restored, self._worker.settings)
         except BadSettings as bad:
             problems = {**bad.problems, **problems}
-        given = hide_secrets(given, [setting.name for setting in settings if setting.type is Secret])
-        names = {setting.name for setting in settings}
-        answer: list[dict[str, Any]] = [
-            {
-                "definition": _definition(setting, index),
-                "value": _value(setting.name, given.get(setting.name, _default(setting)), problems),
-            }
-            for index, setting in enumerate(settings)
-        ]
-        answer += [
-            {"definition": None, "value": _value(name, given.get(name), problems)} for name in problems.keys() - names
-        ]
-        return {"name": plugin, "error_count": len(problems), "groups": [], "configs": answer}
+        return rest_plugins.validation(plugin, settings, given, problems)
 
+    def _levels(self, request: RestRequest) -> Any:
+        if self.cluster is not None:
+            self.cluster.read_levels()
+        return log_levels.level(request.path["logger"]) if request.path else log_levels.levels()
 
-def _set_level(request: RestRequest) -> Any:
-    level = _object(request).get("level")
-    if level is None:
-        raise RestError(400, "Desired 'level' parameter was not specified in request.")
-    return log_levels.set_level(request.path["logger"], str(level))
+    def _set_level(self, request: RestRequest) -> Any:
+        name, level = request.path["logger"], _object(request).get("level")
+        if level is None:
+            raise RestError(400, "Desired 'level' parameter was not specified in request.")
+        changed = log_levels.set_level(name, str(level))
+        if request.query.get("scope", "").lower() != "cluster":
+            return changed
+        if self.cluster is not None:
+            self.cluster.set_level(name, str(level).upper())
+        return RestResponse(status=204)
 
 
 def _object(request: RestRequest) -> dict[str, Any]:
@@ -339,79 +365,3 @@ def _location(name: str) -> str:
     from urllib.parse import quote
 
     return f"/connectors/{quote(name, safe='')}"
-
-
-def _type(kind: type[Connector]) -> str:
-    return "source" if issubclass(kind, SourceConnector) else "sink"
-
-
-def _settings_of(plugin: str) -> list[Setting[Any]]:
-    try:
-        kind = find(plugin)
-    except BadSettings:
-        raise RestError(404, f"Unknown plugin {plugin}.") from None
-    common = SourceSettings if issubclass(kind, SourceConnector) else SinkSettings
-    return [*declared(common).values(), *declared(kind).values()]
-
-
-def _default(setting: Setting[Any]) -> str | None:
-    if setting.required or setting.default is None:
-        return None
-    if isinstance(setting.default, list):
-        return ",".join(setting.default)
-    if isinstance(setting.default, bool):
-        return str(setting.default).lower()
-    return HIDDEN if setting.type is Secret else hide_value(setting.name, str(setting.default))
-
-
-def _definition(setting: Setting[Any], order: int) -> dict[str, Any]:
-    return {
-        "name": setting.name,
-        "type": TYPE_NAMES[setting.type],
-        "required": setting.required,
-        "default_value": _default(setting),
-        "importance": "HIGH" if setting.required else "MEDIUM",
-        "documentation": setting.doc,
-        "group": None,
-        "order_in_group": order,
-        "width": "NONE",
-        "display_name": setting.name,
-        "dependents": [],
-    }
-
-
-def _value(name: str, value: str | None, problems: dict[str, str]) -> dict[str, Any]:
-    errors = [problems[name]] if name in problems else []
-    return {"name": name, "value": value, "recommended_values": [], "errors": errors, "visible": True}
-
-
-def _metrics(worker: ConnectWorker) -> Gauges:
-    def tasks() -> Iterator[tuple[dict[str, str], WorkerTask]]:
-        for name, running in worker.connectors.items():
-            for index, task in enumerate(running.tasks):
-                yield {"connector": name, "task": str(index)}, task
-
-    def each(read: Callable[[WorkerTask], int]) -> Callable[[], Iterator[Sample]]:
-        return lambda: (Sample(labels, read(task)) for labels, task in tasks())
-
-    metrics = Gauges()
-    for name, text, read in (
-        ("records", "Records stored in topics, or in the target.", lambda task: task.records),
-        ("skipped_records", "Records skipped because of errors.tolerance.", lambda task: task.skipped),
-        ("restarts", "Starts after a failure.", lambda task: task.restarts),
-        ("running", "1 while the task runs.", lambda task: int(task.state is TaskState.RUNNING)),
-    ):
-        metrics.add(f"moldau_connect_{name}", text, each(read))
-    metrics.add(
-        "moldau_connect_events",
-        "Counters that the connectors report.",
-        lambda: (Sample({**labels, "event": event}, n) for labels, task in tasks() for event, n in task.counts.items()),
-    )
-    metrics.add(
-        "moldau_connect_task_gauge",
-        "Gauges that the connectors report.",
-        lambda: (
-            Sample({**labels, "gauge": name}, n) for labels, task in tasks() for name, n in dict(task.gauges).items()
-        ),
-    )
-    return metrics

@@ -9,10 +9,7 @@ from moldau.client.connect_rest import ConnectorStatus
 from moldau.client.connector_access import may_see_details, own_connectors
 from moldau.client.connector_secrets import hide_embedded, hide_secrets
 from moldau.client.permissions import Permissions
-from moldau.connect.runtime.config import ConnectorConfig
-from moldau.connect.runtime.tasks import TaskState, WorkerTask
-from moldau.connect.runtime.worker import WorkerConnector
-from moldau.connect.settings import password_names
+from moldau.connect.runtime.views import ConnectorView, TaskView
 from moldau.core.base.options import HIDDEN
 
 # What a connector is and which topics it uses: shown to everybody who sees the connector.
@@ -24,27 +21,23 @@ _IDENTIFYING = frozenset(
 )
 
 
-def visible(connectors: Mapping[str, WorkerConnector], caller: Permissions) -> dict[str, WorkerConnector]:
-    every = [
-        ConnectorStatus(name, "source" if each.config.is_source else "sink", each.state, "", (), each.config.given)
-        for name, each in connectors.items()
-    ]
+def visible(connectors: Mapping[str, ConnectorView], caller: Permissions) -> dict[str, ConnectorView]:
+    every = [ConnectorStatus(name, each.type, each.state, "", (), each.given) for name, each in connectors.items()]
     return {each.name: connectors[each.name] for each in own_connectors(every, caller)}
 
 
-def shown_config(config: ConnectorConfig, caller: Permissions) -> dict[str, str]:
-    shown = hide_secrets(config.given, password_names(config.kind))
+def shown_config(connector: ConnectorView, caller: Permissions) -> dict[str, str]:
+    shown = hide_secrets(connector.given, connector.passwords)
     if may_see_details(caller):
         return shown
     return {name: value if name in _IDENTIFYING else HIDDEN for name, value in shown.items()}
 
 
-def shown_trace(task: WorkerTask, caller: Permissions) -> str:
-    """The task has already removed the secrets."""
-    if may_see_details(caller) or not task.trace:
-        return task.trace
-    what = type(task.failure).__name__ if task.state is TaskState.FAILED else "Waiting"
-    return f"{what}: the message needs DESCRIBE_CONFIGS on the cluster"
+def shown_trace(view: TaskView | ConnectorView, caller: Permissions) -> str:
+    """The secrets are already removed."""
+    if may_see_details(caller) or not view.trace:
+        return view.trace
+    return f"{view.failure or 'Waiting'}: the message needs DESCRIBE_CONFIGS on the cluster"
 
 
 def shown_offsets(value: Any) -> Any:

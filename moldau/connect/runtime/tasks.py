@@ -40,6 +40,7 @@ class TaskState(StrEnum):
     PAUSED = "PAUSED"
     FAILED = "FAILED"
     STOPPED = "STOPPED"
+    RESTARTING = "RESTARTING"  # only in a cluster's statuses
 
 
 class ConnectorTaskFailed(MoldauError):
@@ -73,6 +74,7 @@ class WorkerTask:
         self.topics: set[str] = set()  # that it wrote to, or read from
         self.connector: Connector | None = None  # the current instance, for `interrupt`
         self.redactor = Redactor(())  # removes the connector's secrets from its errors
+        self.is_still_assigned: Callable[[], bool] | None = None  # in a cluster: asks the config topic
         self._run = run
         self._backoff = backoff
         self._woken = threading.Event()
@@ -116,6 +118,13 @@ class WorkerTask:
     # Called by `run`.
 
     def working(self, state: TaskState = TaskState.RUNNING) -> None:
+        """A source calls this after it has fenced its predecessor and before it writes.
+
+        A worker that was frozen may have taken the transactional id of a task that is no longer its own. It finds out
+        here; if the task is reassigned later, its producer is fenced (KIP-618).
+        """
+        if state is TaskState.RUNNING and not self._keeps_running():
+            return
         self.state, self.trace = state, ""
         if self.fatal_error is not None and not (self.fatal_error.record or self.fatal_error.origin):
             self.fatal_error = None
@@ -132,6 +141,12 @@ class WorkerTask:
             self.fatal_error = None
         self._backoff.succeeded()
 
+    def _keeps_running(self) -> bool:
+        if self.is_still_assigned is not None and not self.is_still_assigned():
+            self.request_stop()
+            return False
+        return True
+
     def _work(self) -> None:
         self._run_with_restarts()
         if self.skipped:
@@ -140,13 +155,15 @@ class WorkerTask:
     def _run_with_restarts(self) -> None:
         while not self.stopping.is_requested:
             try:
-                self._run(self)
+                if self._keeps_running():
+                    self._run(self)
                 if self.once:
                     return
             except (Exception, SystemExit) as error:  # noqa: BLE001 - a connector may raise anything
                 self.fatal_error = fatal_error(error, self.redacted(error, summary))
                 self.failure, self.trace, self.state = error, self.redacted(error, trace_of), TaskState.FAILED
-                wait_s = self._backoff.failed() if not isinstance(error, TaskFenced) else self._backoff.longest_s
+                may_duel = isinstance(error, TaskFenced) and self.is_still_assigned is None
+                wait_s = self._backoff.longest_s if may_duel else self._backoff.failed()
                 is_final = isinstance(error, ConnectorTaskFailed | ConfigError) or is_authorization_error(error)
                 if self.once and (self._backoff.tries == _ONCE_TRIES or is_final):
                     return

@@ -1,6 +1,7 @@
-"""The Connect worker: manages the connectors of one process and their tasks.
+"""The Connect worker: manages the connectors that run in this process alone, and their tasks.
 
-Configurations from the REST API last as long as the process. Offsets are stored in the cluster.
+Those from files last as long as the process. Those from the REST API are kept in a `ConnectorFile`, unless the worker
+belongs to a cluster (`moldau.connect.cluster`), which then has them. Offsets are stored in topics.
 """
 
 from __future__ import annotations
@@ -9,29 +10,32 @@ import logging
 import threading
 import time
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from moldau.client.config import Connection
 from moldau.connect.runtime import offset_admin
 from moldau.connect.runtime.config import ConnectorConfig, validate_config
+from moldau.connect.runtime.connector_file import ConnectorFile, KeptConnector
 from moldau.connect.runtime.division import Division, divide, divides, fence_tasks, producer_connection
 from moldau.connect.runtime.offset_admin import ConnectorOffsetChange
 from moldau.connect.runtime.task_control import TaskControl
 from moldau.connect.runtime.tasks import TaskState, WorkerTask, summary
+from moldau.connect.runtime.views import (
+    ConnectorExists,
+    ConnectorView,
+    UnknownConnector,
+    connector_class,
+    not_stopped,
+    task_view,
+)
 from moldau.connect.runtime.worker_settings import WorkerSettings
-from moldau.core.base.errors import ConfigError, MoldauError
+from moldau.core.base.errors import MoldauError
+
+__all__ = ["ConnectWorker", "ConnectorExists", "UnknownConnector", "WorkerConnector"]
 
 logger = logging.getLogger("moldau.connect")
 
 _DIVISION_CHECK_S = 0.5  # how soon the thread that divides again ends after its tasks
-
-
-class UnknownConnector(MoldauError):
-    """There is no connector of that name."""
-
-
-class ConnectorExists(MoldauError):
-    """A connector of that name already exists."""
 
 
 @dataclass
@@ -43,6 +47,7 @@ class WorkerConnector:
     tasks: list[WorkerTask] = field(default_factory=list)
     former_topics: set[str] = field(default_factory=set)  # of tasks that are gone
     division: Division | None = None  # of a source that divides its work, once its tasks run
+    is_kept: bool = False  # in the connector file
 
     @property
     def topics(self) -> set[str]:
@@ -54,16 +59,24 @@ class WorkerConnector:
         for task in self.tasks:
             task.topics.clear()
 
+    def view(self) -> ConnectorView:
+        config, tasks = self.config, [task_view(task) for task in self.tasks]
+        return ConnectorView(config.name, config.given, config.kind, self.state, "", tasks, self.topics)
+
 
 class ConnectWorker:
     """Thread-safe: changes are serialized."""
 
-    def __init__(self, settings: WorkerSettings, connection: Connection, *, once: bool = False) -> None:
+    def __init__(
+        self, settings: WorkerSettings, connection: Connection, *, once: bool = False, file: ConnectorFile | None = None
+    ) -> None:
         self.settings = settings
         self.connection = connection
         self._once = once
-        self.control = TaskControl(settings, connection, once=once)
+        self._control = TaskControl(settings, connection, once=once)
         self._connectors: dict[str, WorkerConnector] = {}
+        self._file = file
+        self._invalid: dict[str, ConnectorView] = {}  # kept connectors that cannot run, with their target states
         self._changing = threading.RLock()
         self._growing = threading.Lock()  # for a task that starts others: `_changing` is held while it is awaited
         self._closed = False
@@ -79,39 +92,102 @@ class ConnectWorker:
             raise UnknownConnector(f"Connector {name} not found")
         return found
 
-    def create(self, given: Mapping[str, str], state: TaskState = TaskState.RUNNING) -> WorkerConnector:
-        """A new connector. Raises BadSettings, ConnectorExists."""
+    def views(self) -> dict[str, ConnectorView]:
+        invalid = {name: _shown_invalid(each) for name, each in dict(self._invalid).items()}
+        return {name: running.view() for name, running in self.connectors.items()} | invalid
+
+    def view(self, name: str) -> ConnectorView | None:
+        running, invalid = self._connectors.get(name), self._invalid.get(name)
+        return running.view() if running is not None else None if invalid is None else _shown_invalid(invalid)
+
+    def local_tasks(self) -> list[tuple[str, WorkerTask]]:
+        return [(name, task) for name, running in self.connectors.items() for task in running.tasks]
+
+    def create(
+        self, given: Mapping[str, str], state: TaskState = TaskState.RUNNING, *, keep: bool = False
+    ) -> WorkerConnector:
+        """A new connector; with `keep`, also in the file. Raises BadSettings, ConnectorExists, StorageUnavailable."""
         config = validate_config(given, self.settings)
         with self._changing:
-            if config.name in self._connectors:
+            if config.name in self._connectors or config.name in self._invalid:
                 raise ConnectorExists(f"Connector {config.name} already exists")
-            running = self._connectors[config.name] = WorkerConnector(config, state)
-            self._start(running)
+            if keep:
+                self._keep(config.name, given, state)
+            return self._run(WorkerConnector(config, state, is_kept=keep))
+
+    def add(self, given: Mapping[str, str], state: TaskState = TaskState.RUNNING) -> None:
+        self.create(given, state, keep=True)
+
+    def restore(self) -> None:
+        """Start the connectors of the file. One that was already created under the same name takes precedence."""
+        with self._changing:
+            for name, kept in self._file.connectors.items() if self._file else ():
+                if name in self._connectors:
+                    logger.warning("%s runs as its file says, not as it was once created over REST", name)
+                else:
+                    self._restore(name, {**kept.config, "name": name}, TaskState(kept.state))
+
+    def _restore(self, name: str, given: Mapping[str, str], state: TaskState) -> None:
+        try:
+            config = validate_config(given, self.settings)
+        except MoldauError as error:
+            logger.warning("%s cannot start: %s", name, error)
+            kind = connector_class(given.get("connector.class", ""), self.settings)
+            self._invalid[name] = ConnectorView(
+                name, given, kind, state, trace=str(error), failure=type(error).__name__
+            )
+        else:
+            self._run(WorkerConnector(config, state, is_kept=True))
+
+    def _run(self, running: WorkerConnector) -> WorkerConnector:
+        self._connectors[running.config.name] = running
+        self._invalid.pop(running.config.name, None)
+        self._start(running)
         return running
 
+    def _keep(self, name: str, given: Mapping[str, str], state: TaskState) -> None:
+        if self._file is not None:
+            self._file.set(name, KeptConnector(dict(given), state.value))
+
     def change(self, given: Mapping[str, str]) -> bool:
-        """Update or create a connector. Returns whether it is new. Raises BadSettings."""
+        """Update or create a connector. Returns whether it is new. Raises BadSettings, StorageUnavailable."""
         config = validate_config(given, self.settings)
         with self._changing:
+            if (invalid := self._invalid.get(config.name)) is not None:
+                self._keep(config.name, given, invalid.state)
+                self._run(WorkerConnector(config, invalid.state, is_kept=True))
+                return False
             running = self._connectors.get(config.name)
             if running is None:
-                self.create(given)
+                self.add(given)
                 return True
+            if running.is_kept:
+                self._keep(config.name, given, running.state)
             self._stop([running])
             running.config = config
             self._start(running)
         return False
 
     def delete(self, name: str) -> None:
-        """Raises UnknownConnector."""
+        """Raises UnknownConnector, StorageUnavailable."""
         with self._changing:
-            self._stop([self.get(name)])
-            del self._connectors[name]
+            running = None if name in self._invalid else self.get(name)
+            if self._file is not None and name in self._file.connectors:
+                self._file.set(name, None)
+            self._stop([] if running is None else [running])
+            self._connectors.pop(name, None)
+            self._invalid.pop(name, None)
 
     def set_state(self, name: str, state: TaskState) -> None:
-        """Set the target state. A paused connector keeps its tasks. Raises UnknownConnector."""
+        """Set the target state. A paused connector keeps its tasks. Raises UnknownConnector, StorageUnavailable."""
         with self._changing:
+            if (invalid := self._invalid.get(name)) is not None:
+                self._keep(name, invalid.given, state)
+                self._restore(name, invalid.given, state)
+                return
             running = self.get(name)
+            if running.is_kept:
+                self._keep(name, running.config.given, state)
             running.state = state
             if state is TaskState.STOPPED:
                 self._stop([running])
@@ -122,8 +198,12 @@ class ConnectWorker:
             if not running.tasks:
                 self._start(running)
 
+    def forget_topics(self, name: str) -> None:
+        if (running := self._connectors.get(name)) is not None:
+            running.forget_topics()
+
     def stop_sources(self) -> None:
-        """Stop all source connectors at the same time. Sinks keep running."""
+        """Stop all source connectors at the same time. Sinks keep running, and the file is not changed."""
         with self._changing:
             sources = [each for each in self._connectors.values() if each.config.is_source]
             for each in sources:
@@ -133,19 +213,18 @@ class ConnectWorker:
     def change_offsets(self, name: str, changes: list[ConnectorOffsetChange] | None) -> None:
         """Alter a stopped connector's offsets; None resets them. Raises UnknownConnector, ConfigError."""
         with self._changing:
-            running = self.get(name)
-            if running.state is not TaskState.STOPPED or running.tasks:
-                raise ConfigError(
-                    "Connectors must be in the STOPPED state before their offsets can be modified. This can be done "
-                    f"for the specified connector by issuing a 'PUT' request to the '/connectors/{name}/stop' endpoint"
-                )
-            offset_admin.alter_offsets(
-                validate_config(running.config.given, self.settings), self.settings, self.connection, changes
-            )
+            found = self._invalid.get(name) or self.get(name).view()
+            if found.state is not TaskState.STOPPED or found.tasks:
+                raise not_stopped(name)
+            config = validate_config(found.given, self.settings)
+            offset_admin.alter_offsets(config, self.settings, self.connection, changes)
 
     def restart(self, name: str, *, tasks: bool, only_failed: bool) -> None:
         """As in Kafka Connect, tasks restart only if `tasks` is set. Raises UnknownConnector."""
         with self._changing:
+            if (invalid := self._invalid.get(name)) is not None:
+                self._restore(name, invalid.given, invalid.state)
+                return
             running = self.get(name)
             for index, task in enumerate(running.tasks):
                 if tasks and (not only_failed or task.state is TaskState.FAILED):
@@ -157,7 +236,7 @@ class ConnectWorker:
             running = self.get(name)
             with self._growing:
                 running.tasks[index].request_stop()
-            self.control.stop([running.tasks[index]])
+            self._control.stop([running.tasks[index]])
             running.former_topics |= running.tasks[index].topics
             running.tasks[index] = self._task(running, index)
             running.tasks[index].start()
@@ -174,7 +253,9 @@ class ConnectWorker:
         with self._changing:
             self._closed = True
             late = self._stop(self._connectors.values())
-        self.control.close()
+        self._control.close()
+        if self._file is not None:
+            self._file.close()
         return late
 
     def failures(self) -> list[tuple[str, BaseException]]:
@@ -205,7 +286,7 @@ class ConnectWorker:
                     fence_tasks(config.name, self.settings, producer_connection(config, self.connection))
                     self._start_others(running, task, found)
 
-        task = self.control.create(running.config.name, running.config.given, index, prepare)
+        task = self._control.create(running.config.name, running.config.given, index, prepare)
         task.is_paused = running.state is TaskState.PAUSED
         if running.division is not None:
             task.share = running.division.shares[index]
@@ -252,8 +333,12 @@ class ConnectWorker:
             tasks = [task for running in connectors for task in running.tasks]
             for task in tasks:
                 task.request_stop()
-        late = self.control.stop(tasks)
+        late = self._control.stop(tasks)
         for running in connectors:
             running.former_topics = running.topics
             running.tasks, running.division = [], None
         return late
+
+
+def _shown_invalid(connector: ConnectorView) -> ConnectorView:
+    return connector if connector.state is TaskState.STOPPED else replace(connector, state=TaskState.FAILED)

@@ -21,20 +21,26 @@ from moldau.security.redaction import Redactor
 from moldau.worker.listener import ListenerSecurity
 from moldau.worker.rest import JSON_DEPTH_CEILING, JSON_DEPTH_MAX
 
-# Settings of Kafka Connect's distributed mode, or of the JVM.
+# Settings of the JVM, or of Kafka Connect's rebalance protocol and its requests between workers.
 _IGNORED = frozenset(
     {
         *("access.control.allow.methods", "access.control.allow.origin", "admin.listeners", "client.dns.lookup"),
-        *("config.storage.partitions", "config.storage.replication.factor", "config.storage.topic"),
-        *("connect.protocol", "connector.client.config.override.policy", "heartbeat.interval.ms"),
+        *("config.storage.partitions", "connect.protocol", "connector.client.config.override.policy"),
         *("metadata.max.age.ms", "metric.reporters", "metrics.num.samples", "metrics.recording.level"),
         *("metrics.sample.window.ms", "offset.storage.file.filename", "plugin.discovery", "plugin.path"),
-        *("rebalance.timeout.ms", "rest.advertised.host.name", "rest.advertised.listener", "rest.advertised.port"),
-        *("scheduled.rebalance.max.delay.ms", "session.timeout.ms", "status.storage.partitions"),
-        *("status.storage.replication.factor", "status.storage.topic", "topic.creation.enable"),
+        *("rest.advertised.listener", "scheduled.rebalance.max.delay.ms", "topic.creation.enable"),
         *("topic.tracking.allow.reset", "topic.tracking.enable", "worker.sync.timeout.ms", "worker.unsync.backoff.ms"),
     }
 )
+_ONLY_IN_A_CLUSTER = frozenset(
+    {
+        *("config.storage.replication.factor", "heartbeat.interval.ms", "rebalance.timeout.ms", "session.timeout.ms"),
+        *("rest.advertised.host.name", "rest.advertised.port", "status.storage.partitions"),
+        *("status.storage.replication.factor", "status.storage.topic"),
+    }
+)
+_ONLY_ALONE = frozenset({"moldau.connectors.file"})
+_REPLICAS_DOC = "Its replicas, if it is created; -1 is three, brokers permitting."
 _CLIENT = ("sasl.", "security.", "ssl.", "bootstrap.servers", "client.id", "request.timeout.ms", "retry.backoff.ms")
 
 _PROVIDERS = {"file": "FileConfigProvider", "directory": "DirectoryConfigProvider", "env": "EnvVarConfigProvider"}
@@ -43,18 +49,31 @@ _PROVIDERS = {"file": "FileConfigProvider", "directory": "DirectoryConfigProvide
 class WorkerSettings:
     """The worker's own settings file for `moldau connect run`."""
 
-    group = Setting("group.id", str, "connect", doc="The prefix of sources' transactional ids.")
+    group = Setting("group.id", str, "connect", doc="The cluster's group, and the prefix of transactional ids.")
+    config_topic = Setting("config.storage.topic", str, "", doc="The topic of the cluster's connectors; none: alone.")
+    config_replicas = Setting("config.storage.replication.factor", int, -1, least=-1, doc=_REPLICAS_DOC)
+    _status_topic = Setting(
+        "status.storage.topic", str, "", doc="The topic of their statuses; by default GROUP-status."
+    )
+    status_partitions = Setting("status.storage.partitions", int, 5, least=-1, doc="Its partitions, if it is created.")
+    status_replicas = Setting("status.storage.replication.factor", int, -1, least=-1, doc=_REPLICAS_DOC)
+    session_ms = Setting(
+        "session.timeout.ms", int, 10_000, least=1000, most=3_600_000, doc="After this silence a worker's tasks move."
+    )
+    heartbeat_ms = Setting("heartbeat.interval.ms", int, 1000, least=1, doc="The time between a worker's heartbeats.")
+    rebalance_ms = Setting(
+        "rebalance.timeout.ms", int, 60_000, least=1, most=86_400_000, doc="After this a hung worker leaves the group."
+    )
+    advertised_host = Setting("rest.advertised.host.name", str, "", doc="The host in this worker's worker_id.")
+    advertised_port = Setting("rest.advertised.port", int, None, least=0, most=65_535, doc="The port in it.")
+    connectors_file = Setting(
+        "moldau.connectors.file", str, "", doc="Where a worker alone keeps the connectors of the REST API, or none."
+    )
     key_converter = Setting("key.converter", str, None, doc="The key converter; by default StringConverter.")
     value_converter = Setting("value.converter", str, None, doc="The value converter; by default JSON without schemas.")
     offsets_topic = Setting("offset.storage.topic", str, "connect-offsets", doc="The topic that stores source offsets.")
     offsets_partitions = Setting("offset.storage.partitions", int, 25, least=1, doc="Its partitions, if it is created.")
-    offsets_replicas = Setting(
-        "offset.storage.replication.factor",
-        int,
-        -1,
-        least=-1,
-        doc="Its replicas, if it is created; -1 is three, brokers permitting.",
-    )
+    offsets_replicas = Setting("offset.storage.replication.factor", int, -1, least=-1, doc=_REPLICAS_DOC)
     commit_ms = Setting(
         "offset.flush.interval.ms", int, 1000, least=1, doc="How often sinks commit, and sources without transactions."
     )
@@ -103,7 +122,8 @@ class WorkerSettings:
         written, given = given, self.resolve(given)
         self._secrets = self._secrets_of(written, ())
         self.names_offsets_topic = "offset.storage.topic" in given
-        self.ignored = sorted(_IGNORED & given.keys())
+        ignored = _IGNORED | (_ONLY_ALONE if given.get("config.storage.topic") else _ONLY_IN_A_CLUSTER)
+        self.ignored = sorted(ignored & given.keys())
         self.client = {name: value for name, value in given.items() if name.startswith(_CLIENT)}
         self.converters = {each: under(given, f"{each}.converter.") for each in ("key", "value")}
         self.producer = under(given, "producer.")
@@ -112,11 +132,31 @@ class WorkerSettings:
         own = {
             name: value
             for name, value in given.items()
-            if not name.startswith((*parts, *_CLIENT)) and name not in _IGNORED
+            if not name.startswith((*parts, *_CLIENT)) and name not in ignored
         }
         self.settings: Mapping[str, Any] = parse_settings(declared(type(self)), own, "a worker")
         for side in ("key", "value"):
             self.converter(side, None, {})
+        if self.config_topic:
+            self._check_cluster()
+            # A dead worker's partitions must be free by the time that its sink tasks start elsewhere.
+            session = {"session.timeout.ms": str(self.session_ms), "heartbeat.interval.ms": str(self.heartbeat_ms)}
+            if "group.protocol" not in self.consumer:  # with KIP-848 the broker sets both
+                self.consumer = session | self.consumer
+
+    def _check_cluster(self) -> None:
+        if len({self.config_topic, self.status_topic, self.offsets_topic}) < 3:
+            raise BadSettings({"config.storage.topic": "the config, status and offset topics must be three topics"})
+        if 2 * self.heartbeat_ms > self.session_ms:
+            raise BadSettings(
+                {"heartbeat.interval.ms": f"must be at most half of session.timeout.ms={self.session_ms}"}
+            )
+        if not self.group:
+            raise BadSettings({"group.id": "a cluster needs one"})
+
+    @property
+    def status_topic(self) -> str:
+        return self._status_topic or f"{self.group}-status"
 
     @property
     def security(self) -> ListenerSecurity:

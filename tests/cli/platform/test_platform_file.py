@@ -183,3 +183,11 @@ def test_two_platforms_that_start_together_choose_different_ports(ports):
         assert other.reserve("console", "127.0.0.1", None, port) != port
         with pytest.raises(PortUnavailable, match="is in use"):
             other.reserve("broker", "127.0.0.1", port)
+
+
+def test_tables_of_transforms_are_the_list_in_their_order():
+    tables = '[connectors.a.transforms.z]\ntype = "Filter"\npredicate = "p"\n[connectors.a.transforms.b]\ntype = "X"\n'
+    found = parsed(BROKER + "[connect]\n" + tables + '[connectors.a.predicates.p]\ntype = "Y"').connectors["a"]
+    assert (found["transforms"], found["predicates"], found["transforms.z.predicate"]) == ("z,b", "p", "p")
+    quoted = '[connect]\n[connectors.a]\ntransforms = ["z", "b"]\n"transforms.z.type" = "Filter"'
+    assert parsed(BROKER + quoted).connectors["a"] == {"name": "a", "transforms": "z,b", "transforms.z.type": "Filter"}

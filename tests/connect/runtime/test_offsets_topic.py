@@ -24,7 +24,12 @@ def test_a_source_stays_with_the_topic_that_it_started_with(tmp_path: Path, topi
         rig.grow(3)
         with rig.worker(group_id="red.connect") as worker:
             config = worker.create(rig.source()).config
-            until(lambda: bool(Admin(team.bob).topics()[1:]) and bool(list_offsets(config, worker.settings, team.bob)))
+            until(
+                lambda: (
+                    bool(Admin(team.bob).topics()[1:])
+                    and bool(list_offsets(config.name, worker.settings, team.bob, is_source=True))
+                )
+            )
         assert {each.name for each in Admin(team.bob).topics()} == {"lines", topic}
         team.allow("all on topic *")
         assert offsets_topic(team.bob, worker.settings, "lines") == topic

@@ -212,7 +212,10 @@ def test_refusals(api: Api, rig: ConnectRig) -> None:
 
 def test_plugins_and_validation(api: Api, rig: ConnectRig) -> None:
     kind = rig.source()["connector.class"]
-    assert isinstance(api("GET", "/connector-plugins")[1], list)
+    assert {each["type"] for each in api("GET", "/connector-plugins")[1]} == {"source", "sink"}
+    types = {each["type"] for each in api("GET", "/connector-plugins?connectorsOnly=false")[1]}
+    assert types == {"source", "sink", "transformation", "predicate", "converter", "header_converter"}
+    assert "regex" in {each["name"] for each in api("GET", "/connector-plugins/RegexRouter/config")[1]}
     settings = {each["name"]: each for each in api("GET", f"/connector-plugins/{kind}/config")[1]}
     assert settings["batch.size"]["default_value"] == "3"
     assert settings["file"]["required"]

@@ -148,6 +148,8 @@ def _connect(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     sys.path.insert(0, os.getcwd())  # for the user's own connector classes
     flags, own = _flags(spec, run, _login_flag(spec), free_keys=True, arguments=[os.devnull])
     own["listeners"] = f"{spec.url.partition('://')[0]}://{spec.listener}"
+    if not own.get("config.storage.topic"):
+        own.setdefault("moldau.connectors.file", os.path.join(spec.state, "connectors.json"))
     try:
         worker = WorkerSettings(own)
     except BadSettings as bad:

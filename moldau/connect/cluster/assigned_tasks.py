@@ -1,0 +1,146 @@
+"""Starts, pauses, restarts and stops this worker's tasks, so that they match the config topic."""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from moldau.connect.cluster.config_state import ConfigState, StoredConnector, TaskId, TopicRecord
+from moldau.connect.cluster.context import ClusterContext
+from moldau.connect.cluster.status_state import Status, StatusDetails, task_key, topic_record
+from moldau.connect.runtime.task_control import TaskControl
+from moldau.connect.runtime.tasks import TaskState, WorkerTask
+from moldau.connect.runtime.views import task_view
+
+logger = logging.getLogger("moldau.connect")
+
+
+@dataclass
+class _AssignedTask:
+    task: WorkerTask
+    commit_offset: int
+    restart_offset: int
+    is_source: bool = False  # known once it has run
+    stopper: threading.Thread | None = None
+
+
+class AssignedTasks:
+    """One thread calls `update`, which never blocks. The flags may be set by any."""
+
+    def __init__(self, context: ClusterContext) -> None:
+        self.stops_all = False
+        self.stops_sources = False
+        self.late: list[str] = []  # tasks that did not stop in time while the worker was closing
+        self._context = context
+        self._control = TaskControl(context.settings, context.connection)
+        self._tasks: dict[TaskId, _AssignedTask] = {}
+        self._sources: set[tuple[str, int]] = set()  # that were stopped by `stops_sources`, with their commit
+
+    @property
+    def running(self) -> dict[TaskId, WorkerTask]:
+        return {task_id: own.task for task_id, own in dict(self._tasks).items()}
+
+    @property
+    def has_sources(self) -> bool:
+        return any(own.is_source for own in dict(self._tasks).values())
+
+    def close(self) -> None:
+        self._control.close()
+
+    def update(self) -> None:
+        state = self._context.configs.state
+        for task_id, own in list(self._tasks.items()):
+            if own.stopper is None:
+                self._update_one(task_id, own, self._wanted(state, task_id))
+            elif not own.stopper.is_alive():
+                del self._tasks[task_id]
+        for task_id in state.assignment.keys() - self._tasks.keys():
+            stored = self._wanted(state, task_id)
+            if stored is not None and self._is_released(task_id):
+                self._start(task_id, stored)
+
+    def statuses(self) -> dict[str, Status]:
+        """Of the tasks that are not stopping."""
+        found = {}
+        for task_id, own in self._tasks.items():
+            if own.stopper is None:
+                view = task_view(own.task, self._context.worker_id)
+                details = StatusDetails(
+                    *(self._context.membership.name, own.commit_offset, own.restart_offset),
+                    failure=view.failure,
+                    records=view.records,
+                    skipped=view.skipped,
+                    errors=view.errors,
+                )
+                # UNASSIGNED would tell the others that the task is released.
+                state = TaskState.RESTARTING if view.state is TaskState.UNASSIGNED else view.state
+                found[task_key(task_id)] = self._context.status(state, view.trace, details)
+        return found
+
+    def new_topics(self) -> Iterator[TopicRecord]:
+        """Takes the topics out of the tasks, so that after a reset only those that are used again come back."""
+        state = self._context.statuses.state
+        for task_id, own in self._tasks.items():
+            for topic in own.task.topics.copy():
+                if topic in state.topics(task_id.connector):
+                    own.task.topics.discard(topic)
+                elif task_id.connector in self._context.configs.state.connectors:
+                    yield topic_record(task_id, topic, time.time_ns() // 1_000_000)
+
+    def _wanted(self, state: ConfigState, task_id: TaskId) -> StoredConnector | None:
+        """The task's connector, if this worker should run the task."""
+        membership, stored = self._context.membership, state.connectors.get(task_id.connector)
+        if self.stops_all or not membership.is_member or state.assignment.get(task_id) != membership.name:
+            return None
+        if stored is None or not stored.may_run(task_id.number) or (stored.name, stored.commit_offset) in self._sources:
+            return None
+        return stored
+
+    def _is_released(self, task_id: TaskId) -> bool:
+        """A live previous owner gets to commit. A dead one is fenced when the task starts."""
+        status, membership = self._context.statuses.state.latest(task_key(task_id)), self._context.membership
+        return status is None or not status.is_held(membership.members - {membership.name})
+
+    def _update_one(self, task_id: TaskId, own: _AssignedTask, stored: StoredConnector | None) -> None:
+        if self.stops_sources and own.is_source:
+            self._sources.add((task_id.connector, own.commit_offset))
+            stored = None
+        if (
+            stored is None
+            or stored.commit_offset != own.commit_offset
+            or own.task.stopping.is_requested
+            or stored.must_restart(task_id.number, own.restart_offset, has_failed=own.task.state is TaskState.FAILED)
+        ):
+            own.task.request_stop()
+            own.stopper = threading.Thread(target=self._stop, args=(own,), name=f"stop-{own.task.name}", daemon=True)
+            own.stopper.start()
+        else:
+            own.restart_offset = stored.restart_offset
+            own.task.is_paused = stored.state is TaskState.PAUSED
+
+    def _stop(self, own: _AssignedTask) -> None:
+        late = self._control.stop([own.task])
+        if self.stops_all:
+            self.late += late
+        logger.info("%s has stopped", own.task.name)
+        self._context.changed.set()
+
+    def _start(self, task_id: TaskId, stored: StoredConnector) -> None:
+        assert stored.shares is not None
+
+        def is_still_assigned() -> bool:
+            now = self._wanted(self._context.configs.read_to_end(), task_id)
+            return now is not None and now.commit_offset == stored.commit_offset
+
+        task = self._control.create(
+            stored.name, stored.given, task_id.number, lambda _, config: setattr(own, "is_source", config.is_source)
+        )
+        own = self._tasks[task_id] = _AssignedTask(task, stored.commit_offset, stored.restart_offset)
+        task.share = stored.shares[task_id.number]
+        task.is_paused = stored.state is TaskState.PAUSED
+        task.is_still_assigned = is_still_assigned
+        logger.info("%s starts on this worker", task.name)
+        task.start()

@@ -1,0 +1,209 @@
+"""The records of the config topic, in Kafka Connect's format, and the state that they add up to. Pure.
+
+    connector-NAME            {"properties": {...}}                           null deletes the connector
+    target-state-NAME         {"state": "PAUSED", "state.v2": "STOPPED"}      STARTED, PAUSED or STOPPED
+    task-NAME-INDEX           {"properties": {"moldau.share": "{...}"}}       in effect from the next commit
+    commit-NAME               {"tasks": 2}
+    tasks-fencing-NAME        {"task-count": 2}                               the tasks before that commit are fenced
+    restart-connector-NAME    {"include-tasks": true, "only-failed": false}   with our "moldau.task": only that task
+    logger-cluster-LOGGER     {"level": "DEBUG"}
+    moldau-assignment         {"members": {MEMBER: [[NAME, INDEX], ...]}}     ours; Kafka Connect skips it
+
+Compaction never changes which tasks may run.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any, NamedTuple
+
+import msgspec
+
+from moldau.connect.runtime.tasks import TaskState
+
+logger = logging.getLogger("moldau.connect")
+
+ASSIGNMENT_KEY = "moldau-assignment"
+_SHARE, _ONE_TASK = "moldau.share", "moldau.task"
+_TARGETS = {"STARTED": TaskState.RUNNING, "PAUSED": TaskState.PAUSED, "STOPPED": TaskState.STOPPED}
+_EVERY_TASK, _FAILED_TASKS, _NO_TASK = "every", "failed", "none"
+
+TopicRecord = tuple[str, bytes | None]
+
+
+class TaskId(NamedTuple):
+    connector: str
+    number: int
+
+
+@dataclass(frozen=True)
+class StoredConnector:
+    """Offsets in the config topic serve as versions; -1 is none."""
+
+    name: str
+    given: Mapping[str, str]
+    config_offset: int
+    state: TaskState = TaskState.RUNNING
+    task_count: int = 0  # of the last commit
+    # None if that commit is for an earlier configuration, has no tasks, or is Kafka Connect's.
+    shares: Sequence[Mapping[str, str]] | None = None
+    commit_offset: int = -1
+    is_fenced: bool = True  # no task from before the last commit can write
+    restarts: Mapping[str | int, int] = field(default_factory=dict)  # the last request's offset, by what it restarts
+
+    @property
+    def tasks(self) -> int:
+        """How many tasks it has now."""
+        return 0 if self.state is TaskState.STOPPED or self.shares is None else len(self.shares)
+
+    def may_run(self, number: int) -> bool:
+        return self.is_fenced and number < self.tasks
+
+    @property
+    def restart_offset(self) -> int:
+        return max(self.restarts.values(), default=-1)
+
+    def must_restart(self, number: int, after_offset: int, *, has_failed: bool) -> bool:
+        """Whether a request after that offset is for this task."""
+        kinds: list[str | int] = [_EVERY_TASK, number, *([_FAILED_TASKS] if has_failed else [])]
+        return any(self.restarts.get(kind, -1) > after_offset for kind in kinds)
+
+
+class ConfigState:
+    """One thread replays. Others may read, and copy a dict before they iterate it."""
+
+    def __init__(self) -> None:
+        self.connectors: dict[str, StoredConnector] = {}
+        self.fencing_counts: dict[str, int] = {}  # tasks that may have a producer, also of deleted connectors
+        self.assignment: dict[TaskId, str] = {}
+        self.assignment_offset = -1
+        self.levels: dict[str, tuple[int, str]] = {}  # offset and level, by logger
+        self._targets: dict[str, TaskState] = {}  # a target state may come before its connector
+        self._uncommitted: dict[str, dict[int, Mapping[str, str | None]]] = {}
+
+    def tasks(self) -> list[TaskId]:
+        """The tasks to assign. Those that wait for a new division count, so that they stay on their workers."""
+        live = [each for each in dict(self.connectors).values() if each.state is not TaskState.STOPPED]
+        return [TaskId(each.name, number) for each in live for number in range(each.task_count)]
+
+    def replay(self, offset: int, key: str, value: bytes | None) -> None:
+        """A malformed record is skipped with a warning, which does not quote it: it may hold secrets."""
+        try:
+            self._replay(offset, key, None if value is None else msgspec.json.decode(value, type=dict[str, Any]))
+        except (msgspec.MsgspecError, ValueError, KeyError, TypeError):
+            logger.warning("skipped the malformed record %r at offset %d of the config topic", key, offset)
+
+    def _replay(self, offset: int, key: str, value: dict[str, Any] | None) -> None:
+        def after(prefix: str) -> str:
+            return key.removeprefix(prefix) if key.startswith(prefix) else ""
+
+        if name := after("connector-"):
+            self._configure(offset, name, value)
+        elif name := after("target-state-"):
+            self._set_target(name, value)
+        elif value is None:
+            return
+        elif name := after("task-"):
+            name, _, number = name.rpartition("-")
+            self._uncommitted.setdefault(name, {})[int(number)] = _properties(value)
+        elif name := after("commit-"):
+            self._commit(offset, name, msgspec.convert(value["tasks"], int))
+        elif name := after("tasks-fencing-"):
+            self.fencing_counts[name] = msgspec.convert(value["task-count"], int)
+            self._update(name, is_fenced=True)
+        elif (name := after("restart-connector-")) and name in self.connectors:
+            self._update(name, restarts={**self.connectors[name].restarts, _restarted(value): offset})
+        elif name := after("logger-cluster-"):
+            self.levels[name] = offset, str(value["level"])
+        elif key == ASSIGNMENT_KEY:
+            members = msgspec.convert(value["members"], dict[str, list[TaskId]])
+            self.assignment = {task: member for member, tasks in members.items() for task in tasks}
+            self.assignment_offset = offset
+
+    def _set_target(self, name: str, value: dict[str, Any] | None) -> None:
+        if value is None:
+            self._targets.pop(name, None)
+        else:
+            self._targets[name] = _TARGETS[value.get("state.v2") or value["state"]]
+        self._update(name, state=self._targets.get(name, TaskState.RUNNING))
+
+    def _configure(self, offset: int, name: str, value: dict[str, Any] | None) -> None:
+        if value is None:
+            self.connectors.pop(name, None)
+            self._uncommitted.pop(name, None)
+            return
+        given = {setting: text for setting, text in _properties(value).items() if text is not None} | {"name": name}
+        if name in self.connectors:
+            self._update(name, given=given, config_offset=offset, shares=None)
+        else:
+            self.connectors[name] = StoredConnector(name, given, offset, self._targets.get(name, TaskState.RUNNING))
+
+    def _commit(self, offset: int, name: str, count: int) -> None:
+        tasks = self._uncommitted.pop(name, {})
+        texts = [text for number in range(min(count, len(tasks))) if (text := tasks.get(number, {}).get(_SHARE))]
+        shares = [msgspec.json.decode(text, type=dict[str, str]) for text in texts] if 0 < count == len(texts) else None
+        self._update(name, task_count=min(count, len(tasks)), shares=shares, commit_offset=offset, is_fenced=False)
+
+    def _update(self, name: str, **changes: Any) -> None:
+        if name in self.connectors:
+            self.connectors[name] = replace(self.connectors[name], **changes)
+
+
+def _properties(value: dict[str, Any]) -> dict[str, str | None]:
+    return msgspec.convert(value["properties"], dict[str, str | None])
+
+
+def _restarted(request: dict[str, Any]) -> str | int:
+    if _ONE_TASK in request:
+        return msgspec.convert(request[_ONE_TASK], int)
+    if request.get("include-tasks") is not True:
+        return _NO_TASK
+    return _FAILED_TASKS if request.get("only-failed") is True else _EVERY_TASK
+
+
+def _record(key: str, value: object) -> TopicRecord:
+    return key, msgspec.json.encode(value)
+
+
+def connector_record(name: str, given: Mapping[str, str]) -> TopicRecord:
+    return _record(f"connector-{name}", {"properties": dict(given)})
+
+
+def deletion_records(name: str) -> list[TopicRecord]:
+    return [(f"connector-{name}", None), (f"target-state-{name}", None)]
+
+
+def target_record(name: str, state: TaskState) -> TopicRecord:
+    """`state` is for versions of Kafka Connect that do not know STOPPED."""
+    new = "STARTED" if state is TaskState.RUNNING else state.value
+    return _record(f"target-state-{name}", {"state": "PAUSED" if new == "STOPPED" else new, "state.v2": new})
+
+
+def division_records(name: str, shares: Sequence[Mapping[str, str]]) -> list[TopicRecord]:
+    tasks = [
+        _record(f"task-{name}-{number}", {"properties": {_SHARE: msgspec.json.encode(dict(share)).decode()}})
+        for number, share in enumerate(shares)
+    ]
+    return [*tasks, _record(f"commit-{name}", {"tasks": len(shares)})]
+
+
+def fencing_record(name: str, count: int) -> TopicRecord:
+    return _record(f"tasks-fencing-{name}", {"task-count": count})
+
+
+def restart_record(name: str, *, tasks: bool, only_failed: bool, number: int | None = None) -> TopicRecord:
+    one = {} if number is None else {_ONE_TASK: number}
+    return _record(f"restart-connector-{name}", {"include-tasks": tasks, "only-failed": only_failed, **one})
+
+
+def level_record(name: str, level: str) -> TopicRecord:
+    return _record(f"logger-cluster-{name}", {"level": level})
+
+
+def assignment_record(assignment: Mapping[TaskId, str]) -> TopicRecord:
+    members: dict[str, list[TaskId]] = {}
+    for task, member in sorted(assignment.items()):
+        members.setdefault(member, []).append(task)
+    return _record(ASSIGNMENT_KEY, {"members": members})

@@ -1,0 +1,70 @@
+"""What the parts of a cluster's worker share: the two topics, the group, and the checks before it joins."""
+
+from __future__ import annotations
+
+import threading
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.client.diagnostics.permission_check import GROUP, TOPIC, TRANSACTIONAL_ID, RequiredAcl, require_permissions
+from moldau.connect.cluster.config_state import ConfigState
+from moldau.connect.cluster.config_store import ConfigStore, writer_id
+from moldau.connect.cluster.membership import Membership
+from moldau.connect.cluster.status_state import Status, StatusDetails, StatusState
+from moldau.connect.cluster.topic_log import TopicLog, ensure_topic
+from moldau.connect.runtime.tasks import TaskState
+from moldau.connect.runtime.worker_settings import WorkerSettings
+from moldau.core.base.errors import ConfigError
+
+_TRACE_MAX = 16_000  # characters; its end names the error
+_GENERATIONS = 1 << 31
+
+
+class ClusterContext:
+    """`changed` is set whenever a topic or the group changes."""
+
+    def __init__(self, settings: WorkerSettings, connection: Connection, worker_id: str) -> None:
+        self.settings = settings
+        self.connection = connection
+        self.worker_id = worker_id
+        self.changed = threading.Event()
+        self.configs = TopicLog(connection, settings.config_topic, ConfigState, self.changed.set)
+        self.statuses = TopicLog(connection, settings.status_topic, StatusState, self.changed.set)
+        self.membership = Membership(connection, settings, worker_id, self.changed.set)
+        self.store = ConfigStore(connection, settings.group, self.configs, self.membership)
+
+    def prepare(self) -> None:
+        """Check the rights and create the topics. Raises ConfigError, KafkaException, Unreachable."""
+        settings, cluster = self.settings, Admin(self.connection)
+        operations = "read,write,create,describe-configs"
+        require_permissions(
+            self.connection,
+            [
+                RequiredAcl(operations, TOPIC, settings.config_topic),
+                RequiredAcl(operations, TOPIC, settings.status_topic),
+                RequiredAcl("read", GROUP, settings.group),
+                RequiredAcl("write", TRANSACTIONAL_ID, writer_id(settings.group)),
+            ],
+        )
+        partitions = ensure_topic(cluster, "config.storage.topic", settings.config_topic, 1, settings.config_replicas)
+        if partitions != 1:
+            raise ConfigError(
+                f"config.storage.topic: topic {settings.config_topic} has {partitions} partitions, but its records "
+                "need one order: name a topic with one partition, or one that does not exist yet"
+            )
+        ensure_topic(
+            cluster, "status.storage.topic", settings.status_topic, settings.status_partitions, settings.status_replicas
+        )
+
+    def status(self, state: TaskState, trace: str, details: StatusDetails) -> Status:
+        """A status of this worker."""
+        generation = max(0, self.configs.state.assignment_offset) % _GENERATIONS
+        text = trace[-_TRACE_MAX:].encode(errors="replace").decode()
+        return Status(state, text or None, self.worker_id, generation, None, details)
+
+    def has_old_tasks(self, name: str, commit_offset: int) -> bool:
+        """Whether a live worker still runs a task of the connector from before that commit."""
+        return any(
+            task.connector == name and status.is_held(self.membership.members) and status.moldau.offset < commit_offset
+            for task, status in self.statuses.state.tasks()
+        )

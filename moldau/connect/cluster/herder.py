@@ -1,0 +1,231 @@
+"""The connectors of a cluster, as the REST API of any of its workers reads and changes them.
+
+    membership       the group says which workers are alive; the oldest one leads
+    config_store     any worker changes the config topic, by compare and set
+    leader           divides work, fences earlier tasks, and writes the assignment to the config topic
+    assigned_tasks   each worker runs what is assigned to it
+    status_writer    and reports it in the status topic
+
+Workers never talk to each other. A request first reads the topics to their ends, so it sees every change that any
+worker has confirmed.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from functools import lru_cache
+
+from moldau.client.config import Connection
+from moldau.connect.cluster import config_state
+from moldau.connect.cluster.config_state import ConfigState, StoredConnector, TaskId, TopicRecord
+from moldau.connect.cluster.context import ClusterContext
+from moldau.connect.cluster.member import ClusterMember
+from moldau.connect.cluster.membership import worker_of
+from moldau.connect.cluster.status_state import StatusState, connector_key, task_key, topic_key
+from moldau.connect.connector import Connector
+from moldau.connect.runtime import offset_admin
+from moldau.connect.runtime.config import validate_config
+from moldau.connect.runtime.offset_admin import ConnectorOffsetChange
+from moldau.connect.runtime.tasks import TaskState, WorkerTask
+from moldau.connect.runtime.views import (
+    ConnectorExists,
+    ConnectorView,
+    StorageUnavailable,
+    TaskView,
+    UnknownConnector,
+    connector_class,
+    not_stopped,
+    task_view,
+)
+from moldau.connect.runtime.worker_settings import WorkerSettings
+from moldau.core.base.errors import MoldauError
+
+_SETTLE_CHECK_S = 0.05
+_SETTLE_MARGIN_S = 10.0  # beyond the time that tasks get to stop
+
+
+class ClusterHerder:
+    """Thread-safe. Every method may raise StorageUnavailable, and one that takes a name UnknownConnector."""
+
+    def __init__(
+        self, settings: WorkerSettings, connection: Connection, worker_id: str, files: Callable[[], Collection[str]]
+    ) -> None:
+        self._context = ClusterContext(settings, connection, worker_id)
+        self.member = ClusterMember(self._context, files)
+        self._settings = settings
+        self._membership = self._context.membership
+        self._write = self._context.store.write
+
+    @property
+    def problem(self) -> str:
+        """Why this worker can run no tasks now; empty if it can."""
+        membership = self._membership
+        return (
+            "" if membership.is_member else f"this worker is not in group {self._settings.group}: {membership.problem}"
+        )
+
+    @property
+    def workers(self) -> int:
+        return len(self._membership.members) if self._membership.is_member else 0
+
+    def local_tasks(self) -> list[tuple[str, WorkerTask]]:
+        return [(task_id.connector, task) for task_id, task in self.member.tasks.running.items()]
+
+    def views(self) -> dict[str, ConnectorView]:
+        state, statuses = self._read()
+        return {name: self._view(stored, state, statuses) for name, stored in dict(state.connectors).items()}
+
+    def view(self, name: str) -> ConnectorView | None:
+        state, statuses = self._read()
+        stored = state.connectors.get(name)
+        return None if stored is None else self._view(stored, state, statuses)
+
+    def add(self, given: Mapping[str, str], state: TaskState = TaskState.RUNNING) -> None:
+        """Raises BadSettings, ConnectorExists."""
+        name = self._validated_name(given)
+
+        def decide(now: ConfigState) -> list[TopicRecord]:
+            if name in now.connectors:
+                raise ConnectorExists(f"Connector {name} already exists")
+            return self._creation(name, given, state)
+
+        self._write(decide)
+
+    def change(self, given: Mapping[str, str]) -> bool:
+        """Update or create a connector. Returns whether it is new. Raises BadSettings, ConnectorExists."""
+        name, is_new = self._validated_name(given), False
+
+        def decide(now: ConfigState) -> list[TopicRecord]:
+            nonlocal is_new
+            is_new = name not in now.connectors
+            if is_new:
+                return self._creation(name, given, TaskState.RUNNING)
+            return [config_state.connector_record(name, given)]
+
+        self._write(decide)
+        return is_new
+
+    def delete(self, name: str) -> None:
+        self._write_for(name, lambda _: config_state.deletion_records(name))
+
+    def set_state(self, name: str, state: TaskState) -> None:
+        no_tasks = config_state.division_records(name, []) if state is TaskState.STOPPED else []
+        records = [config_state.target_record(name, state), *no_tasks]
+        self._write_for(name, lambda stored: [] if stored.state is state else records)
+
+    def restart(self, name: str, *, tasks: bool, only_failed: bool) -> None:
+        self._write_for(name, lambda _: [config_state.restart_record(name, tasks=tasks, only_failed=only_failed)])
+
+    def restart_task(self, name: str, index: int) -> None:
+        record = config_state.restart_record(name, tasks=False, only_failed=False, number=index)
+        self._write_for(name, lambda _: [record])
+
+    def change_offsets(self, name: str, changes: list[ConnectorOffsetChange] | None) -> None:
+        """Waits until the tasks of the stopped connector have ended or are fenced. Raises ConfigError."""
+        deadline = time.monotonic() + self._settings.stop_ms / 1000 + _SETTLE_MARGIN_S
+        while True:
+            stored = _existing(self._read()[0], name)
+            if stored.state is not TaskState.STOPPED:
+                raise not_stopped(name)
+            if stored.is_fenced:
+                break
+            if time.monotonic() > deadline:
+                raise StorageUnavailable(f"the tasks of {name} have not stopped yet; try again in a moment")
+            time.sleep(_SETTLE_CHECK_S)
+        config = validate_config(stored.given, self._settings)
+        offset_admin.alter_offsets(config, self._settings, self._context.connection, changes)
+
+    def forget_topics(self, name: str) -> None:
+        topics = self._read()[1].topics(name)
+        self.member.writer.send_and_wait((topic_key(name, topic), None) for topic in topics)
+
+    def set_level(self, logger: str, level: str) -> None:
+        """Set a log level on all workers."""
+        self._write(lambda _: [config_state.level_record(logger, level)])
+        self.member.apply_levels()
+
+    def read_levels(self) -> None:
+        """Apply the levels that were set through other workers. A worker that is cut off still shows its own."""
+        if self._membership.is_member:
+            with suppress(StorageUnavailable):
+                self._read()
+        self.member.apply_levels()
+
+    def _validated_name(self, given: Mapping[str, str]) -> str:
+        return validate_config(given, self._settings).name
+
+    def _creation(self, name: str, given: Mapping[str, str], state: TaskState) -> list[TopicRecord]:
+        with _reading():
+            owner = self._context.statuses.read_to_end().file_owner(name, self._membership.members)
+        if owner is not None:
+            raise ConnectorExists(f"Connector {name} already exists: worker {owner} runs it from a file")
+        return [config_state.target_record(name, state), config_state.connector_record(name, given)]
+
+    def _write_for(self, name: str, decide: Callable[[StoredConnector], Sequence[TopicRecord]]) -> None:
+        self._write(lambda state: decide(_existing(state, name)))
+
+    def _read(self) -> tuple[ConfigState, StatusState]:
+        if problem := self.problem:
+            raise StorageUnavailable(problem)
+        with _reading():
+            return self._context.configs.read_to_end(), self._context.statuses.read_to_end()
+
+    def _view(self, stored: StoredConnector, state: ConfigState, statuses: StatusState) -> ConnectorView:
+        leader = self._membership.leader
+        status = statuses.written_by(connector_key(stored.name), leader)
+        is_current = status is not None and status.moldau.offset == stored.config_offset
+        failed = status if is_current and status is not None and status.state is TaskState.FAILED else None
+        return ConnectorView(
+            name=stored.name,
+            given=stored.given,
+            kind=_connector_class(self._settings, stored.given.get("connector.class", ""), stored.config_offset),
+            state=stored.state if failed is None else TaskState.FAILED,
+            worker_id=worker_of(leader),
+            tasks=[self._task(stored, number, state, statuses) for number in range(stored.tasks)],
+            topics=statuses.topics(stored.name),
+            trace="" if failed is None else failed.trace or "",
+            failure="" if failed is None else failed.moldau.failure,
+        )
+
+    def _task(self, stored: StoredConnector, number: int, state: ConfigState, statuses: StatusState) -> TaskView:
+        task_id = TaskId(stored.name, number)
+        owner = state.assignment.get(task_id, "")
+        status = statuses.written_by(task_key(task_id), owner)
+        if (
+            status is None
+            or not status.is_held(self._membership.members)
+            or status.moldau.offset != stored.commit_offset
+        ):
+            return TaskView(TaskState.UNASSIGNED, worker_of(owner))
+        own = status.moldau
+        if stored.must_restart(number, own.restart_offset, has_failed=status.state is TaskState.FAILED):
+            return TaskView(TaskState.RESTARTING, status.worker_id)
+        local = self.member.tasks.running.get(task_id) if owner == self._membership.name else None
+        if local is not None and local.state is status.state:
+            return task_view(local, status.worker_id)  # its counters are newer
+        return TaskView(
+            status.state, status.worker_id, status.trace or "", own.failure, own.records, own.skipped, own.errors
+        )
+
+
+def _existing(state: ConfigState, name: str) -> StoredConnector:
+    stored = state.connectors.get(name)
+    if stored is None:
+        raise UnknownConnector(f"Connector {name} not found")
+    return stored
+
+
+@contextmanager
+def _reading() -> Iterator[None]:
+    try:
+        yield
+    except MoldauError as error:
+        raise StorageUnavailable(f"the cluster's connectors cannot be read: {error}") from None
+
+
+@lru_cache(maxsize=4096)
+def _connector_class(settings: WorkerSettings, name: str, _config_offset: int) -> type[Connector] | None:
+    """Cached, so that a module that cannot be imported is not run again for every request."""
+    return connector_class(name, settings)

@@ -1,0 +1,221 @@
+"""What the oldest worker does for the cluster: it divides connectors' work, fences earlier tasks, and assigns tasks.
+
+    new configuration -> divide -> task and commit records -> old tasks stop -> fence -> tasks-fencing record -> start
+
+Each step is decided against the config topic, so the next leader continues where this one stopped, and two workers
+that both believe they lead do no harm.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import threading
+import time
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from moldau.connect.cluster.assignment import assign
+from moldau.connect.cluster.config_state import (
+    ConfigState,
+    StoredConnector,
+    TopicRecord,
+    assignment_record,
+    division_records,
+    fencing_record,
+)
+from moldau.connect.cluster.config_store import Decision
+from moldau.connect.cluster.context import ClusterContext
+from moldau.connect.cluster.status_state import Status, StatusDetails, connector_key, task_key, topic_key
+from moldau.connect.runtime.config import validate_config
+from moldau.connect.runtime.division import divide, fence_tasks, producer_connection
+from moldau.connect.runtime.tasks import TaskState, summary, trace_of
+from moldau.connect.settings import BadSettings
+from moldau.worker.backoff import Backoff
+
+logger = logging.getLogger("moldau.connect")
+
+_RELEASE_CHECK_S = 0.02
+_RELEASE_MARGIN_S = 5.0  # for a worker to notice a change, and to report that its tasks have stopped
+_ASSIGN_RETRY_S = 0.2, 2.0
+
+
+@dataclass
+class _Job:
+    """Work that may block, on a thread of its own. It returns the seconds until it must run again, if ever."""
+
+    backoff: Backoff
+    version: object = None  # of what it is for
+    due_s: float = 0.0
+    is_running: bool = False
+    trace: str = ""
+    failure: str = ""
+
+
+class Leader:
+    """One thread calls `update`, which never blocks."""
+
+    def __init__(self, context: ClusterContext) -> None:
+        self._context = context
+        self._membership = context.membership
+        self._jobs: dict[str, _Job] = {}  # by connector
+        self._assigning = _Job(Backoff(*_ASSIGN_RETRY_S))
+
+    def update(self, *, is_closing: bool) -> None:
+        if is_closing or not self._membership.leads:
+            self._jobs.clear()
+            return
+        state, settings = self._context.configs.state, self._context.settings
+        connectors = dict(state.connectors)
+        names = connectors.keys() | {name for name, count in dict(state.fencing_counts).items() if count}
+        self._jobs = {name: job for name, job in self._jobs.items() if name in names}
+        for name in names:
+            stored = connectors.get(name)
+            version = stored and (stored.config_offset, stored.state, stored.restart_offset)
+            if name not in self._jobs or self._jobs[name].version != version:
+                # The previous job may be blocked on a source that the new configuration no longer uses.
+                self._jobs[name] = _Job(Backoff(settings.restart_ms / 1000, settings.restart_max_ms / 1000), version)
+            job = self._jobs[name]
+            if not job.is_running and not job.failure and stored is not None and _is_unfinished(stored):
+                job.due_s = 0.0
+            self._run_if_due(job, name, stored, partial(self._settle, name))
+        if assign(state.tasks(), self._membership.members, state.assignment) != state.assignment:
+            self._run_if_due(self._assigning, "the assignment of tasks", None, self._assign)
+
+    def statuses(self) -> dict[str, Status]:
+        """Of the connectors."""
+        found = {}
+        for name, stored in dict(self._context.configs.state.connectors).items():
+            job = self._jobs.get(name)
+            if job is not None and job.version == (stored.config_offset, stored.state, stored.restart_offset):
+                details = StatusDetails(self._membership.name, stored.config_offset, failure=job.failure)
+                state = TaskState.FAILED if job.failure else stored.state
+                found[connector_key(name)] = self._context.status(state, job.trace, details)
+        return found
+
+    def obsolete_statuses(self) -> Iterator[TopicRecord]:
+        """Tombstones for deleted connectors and for tasks that no longer exist."""
+        if not self._membership.leads:
+            return
+        statuses, members = self._context.statuses.state, self._membership.members
+        connectors = self._context.configs.state.connectors
+        for task, status in statuses.tasks():
+            stored = connectors.get(task.connector)
+            if (stored is None or task.number >= stored.task_count) and not status.is_held(members):
+                yield task_key(task), None
+        for name in statuses.connectors():
+            latest = statuses.latest(connector_key(name))
+            if name not in connectors and latest is not None and statuses.file_owner(name, members) is None:
+                yield connector_key(name), None
+        for name in statuses.connectors_with_topics():
+            if name not in connectors:
+                yield from ((topic_key(name, topic), None) for topic in statuses.topics(name))
+
+    def _run_if_due(
+        self, job: _Job, name: str, stored: StoredConnector | None, work: Callable[[], float | None]
+    ) -> None:
+        def run() -> None:
+            try:
+                wait_s = work()
+                job.trace = job.failure = ""
+                job.backoff.succeeded()
+            except (Exception, SystemExit) as error:  # noqa: BLE001 - a connector may raise anything
+                context, wait_s = self._context, job.backoff.failed()
+                redactor = context.settings.redactor(stored.given if stored else {}, context.connection.settings)
+                redact = redactor.without_known if isinstance(error, BadSettings) else redactor
+                job.trace, job.failure = redact(trace_of(error)), type(error).__name__
+                if self._membership.leads:
+                    logger.warning("%s failed: %s; retrying in %.1f s", name, redact(summary(error)), wait_s)
+            job.due_s = math.inf if wait_s is None else time.monotonic() + wait_s
+            job.is_running = False
+            self._context.changed.set()
+
+        if not job.is_running and time.monotonic() >= job.due_s:
+            job.is_running = True
+            threading.Thread(target=run, name=f"lead-{name}", daemon=True).start()
+
+    def _write(self, decide: Decision) -> None:
+        """The group is described after the previous writer was fenced, so the description is not outdated either."""
+
+        def as_leader(state: ConfigState) -> Sequence[TopicRecord]:
+            self._membership.describe()
+            return decide(state) if self._membership.leads else []
+
+        self._context.store.write(as_leader)
+
+    def _assign(self) -> float:
+        def decide(state: ConfigState) -> list[TopicRecord]:
+            new = assign(state.tasks(), self._membership.members, state.assignment)
+            return [] if new == state.assignment else [assignment_record(new)]
+
+        self._write(decide)
+        return 0.0
+
+    def _settle(self, name: str) -> float | None:
+        stored = self._context.configs.state.connectors.get(name)
+        if stored is None:
+            self._fence_deleted(name)
+            return None
+        try:
+            return None if stored.state is TaskState.STOPPED else self._divide(stored)
+        finally:
+            self._fence(name)
+
+    def _divide(self, stored: StoredConnector) -> float | None:
+        context = self._context
+        config = validate_config(stored.given, context.settings)
+        if stored.state is TaskState.PAUSED and stored.shares is not None:
+            return None
+        division = divide(config, context.settings, context.connection)
+
+        def decide(state: ConfigState) -> list[TopicRecord]:
+            now = state.connectors.get(stored.name)
+            if now is None or now.state is TaskState.STOPPED:
+                return []
+            is_current = (now.config_offset, now.commit_offset) == (stored.config_offset, stored.commit_offset)
+            return division_records(stored.name, division.shares) if is_current else []
+
+        if division.shares != stored.shares:
+            self._write(decide)
+        return division.interval_s
+
+    def _fence(self, name: str) -> None:
+        context = self._context
+        stored = context.configs.state.connectors.get(name)
+        if stored is None or stored.is_fenced:
+            return
+        self._await_release(name, stored.commit_offset)
+        try:
+            config = validate_config(stored.given, context.settings)
+            connection = producer_connection(config, context.connection) if config.is_source else None
+        except BadSettings:
+            connection = context.connection
+
+        def is_pending(state: ConfigState) -> bool:
+            now = state.connectors.get(name)
+            return now is not None and now.commit_offset == stored.commit_offset and not now.is_fenced
+
+        if connection is not None and is_pending(context.configs.read_to_end()):
+            fence_tasks(name, context.settings, connection)
+        self._write(lambda state: [fencing_record(name, stored.task_count)] if is_pending(state) else [])
+
+    def _fence_deleted(self, name: str) -> None:
+        """A frozen worker's task must not write after its connector was deleted."""
+        context = self._context
+        self._await_release(name, 1 << 63)
+        is_file = context.statuses.state.file_owner(name, self._membership.members) is not None
+        if name not in context.configs.read_to_end().connectors and not is_file:
+            fence_tasks(name, context.settings, context.connection)
+        self._write(lambda state: [] if name in state.connectors else [fencing_record(name, 0)])
+
+    def _await_release(self, name: str, commit_offset: int) -> None:
+        """Tasks that stop by themselves commit their work, and repeat nothing where there are no transactions."""
+        deadline = time.monotonic() + self._context.settings.stop_ms / 1000 + _RELEASE_MARGIN_S
+        self._context.statuses.read_to_end()
+        while self._context.has_old_tasks(name, commit_offset) and time.monotonic() < deadline:
+            time.sleep(_RELEASE_CHECK_S)
+
+
+def _is_unfinished(stored: StoredConnector) -> bool:
+    return not stored.is_fenced or (stored.shares is None and stored.state is not TaskState.STOPPED)

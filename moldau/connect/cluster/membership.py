@@ -1,0 +1,179 @@
+"""Which workers are alive: the members of the consumer group `group.id`.
+
+A worker joins with a consumer that reads nothing, and describes the group. Kafka Connect uses the same group with
+another protocol type, so the coordinator never admits both kinds of workers at the same time.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import secrets
+import threading
+import time
+import zlib
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+from confluent_kafka import Consumer, KafkaError, KafkaException
+
+from moldau.client.config import Connection
+from moldau.client.errors import Unreachable, raise_for_error
+from moldau.client.groups.group_admin import coordinator_of
+from moldau.client.net.broker_connection import BrokerConnection
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.connect.runtime.tasks import summary
+from moldau.connect.runtime.worker_settings import WorkerSettings
+from moldau.core.base.errors import ConfigError, ErrorCode, MoldauError
+from moldau.core.protocol.messages.describe_groups import DescribeGroupsRequest, DescribeGroupsResponse
+
+logger = logging.getLogger("moldau.connect")
+
+_DESCRIBE_S = 0.4  # between descriptions of the group
+_JOINING_DESCRIBE_S = 0.05
+_RETRY_S = 1.0
+_KAFKA_CONNECT = "connect"  # its protocol type
+
+
+def worker_of(member: str) -> str:
+    """The `worker_id` in a member's name."""
+    return member.partition("@")[2]
+
+
+class Membership:
+    """`name` is this process's client id in the group. Names sort by start time, and the first member leads."""
+
+    def __init__(
+        self, connection: Connection, settings: WorkerSettings, worker_id: str, on_change: Callable[[], None]
+    ) -> None:
+        # Other consumers of the group, and workers of another config topic, would be given tasks and not run them.
+        self._prefix = f"moldau-connect-{zlib.crc32(settings.config_topic.encode()):08x}-"
+        self.name = f"{self._prefix}{time.time_ns() // 1_000_000:012x}{secrets.token_hex(3)}@{worker_id}"
+        self.members: frozenset[str] = frozenset()  # as last described
+        self.problem = "it has not joined yet"  # why it is not a member
+        self._connection = connection
+        self._settings = settings
+        self._on_change = on_change
+        # The last heartbeat may be one interval older than the last description.
+        self._lease_s = (settings.session_ms - settings.heartbeat_ms) / 1000
+        self._member_until_s = -math.inf
+        self._describing = threading.Lock()
+        self._brokers = BrokerPool(connection)
+        self._coordinator: BrokerConnection | None = None
+        self._stops = threading.Event()
+        self._thread = threading.Thread(target=self._run, name="membership", daemon=True)
+
+    @property
+    def is_member(self) -> bool:
+        """False as soon as the coordinator may have removed this worker."""
+        return time.monotonic() < self._member_until_s
+
+    @property
+    def leader(self) -> str:
+        return min(self.members, default="")
+
+    @property
+    def leads(self) -> bool:
+        return self.is_member and self.leader == self.name
+
+    def start(self) -> None:
+        self._thread.start()
+
+    def close(self) -> None:
+        """Leave the group, so that the others take over at once."""
+        self._stops.set()
+        if self._thread.is_alive():
+            self._thread.join(self._connection.timeout_s)
+        if not self._thread.is_alive():
+            with self._describing:
+                self._member_until_s = -math.inf
+                self._brokers.close()
+
+    def describe(self) -> frozenset[str]:
+        """The members now. Raises Unreachable, KafkaError, and ConfigError if they are Kafka Connect's."""
+        with self._describing:
+            if self._stops.is_set():
+                raise Unreachable("this worker is leaving its group")
+            asked_s, before = time.monotonic(), (self.members, self.is_member)
+            try:
+                members = self.members = self._ask()
+            except MoldauError as error:
+                self._brokers.close()
+                self._brokers, self._coordinator = BrokerPool(self._connection), None
+                self.problem = str(error)
+                raise
+            self._member_until_s = asked_s + self._lease_s if self.name in members else -math.inf
+            if self.name in members:
+                self.problem = "its session has expired"
+        if before != (members, self.is_member):
+            self._on_change()
+        return members
+
+    def _ask(self) -> frozenset[str]:
+        name = self._settings.group
+        if self._coordinator is None:
+            self._coordinator, _ = coordinator_of(self._brokers, name)
+        (group,) = self._coordinator.ask(DescribeGroupsRequest([name]), DescribeGroupsResponse).groups
+        if group.error_code != ErrorCode.GROUP_ID_NOT_FOUND:
+            raise_for_error(group.error_code, group.error_message, resource=f"group {name}")
+        if group.protocol_type == _KAFKA_CONNECT and group.members:
+            hosts = ", ".join(sorted({each.client_host.lstrip("/") for each in group.members}))
+            raise ConfigError(
+                f"Kafka Connect is running in group {name}, on {hosts}. Its workers and Moldau's cannot share a "
+                "cluster: stop all of them first, or use another group.id and other topics"
+            )
+        return frozenset(each.client_id for each in group.members if each.client_id.startswith(self._prefix))
+
+    def _run(self) -> None:
+        while not self._stops.is_set():
+            try:
+                self._stay_in_group()
+            except (KafkaException, MoldauError) as error:
+                if summary(error) != self.problem:
+                    logger.warning("cannot join group %s: %s", self._settings.group, summary(error))
+                self.problem = summary(error)
+            except Exception:
+                logger.exception("unexpected error; rejoining group %s", self._settings.group)
+            self._stops.wait(_RETRY_S)
+
+    def _stay_in_group(self) -> None:
+        consumer = self._join()
+        try:
+            while not self._stops.is_set():
+                message = consumer.poll(0)
+                error = None if message is None else message.error()
+                if error is not None and error.fatal():
+                    raise KafkaException(error)
+                if error is not None and error.code() != KafkaError._PARTITION_EOF:
+                    self.problem = error.str()
+                try:
+                    is_joining = self.name not in self.describe()
+                except MoldauError as failure:  # the consumer reconnects by itself, and keeps its membership
+                    logger.debug("group %s cannot be described: %s", self._settings.group, failure)
+                    is_joining = False
+                self._stops.wait(_JOINING_DESCRIBE_S if is_joining else _DESCRIBE_S)
+        finally:
+            consumer.close()
+
+    def _join(self) -> Consumer:
+        settings = self._settings
+        named = replace(self._connection, settings={**self._connection.settings, "client.id": self.name})
+        consumer = named.consumer(
+            {
+                "group.id": settings.group,
+                "enable.auto.commit": False,
+                "allow.auto.create.topics": False,
+                "session.timeout.ms": settings.session_ms,
+                "heartbeat.interval.ms": settings.heartbeat_ms,
+                # The consumer is not polled while a description waits for a broker that does not respond.
+                "max.poll.interval.ms": max(settings.rebalance_ms, settings.session_ms),
+                "reconnect.backoff.max.ms": 1000,
+            }
+        )
+
+        def read_nothing(consumer: Consumer, _partitions: list[Any]) -> None:
+            consumer.assign([])
+
+        consumer.subscribe([settings.config_topic], on_assign=read_nothing)
+        return consumer

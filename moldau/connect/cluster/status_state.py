@@ -1,0 +1,115 @@
+"""The records of the status topic, in Kafka Connect's format, and the state that they add up to. Pure.
+
+    status-connector-NAME               {"state", "trace", "worker_id", "generation", "version", "moldau": {...}}
+    status-task-NAME-INDEX              the same
+    status-topic-TOPIC:connector-NAME   {"topic": {"name", "connector", "task", "discoverTimestamp"}}
+
+Kafka Connect ignores the field `moldau`. It names the writer, and a task's status is the last one that its assigned
+worker wrote, so a late record of an earlier owner hides nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from contextlib import suppress
+
+import msgspec
+
+from moldau.client.pipeline.model import PipelineError
+from moldau.connect.cluster.config_state import TaskId, TopicRecord
+from moldau.connect.runtime.tasks import TaskState
+
+_CONNECTOR, _TASK, _TOPIC, _TOPIC_OF = "status-connector-", "status-task-", "status-topic-", ":connector-"
+_WRITERS_MAX = 8  # whose last status of a key is kept
+
+
+class StatusDetails(msgspec.Struct, frozen=True, omit_defaults=True):
+    member: str = ""
+    offset: int = -1  # in the config topic: of a task's commit record, or of a connector's configuration
+    restart_offset: int = -1  # of the last restart request that was handled
+    is_file: bool = False  # a connector that a worker runs from a file: it only reserves its name
+    failure: str = ""  # the exception's class
+    records: int = 0
+    skipped: int = 0
+    errors: list[PipelineError] = []
+
+
+class Status(msgspec.Struct, frozen=True):
+    state: TaskState
+    trace: str | None
+    worker_id: str
+    generation: int
+    version: str | None = None
+    moldau: StatusDetails = msgspec.field(default_factory=StatusDetails)
+
+    def is_held(self, members: Collection[str]) -> bool:
+        """Whether its writer is alive and has not released it."""
+        return self.state is not TaskState.UNASSIGNED and self.moldau.member in members
+
+
+class StatusState:
+    """One thread replays. Others may read."""
+
+    def __init__(self) -> None:
+        self._statuses: dict[str, dict[str, Status]] = {}  # by key and member, the latest last; replaced, not changed
+        self._topics: dict[str, frozenset[str]] = {}
+
+    def replay(self, _offset: int, key: str, value: bytes | None) -> None:
+        if key.startswith(_TOPIC):
+            topic, _, name = key.removeprefix(_TOPIC).partition(_TOPIC_OF)
+            self._topics[name] = self.topics(name) - {topic} if value is None else self.topics(name) | {topic}
+            if not self._topics[name]:
+                del self._topics[name]
+        elif value is None:
+            self._statuses.pop(key, None)
+        elif key.startswith((_CONNECTOR, _TASK)):
+            with suppress(msgspec.DecodeError, UnicodeDecodeError):  # such as Kafka Connect's state DESTROYED
+                status = msgspec.json.decode(value, type=Status)
+                others = [each for each in self._statuses.get(key, {}).items() if each[0] != status.moldau.member]
+                self._statuses[key] = dict([*others[1 - _WRITERS_MAX :], (status.moldau.member, status)])
+
+    def latest(self, key: str) -> Status | None:
+        return next(reversed(self._statuses.get(key, {}).values()), None)
+
+    def written_by(self, key: str, member: str) -> Status | None:
+        return self._statuses.get(key, {}).get(member)
+
+    def tasks(self) -> list[tuple[TaskId, Status]]:
+        """The latest status of each task."""
+        found = []
+        for key, statuses in dict(self._statuses).items():
+            name, _, number = key.removeprefix(_TASK).rpartition("-")
+            if key.startswith(_TASK) and number.isdecimal():
+                found.append((TaskId(name, int(number)), next(reversed(statuses.values()))))
+        return found
+
+    def connectors(self) -> list[str]:
+        return [key.removeprefix(_CONNECTOR) for key in list(self._statuses) if key.startswith(_CONNECTOR)]
+
+    def file_owner(self, name: str, members: Collection[str]) -> str | None:
+        """The live worker that runs a connector of this name from a file."""
+        statuses = self._statuses.get(connector_key(name), {}).values()
+        return next((each.worker_id for each in statuses if each.moldau.is_file and each.is_held(members)), None)
+
+    def topics(self, name: str) -> frozenset[str]:
+        return self._topics.get(name, frozenset())
+
+    def connectors_with_topics(self) -> list[str]:
+        return list(self._topics)
+
+
+def connector_key(name: str) -> str:
+    return _CONNECTOR + name
+
+
+def task_key(task: TaskId) -> str:
+    return f"{_TASK}{task.connector}-{task.number}"
+
+
+def topic_key(name: str, topic: str) -> str:
+    return f"{_TOPIC}{topic}{_TOPIC_OF}{name}"
+
+
+def topic_record(task: TaskId, topic: str, time_ms: int) -> TopicRecord:
+    used = {"name": topic, "connector": task.connector, "task": task.number, "discoverTimestamp": time_ms}
+    return topic_key(task.connector, topic), msgspec.json.encode({"topic": used})

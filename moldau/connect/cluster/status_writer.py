@@ -1,0 +1,124 @@
+"""Keeps the status topic equal to what this worker is doing.
+
+A status is written again until it is the last of its key, so neither a lost record nor an earlier owner's late one
+lasts, and compaction keeps the right one.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Iterable, Mapping
+
+import msgspec
+from confluent_kafka import KafkaError, KafkaException, Message
+from msgspec import structs
+
+from moldau.client.config import Connection
+from moldau.connect.cluster.config_state import TopicRecord
+from moldau.connect.cluster.status_state import Status, StatusDetails, StatusState
+from moldau.connect.runtime.tasks import TaskState
+from moldau.connect.runtime.views import StorageUnavailable
+
+logger = logging.getLogger("moldau.connect")
+
+_REPEAT_S = 2.0  # between records of a key, unless its state changes: counters change all the time
+_DELIVERY_TIMEOUT_MS = 10_000
+
+
+class StatusWriter:
+    """`publish` and `send` are for one thread; `send_and_wait` is for any."""
+
+    def __init__(self, connection: Connection, topic: str, member: str) -> None:
+        self._topic = topic
+        self._member = member
+        self._timeout_s = connection.timeout_s
+        self._producer = connection.producer(
+            {
+                "partitioner": "murmur2_random",
+                "enable.idempotence": False,  # it has fatal errors; one request at a time keeps the order
+                "max.in.flight": 1,
+                "acks": "all",
+                "linger.ms": 0,
+                "message.timeout.ms": _DELIVERY_TIMEOUT_MS,
+                "reconnect.backoff.max.ms": 1000,
+            }
+        )
+        self._written: dict[str, Status] = {}  # that are not released yet
+        self._sent_s: dict[str, float] = {}  # of the last `_REPEAT_S`
+        self._is_failing = False
+
+    def publish(self, state: StatusState, owned: Mapping[str, Status], ending: Iterable[str] = ()) -> None:
+        """Write the `owned` statuses, and release those that are neither owned nor `ending` any more."""
+        now_s = time.monotonic()
+        self._sent_s = {key: sent_s for key, sent_s in self._sent_s.items() if now_s - sent_s < _REPEAT_S}
+        for key, status in owned.items():
+            # Several workers may have a file of the same name, and none of them is the only owner.
+            stored = state.written_by(key, self._member) if status.moldau.is_file else state.latest(key)
+            if self._has_changed(key, status) or (stored != status and key not in self._sent_s):
+                self._write(key, status)
+        for key in self._written.keys() - {*owned, *ending}:
+            last, latest = self._written[key], state.latest(key)
+            is_own = last.moldau.is_file or (latest is not None and latest.moldau.member == self._member)
+            if last.state is not TaskState.UNASSIGNED and (is_own or key in self._sent_s):
+                released = StatusDetails(self._member, is_file=last.moldau.is_file)
+                self._write(key, structs.replace(last, state=TaskState.UNASSIGNED, trace=None, moldau=released))
+            elif key not in self._sent_s:
+                if latest is not None and latest.is_held([self._member]):  # the release was lost
+                    self._write(key, last)
+                else:
+                    del self._written[key]
+        self._producer.poll(0)
+
+    def send(self, records: Iterable[TopicRecord]) -> None:
+        """Write records whose keys were not written a moment ago. The caller repeats those that do not arrive."""
+        for key, value in records:
+            if key not in self._sent_s:
+                self._produce(key, value)
+
+    def send_and_wait(self, records: Iterable[TopicRecord]) -> None:
+        """Raises StorageUnavailable."""
+        results: list[KafkaError | None] = []
+        records = list(records)
+        for key, value in records:
+            self._producer.produce(self._topic, value, key, on_delivery=lambda error, _: results.append(error))
+        deadline = time.monotonic() + self._timeout_s
+        while len(results) < len(records) and time.monotonic() < deadline:
+            self._producer.poll(0.01)
+        if len(results) < len(records) or any(results):
+            why = next((error.str() for error in results if error), "timed out")
+            raise StorageUnavailable(f"cannot write to topic {self._topic}: {why}")
+
+    def close(self, timeout_s: float) -> None:
+        self._producer.flush(timeout_s)
+        self._producer.purge()
+        self._producer.flush(0)
+
+    def _has_changed(self, key: str, status: Status) -> bool:
+        return key not in self._written or _without_activity(self._written[key]) != _without_activity(status)
+
+    def _write(self, key: str, status: Status) -> None:
+        self._written[key] = status
+        self._produce(key, msgspec.json.encode(status))
+
+    def _produce(self, key: str, value: bytes | None) -> None:
+        self._sent_s[key] = time.monotonic()
+        try:
+            self._producer.produce(self._topic, value, key, on_delivery=self._delivered)
+        except (BufferError, KafkaException) as error:
+            self._report(str(error))
+
+    def _delivered(self, error: KafkaError | None, _message: Message) -> None:
+        if error is None:
+            self._is_failing = False
+        elif error.code() not in (KafkaError._PURGE_QUEUE, KafkaError._PURGE_INFLIGHT):
+            self._report(error.str())
+
+    def _report(self, why: str) -> None:
+        if not self._is_failing:
+            logger.warning("cannot write to topic %s: %s", self._topic, why)
+        self._is_failing = True
+
+
+def _without_activity(status: Status) -> Status:
+    return structs.replace(status, moldau=structs.replace(status.moldau, records=0, skipped=0, errors=[]))

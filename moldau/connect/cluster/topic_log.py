@@ -1,0 +1,152 @@
+"""A compacted topic that a background thread replays into a state."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Callable, Mapping
+from typing import Generic, Protocol, TypeVar
+
+from confluent_kafka import KafkaException
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.client.consumer.bulk_reader import BulkReader
+from moldau.client.errors import Unreachable
+from moldau.client.model import EARLIEST, LATEST, PartitionKey
+from moldau.core.base.errors import ConfigError, ErrorCode, MoldauError
+
+logger = logging.getLogger("moldau.connect")
+
+_RETRY_S = 1.0
+_FETCH_WAIT_MS = 500
+_SEGMENT_BYTES = str(16 << 20)  # small, because a worker reads the topic at its start and the last segment is whole
+
+
+class _Replayable(Protocol):
+    def replay(self, offset: int, key: str, value: bytes | None, /) -> None: ...
+
+
+S = TypeVar("S", bound=_Replayable)
+
+
+def ensure_topic(cluster: Admin, setting: str, name: str, partitions: int, replicas: int) -> int:
+    """Create the topic, or check that it is compacted. Returns its partitions. Raises ConfigError, KafkaException."""
+    if not cluster.has_topic(name):
+        try:
+            configs = {"cleanup.policy": "compact", "segment.bytes": _SEGMENT_BYTES}
+            cluster.create_replicated_topic(name, partitions, replicas, configs)
+        except KafkaException as error:
+            if error.args[0].code() != ErrorCode.TOPIC_ALREADY_EXISTS:  # another worker was faster
+                raise
+        return len(cluster.new_topics([name])[0].partitions)
+    policy = next((each.value for each in cluster.topic_configs(name) if each.name == "cleanup.policy"), "compact")
+    if policy != "compact":
+        raise ConfigError(
+            f"{setting}: topic {name} has cleanup.policy={policy}, so its records would expire; "
+            f"`moldau topic alter {name} --set cleanup.policy=compact` fixes it"
+        )
+    return len(cluster.topics([name])[0].partitions)
+
+
+class TopicLog(Generic[S]):
+    """`state` is empty until the topic has been read to its end once. `on_change` runs on the reading thread."""
+
+    def __init__(
+        self, connection: Connection, name: str, new_state: Callable[[], S], on_change: Callable[[], None]
+    ) -> None:
+        self.name = name
+        self.state = new_state()
+        self._connection = connection
+        self._new_state = new_state
+        self._on_change = on_change
+        self._problem = ""
+        self._positions: Mapping[PartitionKey, int] = {}
+        self._moved = threading.Condition()
+        self._asking = threading.Lock()
+        self._ends_reader = BulkReader(connection)
+        self._partitions: list[PartitionKey] = []  # empty while `_ends_reader` must look up the leaders
+        self._stops = threading.Event()
+
+    def start(self) -> None:
+        threading.Thread(target=self._run, name=f"read-{self.name}", daemon=True).start()
+
+    def close(self) -> None:
+        self._stops.set()
+        if self._asking.acquire(blocking=False):
+            self._ends_reader.close()
+            self._asking.release()
+
+    def read_to_end(self, timeout_s: float | None = None, *, with_open: bool = False) -> S:
+        """The state with all that is committed now. Raises Unreachable, KafkaError.
+
+        `with_open` also waits for open transactions, and for the markers of those that have just ended.
+        """
+        ends = self._ends(with_open=with_open)
+
+        def has_arrived() -> bool:
+            return all(self._positions.get(key, -1) >= end for key, end in ends.items())
+
+        with self._moved:
+            if not self._moved.wait_for(has_arrived, timeout_s or self._connection.timeout_s):
+                raise Unreachable(f"topic {self.name} was not read to its end in time: {self._problem or 'it is long'}")
+        return self.state
+
+    def _ends(self, *, with_open: bool) -> dict[PartitionKey, int]:
+        if not self._asking.acquire(timeout=self._connection.timeout_s):
+            raise Unreachable(f"the leader of topic {self.name} does not respond")
+        try:
+            while True:
+                was_connected = bool(self._partitions)
+                try:
+                    self._partitions = self._partitions or self._partitions_of(self._ends_reader)
+                    return self._ends_reader.offsets(self._partitions, LATEST, with_open=with_open, refresh=False)
+                except MoldauError:
+                    self._ends_reader.close()
+                    self._ends_reader, self._partitions = BulkReader(self._connection), []
+                    if not was_connected:  # otherwise the leader has changed, or closed an idle connection
+                        raise
+        finally:
+            self._asking.release()
+            if self._stops.is_set():  # `close` does not wait for a broker
+                self.close()
+
+    def _partitions_of(self, reader: BulkReader) -> list[PartitionKey]:
+        return [(self.name, number) for number in range(reader.partitions(self.name))]
+
+    def _run(self) -> None:
+        while not self._stops.is_set():
+            try:
+                self._read()
+            except MoldauError as error:
+                self._report(str(error))
+            except Exception:
+                logger.exception("topic %s is read again from the beginning", self.name)
+            self._stops.wait(_RETRY_S)
+
+    def _report(self, problem: str) -> None:
+        if problem and not self._problem and not self._stops.is_set():
+            logger.warning("topic %s cannot be read: %s", self.name, problem)
+        self._problem = problem
+
+    def _read(self) -> None:
+        """From the beginning, until an error or `close`."""
+        state = self._new_state()
+        with BulkReader(self._connection, max_wait_ms=_FETCH_WAIT_MS) as reader:
+            partitions = self._partitions_of(reader)
+            ends = reader.offsets(partitions, LATEST)
+            reader.seek(reader.offsets(partitions, EARLIEST))
+            while not self._stops.is_set():
+                if state is self.state or all(reader.positions[key] >= end for key, end in ends.items()):
+                    self._publish(state, dict(reader.positions))
+                for part in reader.read(_FETCH_WAIT_MS / 1000):
+                    for record in part.records():
+                        state.replay(record.offset, bytes(record.key or b"").decode(errors="replace"), record.value)
+                self._report(reader.problem)
+
+    def _publish(self, state: S, positions: Mapping[PartitionKey, int]) -> None:
+        if state is not self.state or positions != self._positions:
+            with self._moved:
+                self.state, self._positions = state, positions
+                self._moved.notify_all()
+            self._on_change()

@@ -1,0 +1,130 @@
+"""The file in which a worker without a cluster keeps the connectors that were created over REST.
+
+    {"version": 1, "worker": {...}, "connectors": {NAME: {"config": {...}, "state": "PAUSED"}}}
+
+A change writes a new file, syncs it and renames it, before it takes effect. Only the owner may read the file, because
+settings can be literal secrets. A worker locks PATH.lock while it uses the file.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import hashlib
+import os
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Annotated, Literal
+
+import msgspec
+
+from moldau.connect.runtime.views import StorageUnavailable
+from moldau.core.base.errors import ConfigError
+
+SETTING = "moldau.connectors.file"
+NO_FILE = "none"
+
+_ADVICE = f"set {SETTING} in the worker's file to another path, or to {NO_FILE} to keep connectors only until it stops"
+
+
+class KeptConnector(msgspec.Struct, frozen=True):
+    config: dict[str, str]
+    state: Annotated[str, msgspec.Meta(pattern="^(RUNNING|PAUSED|STOPPED)$")] = "RUNNING"
+
+
+class _Content(msgspec.Struct):
+    version: Literal[1]
+    worker: dict[str, str]
+    connectors: dict[str, KeptConnector]
+
+
+def default_path(worker: Mapping[str, str], environment: Mapping[str, str]) -> Path:
+    """A file of its own for each `worker`, which is what tells the workers of one user apart."""
+    home = environment.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")
+    directory = environment.get("STATE_DIRECTORY", "").partition(":")[0] or os.path.join(home, "moldau", "connect")
+    digest = hashlib.sha256(msgspec.json.encode(worker, order="sorted")).hexdigest()
+    return Path(directory, f"connectors-{digest[:16]}.json")
+
+
+class ConnectorFile:
+    """Nothing is created before the first change. Not thread-safe."""
+
+    def __init__(self, path: Path, worker: Mapping[str, str]) -> None:
+        self.path = path
+        self.connectors: dict[str, KeptConnector] = {}
+        self._worker = dict(worker)
+        self._lock: int | None = None
+
+    def load(self) -> None:
+        """Raises ConfigError if the file is unreadable, and StorageUnavailable if another worker uses it."""
+        if not os.path.exists(self.path):
+            return
+        with suppress(OSError):  # a read-only directory: the connectors run, and a change reports it
+            self._acquire()
+        self.connectors = self._read(self.path).connectors
+
+    def similar_files(self) -> list[tuple[Path, str]]:
+        """Files with connectors that no worker uses, of workers that differ from this one in one respect."""
+        found = []
+        for path in sorted(self.path.parent.glob("connectors-*.json")) if os.path.isdir(self.path.parent) else []:
+            with suppress(ConfigError, OSError):
+                content = self._read(path)
+                other = [f"{key} {text}" for key, text in content.worker.items() if self._worker.get(key) != text]
+                if content.connectors and len(other) == 1:
+                    with open(f"{path}.lock", "rb") as lock:
+                        fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+                    found.append((path, other[0]))
+        return found
+
+    def set(self, name: str, connector: KeptConnector | None) -> None:
+        """Store a connector; None removes it. Raises StorageUnavailable."""
+        try:
+            if self._lock is None:
+                self.path.parent.mkdir(0o700, parents=True, exist_ok=True)
+                self._acquire()
+                if self.path.exists():  # a worker with the same file has come and gone
+                    self.connectors = self._read(self.path).connectors
+            connectors = {each: kept for each, kept in {**self.connectors, name: connector}.items() if kept is not None}
+            self._replace(msgspec.json.format(msgspec.json.encode(_Content(1, self._worker, connectors))) + b"\n")
+        except OSError as error:
+            raise StorageUnavailable(
+                f"nothing was changed, because {self.path} cannot be written: {error.strerror}; {_ADVICE}"
+            ) from None
+        self.connectors = connectors
+
+    def close(self) -> None:
+        if self._lock is not None:
+            os.close(self._lock)
+            self._lock = None
+
+    def _acquire(self) -> None:
+        lock = os.open(f"{self.path}.lock", os.O_RDWR | os.O_CREAT, 0o600)
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            os.close(lock)
+            raise StorageUnavailable(f"another worker keeps its connectors in {self.path}; {_ADVICE}") from None
+        self._lock = lock
+
+    def _replace(self, content: bytes) -> None:
+        temporary = Path(f"{self.path}.tmp")
+        temporary.unlink(missing_ok=True)
+        with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+            file.write(content)
+            file.flush()
+            os.fsync(file.fileno())
+        temporary.replace(self.path)
+        directory = os.open(self.path.parent, os.O_RDONLY)
+        try:
+            os.fsync(directory)
+        finally:
+            os.close(directory)
+
+    @staticmethod
+    def _read(path: Path) -> _Content:
+        try:
+            return msgspec.json.decode(path.read_bytes(), type=_Content)
+        except OSError as error:
+            raise ConfigError(f"cannot read the worker's connectors in {path}: {error.strerror}") from None
+        except (msgspec.DecodeError, UnicodeDecodeError) as error:
+            raise ConfigError(f"{path} is not a file of connectors: {error}; fix it, or move it away") from None

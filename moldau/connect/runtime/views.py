@@ -1,0 +1,131 @@
+"""What the REST API needs from whoever manages connectors: a worker alone, or a cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Protocol
+
+from moldau.client.pipeline.model import PipelineError
+from moldau.connect.connector import Connector, SourceConnector
+from moldau.connect.runtime.offset_admin import ConnectorOffsetChange
+from moldau.connect.runtime.plugins import find
+from moldau.connect.runtime.tasks import TaskState, WorkerTask
+from moldau.connect.runtime.worker_settings import WorkerSettings
+from moldau.connect.settings import password_names
+from moldau.core.base.errors import ConfigError, MoldauError
+
+
+class UnknownConnector(MoldauError):
+    """There is no connector of that name."""
+
+
+class ConnectorExists(MoldauError):
+    """A connector of that name already exists."""
+
+
+class StorageUnavailable(MoldauError):
+    """The place where connectors are kept cannot be read or written now."""
+
+
+def not_stopped(name: str) -> ConfigError:
+    return ConfigError(
+        "Connectors must be in the STOPPED state before their offsets can be modified. This can be done "
+        f"for the specified connector by issuing a 'PUT' request to the '/connectors/{name}/stop' endpoint"
+    )
+
+
+@dataclass(frozen=True)
+class TaskView:
+    """Its texts have no secrets. `failure` is the class of the exception in `trace`."""
+
+    state: TaskState
+    worker_id: str
+    trace: str = ""
+    failure: str = ""
+    records: int = 0
+    skipped: int = 0
+    errors: list[PipelineError] = field(default_factory=list)
+
+
+@dataclass(frozen=True)
+class ConnectorView:
+    """`kind` is None for a stored connector whose class this worker does not have. An empty `worker_id` is this one."""
+
+    name: str
+    given: Mapping[str, str]
+    kind: type[Connector] | None
+    state: TaskState
+    worker_id: str = ""
+    tasks: Sequence[TaskView] = ()
+    topics: Collection[str] = ()
+    trace: str = ""
+    failure: str = ""
+
+    @property
+    def type(self) -> str:
+        return "unknown" if self.kind is None else "source" if issubclass(self.kind, SourceConnector) else "sink"
+
+    @property
+    def passwords(self) -> list[str]:
+        return [] if self.kind is None else password_names(self.kind)
+
+
+def task_view(task: WorkerTask, worker_id: str = "") -> TaskView:
+    errors = [
+        replace(error, message=task.redactor.without_known(error.message), origin=task.redactor(error.origin))
+        for error in filter(None, [task.fatal_error, *reversed(task.recent_errors.copy())])
+    ]
+    state = task.state
+    failure = type(task.failure).__name__ if state is TaskState.FAILED else ""
+    return TaskView(state, worker_id, task.trace, failure, task.records, task.skipped, errors)
+
+
+def connector_class(name: str, worker: WorkerSettings) -> type[Connector] | None:
+    try:
+        return find(worker.resolve({"connector.class": name})["connector.class"])
+    except MoldauError:
+        return None
+
+
+class Herder(Protocol):
+    """Kafka Connect's name for it. Methods raise this module's errors, BadSettings and ConfigError."""
+
+    def views(self) -> dict[str, ConnectorView]: ...
+
+    def view(self, name: str) -> ConnectorView | None: ...
+
+    def local_tasks(self) -> list[tuple[str, WorkerTask]]:
+        """The tasks of this process, with their connectors' names."""
+
+    def add(self, given: Mapping[str, str], state: TaskState = TaskState.RUNNING) -> None:
+        """Create a connector that survives a restart."""
+
+    def change(self, given: Mapping[str, str]) -> bool:
+        """Update or create a connector. Returns whether it is new."""
+
+    def delete(self, name: str) -> None: ...
+
+    def set_state(self, name: str, state: TaskState) -> None: ...
+
+    def restart(self, name: str, *, tasks: bool, only_failed: bool) -> None: ...
+
+    def restart_task(self, name: str, index: int) -> None: ...
+
+    def change_offsets(self, name: str, changes: list[ConnectorOffsetChange] | None) -> None: ...
+
+    def forget_topics(self, name: str) -> None: ...
+
+
+class ClusterHerderApi(Herder, Protocol):
+    """What a cluster adds."""
+
+    @property
+    def problem(self) -> str: ...
+
+    @property
+    def workers(self) -> int: ...
+
+    def set_level(self, logger: str, level: str) -> None: ...
+
+    def read_levels(self) -> None: ...

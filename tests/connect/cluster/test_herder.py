@@ -1,0 +1,231 @@
+"""Workers of one cluster in this process: any of them answers the REST API."""
+
+from __future__ import annotations
+
+import json
+import logging
+import time
+from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from confluent_kafka import KafkaException
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.connect import BadSettings
+from moldau.connect.cluster.config_state import ConfigState, TopicRecord, connector_record
+from moldau.connect.cluster.herder import ClusterHerder
+from moldau.connect.runtime.rest import RestApi
+from moldau.connect.runtime.worker import ConnectWorker
+from moldau.connect.runtime.worker_settings import WorkerSettings
+from moldau.core.base.errors import ConfigError
+from moldau.worker.rest_server import RestServer
+from tests.support.apps.connect_cluster import CLUSTER, ConnectApi, committed_records, eventually
+from tests.support.apps.connect_rig import QUICK, ConnectRig
+from tests.support.apps.connectors import written
+from tests.support.apps.divided_source import Files
+from tests.support.security.limited_user import advised, team_in
+
+pytestmark = pytest.mark.slow
+
+
+class Member(ConnectApi):
+    herder: ClusterHerder
+
+
+@contextmanager
+def member(connection: Connection, *files: Mapping[str, str]) -> Iterator[Member]:
+    settings = WorkerSettings({**QUICK, **CLUSTER})
+    worker = ConnectWorker(settings, connection)
+    api = RestApi(worker, lambda: found.address)
+    listener = RestServer("127.0.0.1", 0, api.routes())
+    found = Member(listener.address)
+    api.cluster = found.herder = ClusterHerder(settings, connection, found.address, lambda: worker.connectors)
+    try:
+        found.herder.member.join([each["name"] for each in files], lambda wait_s: bool(time.sleep(wait_s)))  # type: ignore[func-returns-value]
+        for each in files:
+            worker.create(each)
+        listener.start()
+        yield found
+    finally:
+        listener.close()
+        assert worker.close() + found.herder.member.leave() == []
+
+
+def write(rig: ConnectRig, topic: str, key: str, value: bytes | None) -> None:
+    producer = rig.connection.producer({"partitioner": "murmur2_random"})
+    producer.produce(topic, value, key)
+    assert producer.flush(60) == 0
+
+
+def test_any_worker_answers_and_sees_every_change(rig: ConnectRig, tmp_path: Path) -> None:
+    files = Files(tmp_path / "files")
+    files.grow("ab", 5)
+    config = files.config("lines", 2)
+    with member(rig.connection) as one, member(rig.connection) as two:
+        assert two("POST", "/connectors", {"name": "files", "config": config})[0] == 201
+        assert one("GET", "/connectors/files/config") == (200, config)
+        assert one("POST", "/connectors", {"name": "files", "config": config})[0] == 409
+        eventually("each has a task", lambda: one.running_on() == sorted([one.address, two.address]))
+        eventually("activity adds up", lambda: two("GET", "/activity")[1]["files"]["records"] == 10)
+        eventually("topics", lambda: two("GET", "/connectors/files/topics")[1] == {"files": {"topics": ["lines"]}})
+
+        assert one("PUT", "/connectors/files/pause")[0] == 202
+        assert two.states("files")[0] == "PAUSED"
+        two.await_states("files", "PAUSED", "PAUSED", "PAUSED")
+        assert two("PUT", "/connectors/files/topics/reset")[0] == 202
+        assert one("GET", "/connectors/files/topics")[1] == {"files": {"topics": []}}
+        two("PUT", "/connectors/files/resume")
+        one.await_states("files", "RUNNING", "RUNNING", "RUNNING")
+
+        def tasks() -> list[object]:
+            own = [task for each in (one, two) for _, task in each.herder.local_tasks()]
+            return sorted(own, key=lambda task: task.index)
+
+        before = tasks()
+        assert one("POST", "/connectors/files/tasks/1/restart")[0] == 204
+        two.await_states("files", "RUNNING", "RUNNING", "RUNNING")
+        assert [old is new for old, new in zip(before, tasks(), strict=True)] == [True, False]
+        assert two("POST", "/connectors/files/restart?includeTasks=true")[0] == 202
+        one.await_states("files", "RUNNING", "RUNNING", "RUNNING")
+        assert before[0] is not tasks()[0]
+
+        assert one("DELETE", "/connectors/files/offsets")[0] == 400
+        assert one("PUT", "/connectors/files/stop")[0] == 204
+        assert two.states("files") == ["STOPPED"]
+        change = {"offsets": [{"partition": {"file": "b"}, "offset": {"lines": 4}}]}
+        assert two("PATCH", "/connectors/files/offsets", change)[0] == 200
+        assert change["offsets"][0] in one("GET", "/connectors/files/offsets")[1]["offsets"]
+        one("PUT", "/connectors/files/resume")
+        eventually("the line is read again", lambda: len(rig.values()) == 11)
+
+        assert two("DELETE", "/connectors/files")[0] == 204
+        assert one("GET", "/connectors") == (200, [])
+        assert one("DELETE", "/connectors/files")[0] == 404
+        eventually(
+            "no status is left", lambda: not any(dict(committed_records(rig.connection, "team-status")).values())
+        )
+    assert sorted(rig.values()) == sorted([*files.expected(), b'"b:4"'])
+
+
+def test_earlier_tasks_are_fenced_before_new_ones_start(rig: ConnectRig, tmp_path: Path) -> None:
+    files = Files(tmp_path / "files")
+    files.grow("ab", 3)
+    with member(rig.connection) as one:
+        one.put(files.config("lines", 2))
+        eventually("all is read", lambda: len(rig.values()) == 6)
+        zombie = rig.connection.producer({"transactional.id": "team-files-5"})
+        zombie.init_transactions(30)
+        zombie.begin_transaction()
+        zombie.produce("lines", b"zombie")
+        zombie.flush()
+        files.grow("0", 3)  # every file moves to the other task
+        eventually("the new file is read", lambda: len(rig.values()) == 9)
+        with pytest.raises(KafkaException, match=r"(?i)fenced"):
+            zombie.commit_transaction(30)
+    assert sorted(rig.values()) == files.expected()
+    keys = [key for key, _ in committed_records(rig.connection, "team-configs")]
+    assert [key for key in keys if key in (b"commit-files", b"tasks-fencing-files")] == [
+        b"commit-files",
+        b"tasks-fencing-files",
+    ] * 2
+
+
+def test_writers_do_not_overwrite_each_other(rig: ConnectRig) -> None:
+    with member(rig.connection) as one, member(rig.connection) as two:
+        seen: list[bool] = []
+
+        def paused_writer(state: ConfigState) -> list[TopicRecord]:
+            seen.append("lines" in state.connectors)
+            if len(seen) == 1:
+                two("POST", "/connectors", {"name": "lines", "config": rig.source(), "initial_state": "STOPPED"})
+            return [] if seen[-1] else [connector_record("lines", {"outdated": "true"})]
+
+        one.herder._context.store.write(paused_writer)
+        assert (seen[0], seen[-1]) == (False, True)
+        assert one("GET", "/connectors/lines/config") == (200, rig.source())
+
+        body = {"name": "out", "config": rig.sink(), "initial_state": "STOPPED"}
+        with ThreadPoolExecutor(6) as pool:
+            statuses = pool.map(lambda api: api("POST", "/connectors", body)[0], [one, two] * 3)
+        assert sorted(statuses) == [201, *[409] * 5]
+
+        assert two("PUT", "/admin/loggers/of.the.cluster?scope=cluster", {"level": "ERROR"}) == (204, None)
+        logging.getLogger("of.the.cluster").setLevel(logging.NOTSET)
+        with pytest.raises(ConfigError, match="larger than a record"):
+            one.herder.add(rig.source(name="large", file="x" * 2_000_000))
+    assert (b"logger-cluster-of.the.cluster", b'{"level":"ERROR"}') in committed_records(rig.connection, "team-configs")
+
+
+def test_stored_connectors_that_cannot_run_and_late_statuses(rig: ConnectRig, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("OUTPUT_FILE", str(rig.output))
+    rig.produce(b'"first"')
+    with member(rig.connection) as one:
+        write(rig, "team-configs", *connector_record("out", {"connector.class": "org.example.Sink", "topics": "lines"}))
+        one.await_states("out", "FAILED")
+        assert "unknown connector" in one("GET", "/connectors/out/status")[1]["connector"]["trace"]
+        one.put(rig.sink(file="${env:OUTPUT_FILE}"))
+        one.await_states("out", "RUNNING", "RUNNING")
+        eventually("the sink writes", lambda: written(rig.output) == ["first"])
+
+        late = {"state": "FAILED", "trace": "zombie", "worker_id": "gone:8083", "generation": 1 << 30}
+        write(rig, "team-status", "status-task-out-0", json.dumps(late).encode())
+        assert one.states("out") == ["RUNNING", "RUNNING"]
+
+        def last_status() -> bytes:
+            return dict(committed_records(rig.connection, "team-status"))[b"status-task-out-0"] or b""
+
+        eventually("the owner's status is the last again", lambda: b"RUNNING" in last_status())
+    assert str(rig.output) not in str(committed_records(rig.connection, "team-configs"))
+
+
+def test_connectors_from_files_stay_on_their_worker(rig: ConnectRig) -> None:
+    rig.grow(2)
+    with member(rig.connection, rig.source()) as one, member(rig.connection) as two:
+        eventually("it runs", lambda: len(rig.values()) == 2)
+        assert (one("GET", "/connectors")[1], two("GET", "/connectors")[1]) == (["lines"], [])
+        eventually("its name is reserved", lambda: bool(committed_records(rig.connection, "team-status")))
+        status, body = two("PUT", "/connectors/lines/config", rig.source())
+        assert (status, body["message"].endswith(f"worker {one.address} runs it from a file")) == (409, True)
+        two.put(rig.sink())
+        with pytest.raises(ConfigError, match="already has a connector out"), member(rig.connection, rig.sink()):
+            pass
+
+
+def test_the_advised_rights_are_enough(tmp_path: Path) -> None:
+    with team_in(tmp_path / "data") as team:
+        with pytest.raises(KafkaException) as denied, member(team.bob):
+            pass
+        assert advised(denied.value) == [
+            "read,write,create,describe-configs on topic team-configs",
+            "read,write,create,describe-configs on topic team-status",
+            "read on group team",
+            "write on transactional-id connect-cluster-team",
+        ]
+        team.create("lines")
+        team.allow(*advised(denied.value), "write on topic lines", "write on transactional-id team-files-0")
+        team.allow("read,write,create,describe-configs on topic team-offsets")
+        files = Files(tmp_path / "files")
+        files.grow("ab", 1)
+        with member(team.bob) as one:
+            one.put(files.config("lines", 2))  # one task, because of its one transactional id
+            one.await_states("files", "RUNNING", "RUNNING")
+            eventually("both files are read", lambda: len(committed_records(team.admin, "lines")) == 2)
+
+
+@pytest.mark.parametrize(("partitions", "policy", "why"), [(2, "compact", "2 partitions"), (1, "delete", "expire")])
+def test_an_unsuitable_config_topic(rig: ConnectRig, partitions: int, policy: str, why: str) -> None:
+    Admin(rig.connection).create_topic("team-configs", partitions, 1, {"cleanup.policy": policy})
+    with pytest.raises(ConfigError, match=why), member(rig.connection):
+        pass
+
+
+def test_settings_apply_only_in_a_cluster() -> None:
+    assert WorkerSettings({"session.timeout.ms": "6000"}).ignored == ["session.timeout.ms"]
+    settings = WorkerSettings({**CLUSTER, "session.timeout.ms": "6000"})
+    assert (settings.ignored, settings.consumer["session.timeout.ms"]) == ([], "6000")
+    with pytest.raises(BadSettings, match="three topics"):
+        WorkerSettings({**CLUSTER, "status.storage.topic": "team-configs"})
