@@ -166,6 +166,13 @@ groups:
         annotations:
           summary: "task {{ $labels.task }} of {{ $labels.connector }} fails again and again"
           action: "`curl localhost:8083/connectors/{{ $labels.connector }}/status` on {{ $labels.instance }} says why."
+      - alert: MoldauReplicationSlotLags
+        expr: moldau_connect_task_gauge{gauge="slot_lag_bytes"} > 1e9
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "PostgreSQL keeps {{ $value | humanize }}B of its log for {{ $labels.connector }}"
+          action: "Its disk fills until the connector catches up. Resume or fix the connector, or drop its slot: see docs/connect/capture.md."
       - alert: MoldauStreamsDropsRecords
         expr: increase(moldau_streams_dropped_records{reason!~"unmatched|duplicate"}[15m]) > 0
         labels: {severity: warning}

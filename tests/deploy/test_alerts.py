@@ -21,6 +21,7 @@ EVERY: list[dict[str, Any]] = [
 RULES = {rule["alert"]: rule for rule in EVERY if "alert" in rule}
 # What Prometheus and the rules make themselves, and what workers export.
 OTHERS = {"up", "moldau:consumergroup_lag:sum", "moldau_connect_restarts", "moldau_streams_dropped_records"}
+OTHERS |= {"moldau_connect_task_gauge"}
 UNWATCHED = "MoldauNothingScraped"  # has a test of its own: it is about series that are not there
 DAY_S = 86400
 GB = 1_000_000_000
@@ -48,6 +49,10 @@ def free(now_gb: float, change_gb_an_hour: float) -> Series:
 
 def lag(values: str) -> Series:
     return {'kafka_consumergroup_lag_sum{consumergroup="billing",topic="orders"}': values}
+
+
+def slot(gauge: str, values: str) -> Series:
+    return {f'moldau_connect_task_gauge{{connector="shop",task="0",gauge="{gauge}"}}': values}
 
 
 CASES: dict[str, Case] = {
@@ -131,6 +136,14 @@ CASES: dict[str, Case] = {
     "MoldauConnectorFails": Case(
         *(30, {'moldau_connect_restarts{connector="logs",task="0"}': "0+1x30"}),
         {"it came back": {'moldau_connect_restarts{connector="logs",task="0"}': "0 1x30"}},
+    ),
+    "MoldauReplicationSlotLags": Case(
+        *(20, slot("slot_lag_bytes", f"{2 * GB}x20")),
+        {
+            "a large transaction": slot("slot_lag_bytes", f"0x9 {2 * GB}x10"),
+            "another gauge": slot("slot_retained_bytes", f"{2 * GB}x20"),
+            "it keeps up": slot("slot_lag_bytes", "4000x20"),
+        },
     ),
     "MoldauStreamsDropsRecords": Case(
         *(10, {'moldau_streams_dropped_records{program="views",reason="late"}': "0+3x10"}),

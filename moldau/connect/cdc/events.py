@@ -28,6 +28,7 @@ class Column(NamedTuple):
     type_name: str = ""  # the database's
     length: int | None = None
     scale: int | None = None
+    zero: Any = None  # for a required column without a value or default, if it is not the zero of the schema's type
 
 
 class Field(NamedTuple):
@@ -93,14 +94,15 @@ class TableEvents:
         self.value_schema = Schema("struct", name=self._name("Envelope"), version=2, fields=fields | times)
 
     def _name(self, last: str) -> str:
-        return adjusted(f"{self._connector.prefix}.{self.table}.{last}", self._connector.schema_adjustment)
+        return adjusted(f"{self.topic}.{last}", self._connector.schema_adjustment)
 
     def _struct(self, last: str, fields: Sequence[Field]) -> Schema:
         return Schema("struct", name=self._name(last), fields={each.name: each.schema for each in fields})
 
     def _field(self, at: int, column: Column, schema: Schema) -> Field:
         name = adjusted(column.name, self._connector.field_adjustment, is_field=True)
-        return Field(name, at, schema, None, stand_in(schema))
+        has_own_zero = column.zero is not None and not schema.optional and schema.default is None
+        return Field(name, at, schema, None, column.zero if has_own_zero else stand_in(schema))
 
     def _masked(self, field: Field, column: Column) -> Field:
         connector, name = self._connector, f"{self.table}.{column.name}"

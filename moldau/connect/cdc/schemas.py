@@ -51,7 +51,12 @@ VARIABLE_DECIMAL = structs.replace(
     fields={"scale": INT32, "value": BYTES},
 )
 _WKB = {"wkb": BYTES, "srid": optional(INT32)}
-GEOMETRY = structs.replace(semantic("struct", "data.geometry.Geometry"), doc="Geometry", fields=_WKB)
+GEOMETRY = structs.replace(
+    semantic("struct", "data.geometry.Geometry"),
+    doc="Geometry",
+    version=2,
+    fields={**_WKB, "extensions": Schema("map", optional=True, keys=STRING, items=STRING)},
+)
 GEOGRAPHY = structs.replace(semantic("struct", "data.geometry.Geography"), doc="Geography", fields=_WKB)
 POINT = structs.replace(
     semantic("struct", "data.geometry.Point"),
@@ -112,7 +117,7 @@ _ZEROS: dict[str | None, Any] = {
     "date": date(1970, 1, 1),
     "time": time(),
     "timestamp": _EPOCH,
-    ZONED_TIMESTAMP.name: "1970-01-01T00:00:00.000000Z",
+    ZONED_TIMESTAMP.name: "1970-01-01T00:00:00Z",
     ZONED_TIME.name: "00:00:00Z",
     ISO_DATE.name: "1970-01-01Z",
     ISO_TIME.name: "00:00:00Z",

@@ -32,7 +32,6 @@ class TransactionMetadata:
 
     def __init__(self, connector: CaptureSource) -> None:
         self._topic = connector.topic(connector.transaction_suffix)
-        self._headers = connector.headers
         self._counts: Counter[TableId] = Counter()
         self._total = 0
         self.id = ""
@@ -54,4 +53,4 @@ class TransactionMetadata:
 
     def _record(self, status: str, count: int | None, tables: list[Any] | None, time_ms: int) -> SourceRecord:
         value = {"status": status, "id": self.id, "event_count": count, "data_collections": tables, "ts_ms": time_ms}
-        return SourceRecord(self._topic, value, {"id": self.id}, None, self._headers, _VALUE, _KEY)
+        return SourceRecord(self._topic, value, {"id": self.id}, None, (), _VALUE, _KEY)

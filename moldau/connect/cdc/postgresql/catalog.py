@@ -97,17 +97,23 @@ def read_facts(connection: Connection, oid: int) -> TableFacts:
     return TableFacts(columns, indexes[0][2] if indexes else [], identity or primary)
 
 
-def read_table(connection: Connection, table: TableId, publication: str) -> StoredTable | None:
-    """None if it does not exist."""
+def read_table(
+    connection: Connection, table: TableId, publication: str, *, with_generated: bool = False
+) -> StoredTable | None:
+    """None if it does not exist. Without generated columns, a row is as pgoutput sends it."""
     row = connection.execute(_TABLE, table).fetchone()
     if row is None:
         return None
     oid, identity, is_partitioned = row
     facts = read_facts(connection, oid)
     published, row_filter = connection.execute(_PUBLISHED_PART, [publication, *table]).fetchone() or (None, None)
+    logged = {name for name, each in facts.columns.items() if not each.is_generated}
+    shown = logged if published is None else logged & {*published}
+    if with_generated and shown == logged:
+        shown = set(facts.columns)
     columns = tuple(
         RelationColumn(name, each.type_oid, each.modifier, identity == "f" or name in facts.row_key)
         for name, each in facts.columns.items()
-        if not each.is_generated and (published is None or name in published)  # as pgoutput sends them
+        if name in shown
     )
     return StoredTable(Relation(oid, table, identity, columns), facts, is_partitioned, row_filter)

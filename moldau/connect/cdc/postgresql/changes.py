@@ -159,6 +159,8 @@ class ChangeDecoder:
         live, resumed = self._live, self._resumed
         live.changes += 1
         live.change_lsn = lsn
+        if (transactions := self._context.transactions) is not None:
+            transactions.id = f"{live.xid}:{lsn}"
         if resumed is None:
             return False
         if resumed.is_ours:
@@ -357,8 +359,13 @@ class ChangeDecoder:
 
     def _message(self, message: pgoutput.LogicalMessage) -> list[SourceRecord]:
         settings, now_us = self._settings, time.time_ns() // 1000
+        is_captured = message.prefix != WATERMARK and settings.messages.match(message.prefix)
+        transactions, block = self._context.transactions, None
         if message.is_transactional:
-            if self._is_repeated(message.lsn):
+            is_repeated = self._is_repeated(message.lsn)
+            if is_captured and transactions is not None:
+                block = transactions.count(TableId(settings.prefix, "message"))
+            if is_repeated:
                 return []
             source = self._source(TableId("", ""), message.lsn)
         else:
@@ -373,9 +380,7 @@ class ChangeDecoder:
             source = source_info(
                 settings, TableId("", ""), Provenance(now_us, None, self._previous_commit), message.lsn
             )
-        if message.prefix == WATERMARK or not settings.messages.match(message.prefix):
-            return []
-        return [self._messages.record(message, source)]
+        return [self._messages.record(message, source, block)] if is_captured else []
 
 
 def _complete(table: CapturedTable, old: RawRow | None, new: RawRow, is_partial: bool) -> None:

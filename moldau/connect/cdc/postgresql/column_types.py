@@ -7,13 +7,14 @@ import re
 import uuid
 from collections.abc import Callable
 from decimal import MAX_PREC, ROUND_HALF_UP, Context, Decimal
+from functools import partial
 from typing import Any, NamedTuple
 
 import msgspec
 from msgspec import structs
 
 from moldau.connect.cdc import schemas
-from moldau.connect.cdc.postgresql import literals, temporal
+from moldau.connect.cdc.postgresql import geometry, literals, temporal
 from moldau.connect.cdc.postgresql.catalog import Type
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
 from moldau.connect.records import Schema
@@ -22,8 +23,12 @@ Parser = Callable[[bytes], Any]  # raises ValueError or ArithmeticError for a va
 
 _ROUNDING = Context(prec=MAX_PREC, rounding=ROUND_HALF_UP)
 _INT32_MAX, _INT64_MAX = 2**31 - 1, 2**63 - 1
+# The values that Debezium gives the infinities.
 _INFINITE_TIMESTAMPS = {b"infinity": 9223372036825200000, b"-infinity": -9223372036832400000}
-_INFINITE_DATES = {b"infinity": -2147472692, b"-infinity": -2147472691}
+_INFINITE_COUNTS = {b"infinity": _INT64_MAX, b"-infinity": -_INT64_MAX - 1}
+_INFINITE_ISO = {b"infinity": "+292278994-08-16T23:00:00Z", b"-infinity": "-292275055-05-16T23:00:00Z"}
+_INFINITE_ISO_DATES = {b"infinity": "+5877611-06-21Z", b"-infinity": "-5877611-06-22Z"}
+_INFINITE_DATES = {b"infinity": 2146033979, b"-infinity": -2147472691}
 _SPECIAL_NUMBERS = {b"NaN": "NAN", b"Infinity": "POSITIVE_INFINITY", b"-Infinity": "NEGATIVE_INFINITY"}
 _FUNCTION_CALL = re.compile(r"\(*[\w.]+\(.*|CURRENT_(DATE|TIME).*|LOCALTIME.*", re.DOTALL)
 
@@ -35,8 +40,9 @@ class ColumnType(NamedTuple):
     parse: Parser
     form: str = ""
     zero: bytes | None = None  # the text of the default that stands for a function call, such as nextval()
-    length: int | None = None
-    scale: int | None = None
+    length: int | None = _INT32_MAX
+    scale: int | None = 0
+    placeholder: Any = None  # for an unchanged value, if it is not the one of the schema's type
 
 
 def _text(schema: Schema, zero: bytes | None = None) -> ColumnType:
@@ -47,12 +53,18 @@ def _vector(name: str, element: Schema) -> ColumnType:
     return ColumnType(structs.replace(schemas.semantic("array", f"data.{name}"), items=element), literals.vector)
 
 
+def _shape(name: str, fields: dict[str, Schema]) -> Schema:
+    schema = schemas.semantic("struct", f"data.geometry.{name}")
+    return structs.replace(schema, doc=f"Geometry ({name.upper()})", fields=fields)
+
+
 _BOOLEAN = ColumnType(schemas.BOOLEAN, lambda text: text in (b"t", b"true", b"1"), "boolean", b"f", 1, 0)
 _SPARSE_VECTOR = structs.replace(
     schemas.semantic("struct", "data.SparseDoubleVector"),
     doc="Sparse double vector",
     fields={"dimensions": schemas.INT16, "vector": Schema("map", keys=schemas.INT16, items=schemas.DOUBLE)},
 )
+_HSTORE_MAP = Schema("map", keys=schemas.STRING, items=schemas.optional(schemas.STRING))
 _FIXED = {
     "bool": _BOOLEAN,
     "int2": ColumnType(schemas.INT16, int, "integer", b"0", 5, 0),
@@ -68,9 +80,15 @@ _FIXED = {
     "uuid": _text(schemas.UUID, b"00000000-0000-0000-0000-000000000000"),
     "ltree": _text(schemas.semantic("string", "data.Ltree")),
     "tsvector": _text(schemas.semantic("string", "data.Tsvector")),
-    "point": ColumnType(schemas.POINT, literals.point),
-    "geometry": ColumnType(schemas.GEOMETRY, literals.geometry),
-    "geography": ColumnType(schemas.GEOGRAPHY, literals.geometry),
+    "point": ColumnType(schemas.POINT, geometry.point),
+    "line": ColumnType(_shape("Line", dict.fromkeys("abc", schemas.DOUBLE)), geometry.line),
+    "circle": ColumnType(_shape("Circle", {"center": schemas.POINT, "radius": schemas.DOUBLE}), geometry.circle),
+    "lseg": ColumnType(schemas.GEOMETRY, geometry.segment),
+    "path": ColumnType(schemas.GEOMETRY, geometry.path),
+    "box": ColumnType(schemas.GEOMETRY, geometry.box),
+    "polygon": ColumnType(schemas.GEOMETRY, geometry.polygon),
+    "geometry": ColumnType(schemas.GEOMETRY, geometry.geometry),
+    "geography": ColumnType(schemas.GEOGRAPHY, geometry.geography),
     "vector": _vector("DoubleVector", schemas.DOUBLE),
     "halfvec": _vector("FloatVector", schemas.FLOAT),
     "sparsevec": ColumnType(_SPARSE_VECTOR, literals.sparse_vector),
@@ -101,8 +119,9 @@ class ColumnTypes:
             element = self._known(kind.element) if kind.name.startswith("_") else None
             if element is None:
                 return None
-            schema = Schema("array", items=schemas.optional(element.schema))
-            return ColumnType(schema, lambda text: literals.array(text, element.parse))
+            items = schemas.optional(element.schema) if kind.element.labels is None else element.schema
+            parse = partial(literals.array, parse=element.parse)
+            return ColumnType(Schema("array", items=items), parse, length=element.length, scale=element.scale)
         return _FIXED.get(kind.name) or self._configurable(kind.name, kind.modifier)
 
     def _configurable(self, name: str, modifier: int) -> ColumnType | None:
@@ -124,11 +143,10 @@ class ColumnTypes:
                 schema, convert = schemas.binary(settings.binary_mode)
                 return ColumnType(schema, lambda text: convert(bytes.fromhex(text[2:].decode())))
             case "hstore" if settings.hstore_mode == "map":
-                return ColumnType(
-                    Schema("map", keys=schemas.STRING, items=schemas.optional(schemas.STRING)), literals.hstore
-                )
+                return ColumnType(_HSTORE_MAP, literals.hstore)
             case "hstore":
-                return ColumnType(schemas.JSON, lambda text: msgspec.json.encode(literals.hstore(text)).decode())
+                unchanged = msgspec.json.encode(self.placeholder(ColumnType(_HSTORE_MAP, literals.hstore))).decode()
+                return ColumnType(schemas.JSON, literals.hstore_json, placeholder=unchanged)
             case "interval" if settings.interval_mode == "string":
                 return ColumnType(schemas.INTERVAL, temporal.iso_interval, zero=b"PT0S")
             case "interval":
@@ -143,7 +161,9 @@ class ColumnTypes:
                 found = _timestamp(settings.time_mode, digits)
                 return found._replace(zero=b"1970-01-01 00:00:00", length=29, scale=digits)
             case "timestamptz":
-                return ColumnType(schemas.ZONED_TIMESTAMP, _zoned, "zoned", b"1970-01-01 00:00:00+00", 35, digits)
+                return ColumnType(
+                    schemas.ZONED_TIMESTAMP, partial(_zoned, digits), "zoned", b"1970-01-01 00:00:00+00", 35, digits
+                )
         return None
 
     def _numeric(self, precision: int | None, scale: int | None) -> ColumnType:
@@ -157,6 +177,8 @@ class ColumnTypes:
                     raise ValueError("a decimal must be finite; decimal.handling.mode=string or double keeps it")
                 return _SPECIAL_NUMBERS[text] if mode == "string" else float(text)
             number = Decimal(text.decode())
+            if unit is None and mode == "precise":  # Debezium drops the zeros after the last digit of the fraction
+                number = Decimal(text.rstrip(b"0").decode()) if b"." in text else number
             return convert(number if unit is None else number.quantize(unit, context=_ROUNDING))
 
         form = "decimal" if schema.type == "decimal" and scale is not None and scale >= 0 else ""
@@ -173,8 +195,11 @@ class ColumnTypes:
 
         return ColumnType(schema, parse)
 
-    def placeholder(self, schema: Schema) -> Any:
+    def placeholder(self, kind: ColumnType) -> Any:
         """What stands for an unchanged value that was not sent; None if the type has no such value."""
+        return kind.placeholder or self._placeholder(kind.schema)
+
+    def _placeholder(self, schema: Schema) -> Any:
         content = self._settings.placeholder_bytes
         text = content.decode(errors="replace")
         if schema.type in ("string", "bytes", "map"):
@@ -185,7 +210,7 @@ class ColumnTypes:
             return [str(uuid.UUID(bytes=hashlib.md5(content, usedforsecurity=False).digest(), version=3))]
         if schema.items.type in ("int32", "int64") and schema.items.name is None:
             return list(content)
-        return [self.placeholder(schema.items)] if schema.items.type in ("string", "bytes") else None
+        return [self._placeholder(schema.items)] if schema.items.type in ("string", "bytes") else None
 
 
 def default_value(kind: ColumnType, expression: str | None) -> Any:
@@ -207,10 +232,10 @@ def _int64(number: int) -> int:
     return number
 
 
-def _zoned(text: bytes) -> str:
+def _zoned(digits: int, text: bytes) -> str:
     if text in _INFINITE_TIMESTAMPS:
         return text.decode()
-    return temporal.iso_timestamp(temporal.timestamp_micros(text), all_digits=True)
+    return temporal.iso_timestamp(temporal.timestamp_micros(text), digits)
 
 
 def _date(mode: str) -> ColumnType:
@@ -219,7 +244,7 @@ def _date(mode: str) -> ColumnType:
     if mode == "isostring":
         return ColumnType(
             schemas.ISO_DATE,
-            lambda text: text.decode() if text in _INFINITE_DATES else f"{temporal.iso_date(temporal.days(text))}Z",
+            lambda text: _INFINITE_ISO_DATES.get(text) or f"{temporal.iso_date(temporal.days(text))}Z",
         )
     return ColumnType(schemas.DATE, lambda text: _INFINITE_DATES.get(text) or temporal.days(text), "number")
 
@@ -246,12 +271,14 @@ def _timestamp(mode: str, digits: int) -> ColumnType:
     if mode == "isostring":
         return ColumnType(
             schemas.ISO_TIMESTAMP,
-            lambda text: text.decode() if text in infinite else temporal.iso_timestamp(micros(text)),
+            lambda text: _INFINITE_ISO.get(text) or temporal.iso_timestamp(micros(text)),
         )
     if mode == "nanoseconds":
         return ColumnType(
-            schemas.NANO_TIMESTAMP, lambda text: infinite.get(text) or _int64(micros(text) * 1000), "number"
+            schemas.NANO_TIMESTAMP, lambda text: _INFINITE_COUNTS.get(text) or _int64(micros(text) * 1000), "number"
         )
     if mode.startswith("adaptive") and digits <= 3:
         return ColumnType(schemas.TIMESTAMP, lambda text: infinite.get(text) or micros(text) // 1000, "number")
-    return ColumnType(schemas.MICRO_TIMESTAMP, lambda text: infinite.get(text) or _int64(micros(text)), "number")
+    return ColumnType(
+        schemas.MICRO_TIMESTAMP, lambda text: _INFINITE_COUNTS.get(text) or _int64(micros(text)), "number"
+    )

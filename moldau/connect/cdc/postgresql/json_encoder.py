@@ -32,10 +32,12 @@ def _decimal(text: bytes) -> bytes:
     return b'"%b"' % b2a_base64(content, newline=False)
 
 
-def _zoned(text: bytes) -> bytes:
+def _zoned(text: bytes, digits: int) -> bytes:
     if text[10:11] != b" " or text[-3:] != b"+00":
         raise ValueError("not a timestamp of the years 1 to 9999")
-    return b'"%bT%b.%bZ"' % (text[:10], text[11:19], text[20:-3].ljust(6, b"0"))
+    if not digits:
+        return b'"%bZ"' % text[:-3].replace(b" ", b"T")
+    return b'"%bT%b.%bZ"' % (text[:10], text[11:19], text[20:-3].ljust(digits, b"0"))
 
 
 # By `ColumnType.form`: the expression for the JSON of the text {v}.
@@ -44,7 +46,7 @@ _EXPRESSIONS = {
     "boolean": "booleans[{v}]",
     "text": "json({v}.decode())",
     "decimal": "decimal({v})",
-    "zoned": "zoned({v})",
+    "zoned": "zoned({v}, {scale})",
     "number": "b'%d' % parse_{v}({v})",
 }
 
@@ -89,7 +91,9 @@ def _row_encoder(
     for index, field in enumerate(fields):
         kind, v = types[field.at], f"v{field.at}"
         is_special = field.mask is not None or (kind.form == "decimal" and converter.decimals == "NUMERIC")
-        expression = ("write_{v}({v})" if is_special else _EXPRESSIONS.get(kind.form, "write_{v}({v})")).format(v=v)
+        expression = ("write_{v}({v})" if is_special else _EXPRESSIONS.get(kind.form, "write_{v}({v})")).format(
+            v=v, scale=kind.scale
+        )
         names[f"parse_{v}"], names[f"write_{v}"] = kind.parse, _writer(field, kind, converter)
         names[f"name_{v}"] = (b"," if index else frame[0] + b"{") + _json(field.name) + b":"
         if field.schema.optional or is_old:
@@ -109,9 +113,17 @@ def _row_encoder(
 def _writer(field: Field, kind: ColumnType, converter: JsonConverter) -> Callable[[bytes], bytes]:
     parse, mask, payload = kind.parse, field.mask, converter.payload
     schema: Schema = field.schema
+    if schema.items is not None and not schema.items.optional:
+        return lambda text: payload(_without_nulls(parse(text)), schema)
     if mask is None:
         return lambda text: payload(parse(text), schema)
     return lambda text: payload(mask(parse(text)), schema)
+
+
+def _without_nulls(elements: list[Any]) -> list[Any]:
+    if None in elements:
+        raise ValueError("the schema has to allow null elements first")
+    return elements
 
 
 class SourceEncoder:

@@ -7,6 +7,8 @@ import struct
 from collections.abc import Callable
 from typing import Any
 
+import msgspec
+
 _QUOTED = rb'"((?:[^"\\]|\\.)*)"'
 _ELEMENT = re.compile(_QUOTED + rb"|([^,{}]+)", re.DOTALL)
 _PAIR = re.compile(_QUOTED + rb"=>(?:" + _QUOTED + rb"|NULL)", re.DOTALL)
@@ -14,7 +16,6 @@ _BACKSLASH = re.compile(rb"\\(.)", re.DOTALL)
 _CONSTANT = re.compile(
     r"\(*(?:B?'((?:[^']|'')*)'|(-?[0-9.]+(?:e[+-]?[0-9]+)?|true|false))(?:\)|::[\w .\"]+(?:\([0-9,]+\))?[\w ]*)*"
 )
-_HAS_SRID = 0x20000000
 
 
 def _unquoted(text: bytes) -> bytes:
@@ -39,23 +40,26 @@ def hstore(text: bytes) -> dict[str, str | None]:
     }
 
 
+def hstore_json(text: bytes) -> str:
+    """With the keys in the order of Java's HashMap, so that the text is Debezium's."""
+    pairs = hstore(text)
+    buckets = 16
+    while len(pairs) > buckets * 3 // 4:
+        buckets *= 2
+    return msgspec.json.encode(dict(sorted(pairs.items(), key=lambda pair: _java_hash(pair[0]) % buckets))).decode()
+
+
+def _java_hash(text: str) -> int:
+    found = 0
+    for (unit,) in struct.iter_unpack(">H", text.encode("utf-16-be")):
+        found = (31 * found + unit) & 0xFFFFFFFF
+    return found ^ found >> 16
+
+
 def bits(text: bytes) -> bytes:
     """As a little-endian number."""
     number = int(text or b"0", 2)
     return number.to_bytes((number.bit_length() + 7) // 8, "little")
-
-
-def point(text: bytes) -> dict[str, Any]:
-    x, y = map(float, text[1:-1].split(b","))
-    return {"x": x, "y": y, "wkb": struct.pack("<BIdd", 1, 1, x, y), "srid": None}
-
-
-def geometry(text: bytes) -> dict[str, Any]:
-    """PostGIS's extended well-known binary form, in hexadecimal."""
-    content = bytes.fromhex(text.decode())
-    order = "<" if content[0] else ">"
-    has_srid = struct.unpack_from(f"{order}I", content, 1)[0] & _HAS_SRID
-    return {"wkb": content, "srid": struct.unpack_from(f"{order}i", content, 5)[0] if has_srid else None}
 
 
 def vector(text: bytes) -> list[float]:

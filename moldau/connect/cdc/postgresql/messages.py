@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import time
+from typing import Any
 
 from moldau.connect.cdc.events import Source
 from moldau.connect.cdc.postgresql.pgoutput import LogicalMessage
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
 from moldau.connect.cdc.postgresql.source_info import SOURCE
-from moldau.connect.cdc.schemas import INT64, STRING, binary, optional
+from moldau.connect.cdc.schemas import INT64, STRING, TRANSACTION_BLOCK, binary, optional
 from moldau.connect.records import Schema, SourceRecord
 
 
@@ -25,11 +26,23 @@ class MessageEvents:
     def __init__(self, settings: PostgresSettings) -> None:
         content, self._convert = binary(settings.binary_mode)
         message = _struct("Message", prefix=optional(STRING), content=optional(content))
-        self._schema = _struct("MessageValue", op=STRING, ts_ms=optional(INT64), source=SOURCE, message=message)
+        self._schema = _struct(
+            "MessageValue",
+            op=STRING,
+            ts_ms=optional(INT64),
+            source=SOURCE,
+            transaction=TRANSACTION_BLOCK,
+            message=message,
+        )
         self._topic = settings.topic("message")
-        self._headers = settings.headers
 
-    def record(self, message: LogicalMessage, source: Source) -> SourceRecord:
+    def record(self, message: LogicalMessage, source: Source, transaction: dict[str, Any] | None) -> SourceRecord:
         content = {"prefix": message.prefix, "content": self._convert(message.content)}
-        value = {"op": "m", "ts_ms": time.time_ns() // 1_000_000, "source": source, "message": content}
-        return SourceRecord(self._topic, value, {"prefix": message.prefix}, None, self._headers, self._schema, _KEY)
+        value = {
+            "op": "m",
+            "ts_ms": time.time_ns() // 1_000_000,
+            "source": source,
+            "transaction": transaction,
+            "message": content,
+        }
+        return SourceRecord(self._topic, value, {"prefix": message.prefix}, None, (), self._schema, _KEY)

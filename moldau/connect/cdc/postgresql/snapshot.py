@@ -65,7 +65,7 @@ class Snapshot:
         self._unread = {each.table for each in self._pending if each.is_new and select(each.table) is None}
 
     def _stored(self, table: TableId) -> StoredTable | None:
-        return read_table(self._connection, table, self._settings.publication)
+        return read_table(self._connection, table, self._settings.publication, with_generated=True)
 
     def _resumed_order(self, pending: PendingTable) -> RowOrder | None:
         stored = self._stored(pending.table)
@@ -125,7 +125,9 @@ class Snapshot:
         is_overridden = self._settings.snapshot_select(pending.table) is not None
         available = [name for name in table.names if not is_overridden or name in {each.name for each in described}]
         order = self._cursors.get(pending.table, (None, None))[1] if pending.cursor else None
-        order = order or RowOrder.of(stored, available)
+        order = order or RowOrder.of(
+            stored, [name for name in available if not stored.facts.columns[name].is_generated]
+        )
         places = table.places(order.columns) or []
         is_small = size <= _SMALL_TABLE_BYTES and not (stored.is_partitioned or is_overridden or pending.cursor)
         is_ordered = not (order.is_hashed and is_small)

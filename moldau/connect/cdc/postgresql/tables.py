@@ -19,11 +19,14 @@ from moldau.connect.cdc.postgresql.json_encoder import DECLINED, SourceEncoder, 
 from moldau.connect.cdc.postgresql.pgoutput import UNCHANGED, Relation, tuple_reader
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
 from moldau.connect.cdc.postgresql.source_info import SOURCE, Provenance, source_info
+from moldau.connect.cdc.schemas import optional
 from moldau.connect.cdc.transactions import TransactionMetadata
-from moldau.connect.records import EncodedRecords, SourceRecord
+from moldau.connect.records import EncodedRecords, Schema, SourceRecord
 from moldau.core.base.errors import ConfigError
 
 logger = logging.getLogger("moldau.connect")
+
+_FIRST_USER_OID = 16384
 
 
 class TableContext:
@@ -38,6 +41,15 @@ class TableContext:
         self.converters = json_converters(settings)
         self.sources = SourceEncoder(settings)
         self._warned: set[str] = set()
+        self._built_in: dict[tuple[int, int], Type | None] = {}
+
+    def read_type(self, oid: int, modifier: int) -> Type | None:
+        """A user's type is read each time, because an enum may have gained labels."""
+        if oid >= _FIRST_USER_OID:
+            return read_type(self.connection, oid, modifier)
+        if (oid, modifier) not in self._built_in:
+            self._built_in[oid, modifier] = read_type(self.connection, oid, modifier)
+        return self._built_in[oid, modifier]
 
     def new_batch(self) -> list[SourceRecord]:
         return [] if self.converters is None else EncodedRecords()
@@ -85,7 +97,7 @@ class CapturedTable:
     def _column(self, at: int, facts: TableFacts) -> Column:
         name, type_oid, modifier, in_identity = self.relation.columns[at]
         # A type that was dropped since is most often an enum; its text loses nothing.
-        stored = read_type(self._context.connection, type_oid, modifier) or Type("text", -1)
+        stored = self._context.read_type(type_oid, modifier) or Type("text", -1)
         kind = self._context.types.of(stored)
         if kind is None:
             if self._settings.columns.match(f"{self.id}.{name}"):
@@ -99,7 +111,8 @@ class CapturedTable:
         is_required = now.is_required if now else in_identity and self.relation.identity != "f"
         default = default_value(kind, now.default) if now and now.type_oid == type_oid else None
         schema = structs.replace(kind.schema, optional=not is_required, default=default)
-        return Column(name, schema, stored.declared_name, kind.length, kind.scale)
+        zero = kind.parse(b"0") if stored.name == "numeric" else None
+        return Column(name, schema, stored.declared_name, kind.length, kind.scale, zero)
 
     def _build(self) -> None:
         context = self._context
@@ -129,18 +142,24 @@ class CapturedTable:
             if text is not None:
                 row[at] = self._value(at, text)
             schema = self._columns[at].schema
-            if row[at] is None and schema and not schema.optional and not (is_partial and text is None):
+            assert schema is not None
+            if row[at] is None and not schema.optional and not (is_partial and text is None):
                 # The column became NOT NULL after this change, or its value has no form. A zero would be a lie.
-                self._columns[at] = self._columns[at]._replace(schema=structs.replace(schema, optional=True))
-                self._build()
+                self._widen(at, optional(schema))
+            elif schema.items and not schema.items.optional and None in (row[at] or ()):
+                self._widen(at, structs.replace(schema, items=optional(schema.items)))
         return row
+
+    def _widen(self, at: int, schema: Schema) -> None:
+        self._columns[at] = self._columns[at]._replace(schema=schema)
+        self._build()
 
     def _value(self, at: int, text: bytes) -> Any:
         kind = self._types[at]
         try:
             if text is not UNCHANGED:
                 return kind.parse(text)
-            if (placeholder := self._context.types.placeholder(kind.schema)) is None:
+            if (placeholder := self._context.types.placeholder(kind)) is None:
                 raise ValueError("it is unchanged and was not sent; REPLICA IDENTITY FULL makes PostgreSQL send it")
         except (ValueError, ArithmeticError) as error:
             problem = f"a value of {self.id}.{self.names[at]} cannot be converted"
@@ -158,9 +177,7 @@ class CapturedTable:
         That is so if the row `moves` to a new key, under which no reader has them, or if their type has no placeholder.
         """
         placeholder = self._context.types.placeholder
-        lacking = [
-            at for at in self._used if row[at] is UNCHANGED and (moves or placeholder(self._types[at].schema) is None)
-        ]
+        lacking = [at for at in self._used if row[at] is UNCHANGED and (moves or placeholder(self._types[at]) is None)]
         if not lacking or not self.row_key or any(not isinstance(row[at], bytes) for at in self.row_key):
             return
         query = sql.SQL("SELECT {} FROM {} WHERE ({}) = ({})").format(

@@ -50,13 +50,13 @@ def iso_date(day: int) -> str:
     return f"{year:{'04' if 0 <= year <= 9999 else '+05'}}-{found.month:02}-{found.day:02}"
 
 
-def iso_time(micros: int, *, all_digits: bool = False) -> str:
+def iso_time(micros: int, least_digits: int = 0) -> str:
     text = as_time(micros % DAY_US).isoformat("microseconds")
-    return f"{text if all_digits else text.rstrip('0').rstrip('.')}Z"
+    return f"{text.rstrip('0').ljust(9 + least_digits, '0').rstrip('.')}Z"
 
 
-def iso_timestamp(micros: int, *, all_digits: bool = False) -> str:
-    return f"{iso_date(micros // DAY_US)}T{iso_time(micros, all_digits=all_digits)}"
+def iso_timestamp(micros: int, least_digits: int = 0) -> str:
+    return f"{iso_date(micros // DAY_US)}T{iso_time(micros, least_digits)}"
 
 
 def as_date(day: int) -> date:

@@ -1,0 +1,235 @@
+"""The row of change data capture: PostgreSQL's changes into a topic, beside a live Debezium.
+
+Both write JSON without schemas to a Moldau broker. The rate is that of draining a backlog of inserts, 100 to a
+transaction; Moldau commits in Kafka transactions and Debezium does not. Debezium has producer batches of 128 KiB,
+and its JVM stays up between the rounds. Latency is measured without transactions, one commit at a time, and with
+Debezium's poll.interval.ms at 10 instead of 500.
+"""
+
+from __future__ import annotations
+
+import atexit
+import json
+import re
+import statistics
+import subprocess
+import sys
+import time
+import urllib.request
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
+from pathlib import Path
+from typing import NamedTuple
+
+import confluent_kafka
+from confluent_kafka import TopicPartition
+
+from bench.applications import PATIENCE_S, running, steady
+from bench.figures import Better, Figure
+from bench.rows import Measured, Row, Scale
+from bench.sides import ClientFailed, Side, Usage
+from tests.support.apps.debezium import Debezium
+from tests.support.apps.postgres_capture import CONNECTOR_CLASS, SERVER_SETTINGS, Database
+from tests.support.apps.postgresql import PostgreSQL
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.ports import free_port
+from tests.support.wire.topic_admin import make_topic
+
+PEER = "Debezium 3.7"
+COMMITS_PER_S = 200
+_JVM = ("-Xms256M", "-Xmx2G", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35")
+_JSON = {
+    f"{side}.converter{name}": value
+    for side in ("key", "value")
+    for name, value in (("", "org.apache.kafka.connect.json.JsonConverter"), (".schemas.enable", "false"))
+}
+_BACKLOG = """
+DO $$ BEGIN FOR n IN 0..{transactions} - 1 LOOP
+    INSERT INTO orders
+    SELECT id, 'customer-' || id % 100000, id % 100000 / 100.0, clock_timestamp(), repeat('n', 28) || md5(id::text)
+    FROM generate_series(n * 100, n * 100 + 99) id;
+    COMMIT;
+END LOOP; END $$
+"""
+
+
+class Worker(NamedTuple):
+    process: subprocess.Popen[bytes]
+    url: str
+
+    def request(self, method: str, path: str, body: object = None) -> None:
+        data = None if body is None else json.dumps(body).encode()
+        request = urllib.request.Request(self.url + path, data, {"Content-Type": "application/json"}, method=method)
+        urllib.request.urlopen(request, timeout=PATIENCE_S).close()
+
+    def peak_bytes(self) -> int:
+        found = re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{self.process.pid}/status").read_text())
+        assert found is not None
+        return int(found[1]) * 1024
+
+
+class PostgresCapture:
+    """The database, the broker and the workers are started once, and stopped after the last round."""
+
+    name = "capture-postgresql"
+    own_brokers = True
+
+    def __init__(self) -> None:
+        self.rate = Figure("PostgreSQL capture: rate", "changes/s", "page-cache", Better.HIGHER, 2.0, PEER)
+        self.cpu = Figure("PostgreSQL capture: worker CPU per million", "s", "page-cache", against=PEER)
+        self.memory = Figure("PostgreSQL capture: peak memory", "MB", "page-cache", against=PEER, limit=250)
+        self.latency = Figure("PostgreSQL capture: commit to topic, p50", "ms", "page-cache", against=PEER, limit=10)
+        self._stack = ExitStack()
+        self._workers: dict[str, tuple[Worker, Worker]] = {}  # by side: for the rate, and for the latency
+        self._runs = 0
+
+    @property
+    def figures(self) -> tuple[Figure, ...]:
+        return (self.rate, self.cpu, self.memory, self.latency)
+
+    def warm_up(self, side: Side, scale: Scale) -> None:
+        if side.name not in self._workers:
+            place = side.broker.directory.parent / "capture"
+            with self._closed_on_failure():
+                if not self._workers:
+                    self._prepare(place, scale)
+                self._workers[side.name] = self._start_workers(side, place)
+                for _ in range(2 if side.name == "peer" and scale.warm_jvm else 0):
+                    self._drain(self._workers[side.name][0])
+
+    def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
+        bulk, prompt = self._workers[side.name]
+        with self._closed_on_failure():
+            changes, used = self._drain(bulk)
+            values = {
+                self.rate: changes / used.seconds,
+                self.cpu: used.cpu_seconds / changes * 1e6,
+                self.memory: bulk.peak_bytes() / 1e6,
+                self.latency: self._latency_ms(prompt, scale.seconds),
+            }
+        if round_number == scale.rounds - 1:
+            del self._workers[side.name]
+            if not self._workers:
+                self._stack.close()
+        return Measured(values, used)
+
+    @contextmanager
+    def _closed_on_failure(self) -> Iterator[None]:
+        try:
+            yield
+        except BaseException:
+            self._stack.close()
+            raise
+
+    def _prepare(self, place: Path, scale: Scale) -> None:
+        atexit.register(self._stack.close)
+        place.mkdir(parents=True, exist_ok=True)
+        server = PostgreSQL(settings=SERVER_SETTINGS)
+        self._stack.callback(server.stop)
+        self._database = Database(server)
+        self._stack.callback(self._database.connection.close)
+        self._broker = self._stack.enter_context(MoldauBroker(place, {"moldau.durability": "page-cache"}))
+        transactions = max(1000, scale.bulk_bytes // 333_333)
+        self._changes = transactions * 100
+        self._database.run(
+            "CREATE TABLE orders (id int8 PRIMARY KEY, customer text, amount numeric(12,2), at timestamptz, note text)",
+            "CREATE TABLE ticks (id bigint PRIMARY KEY)",
+            "CREATE PUBLICATION orders FOR TABLE orders; CREATE PUBLICATION ticks FOR TABLE ticks",
+            "SELECT pg_create_logical_replication_slot('backlog', 'pgoutput')",
+            _BACKLOG.format(transactions=transactions),
+            "CHECKPOINT",
+        )
+
+    def _start_workers(self, side: Side, place: Path) -> tuple[Worker, Worker]:
+        if side.name == "peer":
+            settings = {**_JSON, "producer.batch.size": "131072"}
+            debezium = Debezium(place, self._broker.bootstrap, ["postgres"], settings, jvm=_JVM)
+            self._stack.enter_context(debezium)
+            return (Worker(debezium.process, debezium.url),) * 2
+        return self._start_moldau(place, "enabled"), self._start_moldau(place, "disabled")
+
+    def _start_moldau(self, place: Path, transactions: str) -> Worker:
+        url = f"http://127.0.0.1:{free_port()}"
+        settings = {
+            **_JSON,
+            "bootstrap.servers": self._broker.bootstrap,
+            "listeners": url,
+            "group.id": f"capture-{transactions}",
+            "exactly.once.source.support": transactions,
+        }
+        path = place / f"worker-{transactions}.properties"
+        path.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
+        command = [sys.executable, "-m", "moldau", "connect", "run", str(path)]
+        worker = Worker(self._stack.enter_context(running(command, path.with_suffix(".log"))), url)
+
+        def answers() -> bool:
+            with suppress(OSError):
+                worker.request("GET", "/connectors")
+                return True
+            return False
+
+        _wait(answers, worker)
+        return worker
+
+    @contextmanager
+    def _capturing(self, worker: Worker, table: str, slot: str) -> Iterator[tuple[confluent_kafka.Consumer, str]]:
+        """`slot` is the SQL that creates the slot `{}`. Gives a consumer and the topic."""
+        self._runs += 1
+        name = f"run{self._runs}"
+        topic = f"{name}.public.{table}"
+        make_topic(self._broker.bootstrap, topic)
+        self._database.run(slot.format(name))
+        config = {
+            **self._database.settings,
+            "connector.class": CONNECTOR_CLASS,
+            "plugin.name": "pgoutput",
+            "topic.prefix": name,
+            "slot.name": name,
+            "publication.name": table,
+            "table.include.list": f"public.{table}",
+            "snapshot.mode": "no_data",
+            "poll.interval.ms": "10",
+        }
+        worker.request("POST", "/connectors", {"name": name, "config": config})
+        settings = {"bootstrap.servers": self._broker.bootstrap, "group.id": name}
+        with closing(confluent_kafka.Consumer(settings)) as consumer:
+            yield consumer, topic
+        worker.request("DELETE", f"/connectors/{name}")
+        drop = f"SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = '{name}'"
+        _wait(lambda: self._database.run(f"{drop} AND NOT active"), worker)
+
+    def _drain(self, worker: Worker) -> tuple[int, Usage]:
+        with self._capturing(worker, "orders", "SELECT pg_copy_logical_replication_slot('backlog', '{}')") as found:
+            consumer, topic = found
+            end = TopicPartition(topic, 0)
+            return steady(worker.process, lambda: consumer.get_watermark_offsets(end, 30)[1], self._changes, 0.1)
+
+    def _latency_ms(self, worker: Worker, seconds: float) -> float:
+        """From just before the commit until a consumer has the record. The first tenth is dropped."""
+        with self._capturing(worker, "ticks", "SELECT pg_create_logical_replication_slot('{}', 'pgoutput')") as found:
+            consumer, topic = found
+            consumer.assign([TopicPartition(topic, 0, 0)])
+            delays = []
+            for number in range(int(seconds * COMMITS_PER_S)):
+                begun = time.monotonic()
+                self._database.run(f"INSERT INTO ticks VALUES ({self._runs * 1_000_000 + number})")
+                message = consumer.poll(PATIENCE_S)
+                if message is None or message.error():
+                    raise ClientFailed(f"a change did not reach {topic}")
+                delays.append(time.monotonic() - begun)
+                time.sleep(max(0.0, 1 / COMMITS_PER_S - delays[-1]))
+                if number > 20 and sum(delays[1:]) > seconds:
+                    break
+        return statistics.median(delays[len(delays) // 10 :]) * 1000
+
+
+def capture_rows() -> list[Row]:
+    return [PostgresCapture()]
+
+
+def _wait(condition: Callable[[], object], worker: Worker) -> None:
+    deadline = time.monotonic() + PATIENCE_S
+    while not condition():
+        if worker.process.poll() is not None or time.monotonic() > deadline:
+            raise ClientFailed(f"{worker.process.args!r} does not respond")
+        time.sleep(0.05)
