@@ -157,6 +157,9 @@ def _find(own: Mapping[str, str], plugins: Sequence[TransformPlugin]) -> Any:
         if name in (plugin.name, plugin.alias):
             return plugin.load()
     aliases = [plugin.alias for plugin in plugins]
-    close = difflib.get_close_matches(name.rpartition(".")[2], aliases, 2, 0.7)
+    last = name.rpartition(".")[2]
+    close = [each for each in aliases if each.startswith(f"{last}$")] or difflib.get_close_matches(
+        last, aliases, 2, 0.7
+    )
     hint = f"did you mean {' or '.join(close)}?" if close else f"available: {', '.join(aliases)}."
     raise BadSettings({"type": f"unknown type {name}; {hint} Your own is python:MODULE:FUNCTION"})

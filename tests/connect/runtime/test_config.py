@@ -92,3 +92,21 @@ def test_a_file_of_kafka_connect_for_the_worker() -> None:
         WorkerSettings({"offset.storage.topics": "x"})
     with pytest.raises(BadSettings, match=r"value\.converter"):
         WorkerSettings({"value.converter": "Avro"})
+
+
+def test_common_settings_that_cannot_change_the_result_are_accepted() -> None:
+    more = {
+        "header.converter": "org.apache.kafka.connect.storage.SimpleHeaderConverter",
+        "errors.retry.timeout": "-1",
+        "errors.retry.delay.max.ms": "1000",
+        "config.action.reload": "none",
+        "tasks.max.enforce": "false",
+        "connector.plugin.version": "3.1.0",
+        "value.converter.plugin.version": "4.3.1",
+        "consumer.override.fetch.max.wait.ms": "10",
+        "admin.override.client.id": "mine",
+    }
+    assert validate_config({**SOURCE, **more}, WorkerSettings({})).admin_client == {"client.id": "mine"}
+    assert "defines its own" in problems({**SOURCE, "transaction.boundary": "connector"})["transaction.boundary"]
+    dead = "errors.deadletterqueue.topic.name"
+    assert "only sinks" in problems({**SOURCE, dead: "dead"})[dead]

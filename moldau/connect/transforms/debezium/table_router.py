@@ -9,7 +9,7 @@ from msgspec import structs
 from moldau.connect.records import Schema
 from moldau.connect.settings import BadSettings, Setting
 from moldau.connect.transforms.base import Record, Transform
-from moldau.connect.transforms.data import StructReader, require_items, struct_like
+from moldau.connect.transforms.data import fields_of, require_items, struct_like
 from moldau.connect.transforms.debezium.envelope import envelope_of
 from moldau.connect.transforms.java.regex import Rewriter
 from moldau.connect.transforms.schemas import SchemaCache
@@ -35,6 +35,7 @@ class ByLogicalTableRouter(Transform):
         doc="How characters that Avro does not allow are replaced in schema names.",
     )
     cache_size = Setting("logical.table.cache.size", int, 16, least=1, doc="No effect.")
+    new_cache_size = Setting("logical.destination.cache.size", int, 16, least=1, doc="No effect.")
 
     def prepare(self) -> None:
         require_items(self.settings, "topic.regex", "topic.replacement")
@@ -44,7 +45,6 @@ class ByLogicalTableRouter(Transform):
         self._tables = Rewriter(
             ("key.field.regex", self.key_regex), ("key.field.replacement", self.key_regex and self.key_replacement)
         )
-        self._read = StructReader(replaces_nulls=True).read
         self._key_schemas = SchemaCache(self._key_schema)
         self._envelope_schemas = SchemaCache(self._envelope_schema)
 
@@ -55,16 +55,12 @@ class ByLogicalTableRouter(Transform):
         if record.key is None:
             record.key_schema = None
         else:
-            record.key = self._read(record.key, record.key_schema)
+            record.key = fields_of(record.key, record.key_schema).copy()
             record.key_schema = record.key_schema and self._key_schemas.get(record.key_schema, topic)
             if self.is_unique:
                 table = self._tables.rewrite(record.topic)
                 record.key[self.key_field] = record.topic if table is None else table
         if (schema := record.value_schema) is not None and envelope_of(record) is not None:
-            record.value = envelope = self._read(record.value, schema)
-            for side in ("before", "after"):
-                if envelope.get(side) is not None:
-                    envelope[side] = self._read(envelope[side], schema.fields.get(side))
             record.value_schema = self._envelope_schemas.get(schema, topic)
         record.topic = topic
         return record
@@ -90,4 +86,6 @@ class ByLogicalTableRouter(Transform):
 
 
 class ToLogicalTopicRouter(ByLogicalTableRouter):
-    """Its newer name in Debezium."""
+    """The same under Debezium's newer name, with another default for the key's field."""
+
+    key_field = Setting("key.field.name", str, "__dbz__sourceIdentifier", doc="The name of that field.")

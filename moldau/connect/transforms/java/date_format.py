@@ -20,9 +20,28 @@ _MONTHS = (
 )
 _WEEKDAYS = ("Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday")
 _ZONE_MINUTES = {
-    "UTC": 0, "GMT": 0, "Coordinated Universal Time": 0, "WET": 0, "WEST": 60, "CET": 60, "CEST": 120,
-    "EET": 120, "EEST": 180, "MSK": 180, "JST": 540, "KST": 540, "AEST": 600, "AEDT": 660,
-    "EST": -300, "EDT": -240, "CST": -360, "CDT": -300, "MST": -420, "MDT": -360, "PST": -480, "PDT": -420,
+    "UTC": 0,
+    "GMT": 0,
+    "Coordinated Universal Time": 0,
+    "WET": 0,
+    "WEST": 60,
+    "CET": 60,
+    "CEST": 120,
+    "EET": 120,
+    "EEST": 180,
+    "MSK": 180,
+    "JST": 540,
+    "KST": 540,
+    "AEST": 600,
+    "AEDT": 660,
+    "EST": -300,
+    "EDT": -240,
+    "CST": -360,
+    "CDT": -300,
+    "MST": -420,
+    "MDT": -360,
+    "PST": -480,
+    "PDT": -420,
 }
 _LETTERS = "GyYMLwWDdFEuaHkKhmsSzZX"
 _TOKEN = re.compile(r"(?P<field>([a-zA-Z])\2*)|'(?P<quoted>(?:[^']|'')*)'|(?P<text>[^a-zA-Z']+)|'")
@@ -146,9 +165,16 @@ def _day_text(field: _Field, day: int) -> str:
         return fixed.get(letter, name[:3] if width < 4 else name)
     week_year = year + (day >= _first_week(year + 1))
     number = {
-        "y": year if year > 0 else 1 - year, "Y": week_year, "M": month, "L": month, "d": of_month,
-        "w": (day - _first_week(week_year)) // 7 + 1, "W": (day - _first_week(year, month)) // 7 + 1,
-        "D": day - _day_number(year, 1, 1) + 1, "F": (of_month + 6) // 7, "u": _weekday(day) or 7,
+        "y": year if year > 0 else 1 - year,
+        "Y": week_year,
+        "M": month,
+        "L": month,
+        "d": of_month,
+        "w": (day - _first_week(week_year)) // 7 + 1,
+        "W": (day - _first_week(year, month)) // 7 + 1,
+        "D": day - _day_number(year, 1, 1) + 1,
+        "F": (of_month + 6) // 7,
+        "u": _weekday(day) or 7,
     }[letter]
     return f"{number % 100 if letter in 'yY' and width == 2 else number:0{width}}"
 

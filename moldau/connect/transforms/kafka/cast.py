@@ -26,8 +26,14 @@ from moldau.connect.transforms.java.values import (
 from moldau.connect.transforms.schemas import INTEGER_BITS, SchemaCache
 
 _TARGETS: dict[str, SchemaType] = {
-    "int8": "int8", "int16": "int16", "int32": "int32", "int64": "int64",
-    "float32": "float", "float64": "double", "boolean": "boolean", "string": "string",
+    "int8": "int8",
+    "int16": "int16",
+    "int32": "int32",
+    "int64": "int64",
+    "float32": "float",
+    "float64": "double",
+    "boolean": "boolean",
+    "string": "string",
 }
 _INTEGER = re.compile(r"[+-]?\d{1,100}")
 _FLOAT = re.compile(r"([+-]?(?:NaN|Infinity))|([+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]+)?)[fFdD]?")

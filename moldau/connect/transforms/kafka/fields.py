@@ -25,8 +25,17 @@ _INSERTED: dict[str, SchemaType] = {
     "static": "string",
 }
 _EMPTY: dict[type, Any] = {
-    bool: False, int: 0, float: 0.0, str: "", Decimal: Decimal(0), list: [], tuple: [], dict: {},
-    datetime: EPOCH, date: EPOCH.date(), time: time(),
+    bool: False,
+    int: 0,
+    float: 0.0,
+    str: "",
+    Decimal: Decimal(0),
+    list: [],
+    tuple: [],
+    dict: {},
+    datetime: EPOCH,
+    date: EPOCH.date(),
+    time: time(),
 }
 
 

@@ -161,11 +161,12 @@ class SetSchemaMetadata(ReadsStructs):
         if schema is None:
             if data is None:
                 return record
-            # Kafka Connect's sources and its StringConverter give a schema where ours leave it to be inferred.
-            if record.offset is not None and not isinstance(data, str | bytes):
+            if record.offset is not None:
                 raise TransformFailed("the record has no schema; use a converter that reads one")
-            schema = self._inferred.shared(infer_schema(data))
-        elif data is not None and schema.type == "struct":
+            schema = self._inferred.shared(infer_schema(data))  # Kafka Connect's sources would give one
+        if schema.type != "struct":
+            raise TransformFailed(f"it needs a struct, but the schema has the type {schema.type}")
+        if data is not None:
             data = self.read_struct(data, schema)
         if self.on_key:
             record.key, record.key_schema = data, self._schemas.get(schema)

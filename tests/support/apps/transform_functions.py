@@ -1,0 +1,94 @@
+"""Transforms as a user would write them, and a sink that stores its offsets."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import ClassVar
+
+from moldau.connect import BadRecords, Offsets, Setting, SinkConnector, SinkRecord, TopicPartition
+from moldau.connect.transforms import Record, Transform
+
+
+def by_remainder(record: Record) -> Record | list[Record] | None:
+    """Of four numbers, one is dropped, one stays, one is doubled, and one fails."""
+    match int(record.value) % 4:
+        case 0:
+            return None
+        case 1:
+            return record
+        case 2:
+            return [record, record.replace(value=f"{record.value}b")]
+        case _:
+            raise LookupError("no threes")
+
+
+def words(record: Record) -> Iterator[Record]:
+    for word in record.value.split():
+        record.value = word
+        yield record
+
+
+def no_bad_word(record: Record) -> Record:
+    if record.value == "bad":
+        raise ValueError("a bad word")
+    return record
+
+
+def unwritable_bad_word(record: Record) -> Record:
+    return record.replace(value=object()) if record.value == "bad" else record
+
+
+def in_place(record: Record) -> Record:
+    record.value["tags"].append("seen")
+    record.value["n"] += 1000
+    record.value["new"] = 1.5
+    del record.value["secret"]
+    record.headers.append(("by", "me"))  # type: ignore[attr-defined]
+    return record
+
+
+def as_told(record: Record) -> object:
+    """The key says what to return."""
+    return record.replace(**record.key) if isinstance(record.key, dict) else record.key
+
+
+def is_long(record: Record) -> bool:
+    return len(record.value) > 1
+
+
+async def never_awaited(record: Record) -> Record:
+    return record
+
+
+class Numbered(Transform):
+    """Has a setting, state and a counter."""
+
+    first = Setting("first", int, 0, least=0, doc="The first number.")
+
+    def prepare(self) -> None:
+        self._next = self.first
+
+    def apply(self, record: Record) -> Record:
+        record.value = f"{self._next}:{record.value}"
+        self._next += 1
+        self.counts["numbered"] += 1
+        return record
+
+
+class Remembering(SinkConnector):
+    """Keeps records and offsets in its class, and rejects the value "bad"."""
+
+    path = Setting("file", str, doc="Not written.")
+    stores_offsets = True
+    records: ClassVar[list[SinkRecord]] = []
+
+    def start(self) -> None:
+        self.gauges["started"] = 1
+
+    def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
+        return {each.origin: each.offset + 1 for each in self.records if each.origin in partitions}
+
+    def put(self, records: Sequence[SinkRecord]) -> None:
+        if bad := {index: "a bad word" for index, each in enumerate(records) if each.value == "bad"}:
+            raise BadRecords(bad)
+        self.records.extend(records)
