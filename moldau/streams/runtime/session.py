@@ -43,6 +43,8 @@ _READ_S = 0.02
 ONCE_IDLE_S = 1.0  # records in internal topics arrive within this time
 _PIECE_RECORDS = 1 << 16  # fed at once; between pieces a commit may be due
 _TIGHT_RECORDS = 1 << 14  # per piece and per transaction while memory is tight
+_SMALL_BUDGET_BYTES = 256 << 20
+_SMALL_FETCH_BYTES = 1 << 20  # an operator's backlog is in memory several times, decompressed, until it is committed
 _PIECE_S = 0.3  # target time per piece if user functions run: several times a commit's duration
 _FIRST_PIECE, _LARGEST_PIECE = 1, 4096  # records; a function may become slow at any time
 _SLOW_PIECE_S = 1.0  # a piece that took longer may have made its transaction time out
@@ -84,7 +86,11 @@ class WorkerSession:
         self._registry = registry
         self.group = GroupMembership(app, connection, stopping, options, snapshots, identity, self, assignor=assignor)
         self.writer = TransactionalWriter(app, connection, identity.transactional_id, refusals, timeout, tracer)
-        self._reader = BulkReader(connection)
+        self._reader = (
+            BulkReader(connection, max_bytes=4 * _SMALL_FETCH_BYTES, partition_max_bytes=_SMALL_FETCH_BYTES)
+            if options.memory_bytes < _SMALL_BUDGET_BYTES
+            else BulkReader(connection)
+        )
         self._parts: deque[FetchedPartition] = deque()  # read and not yet fed
         self._rest: RecordColumns | None = None  # of the first part, if it is fed in pieces
         self._piece: dict[Partition, int] = {}  # how many records are fed at once
