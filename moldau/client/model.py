@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import re
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
 
@@ -10,6 +11,9 @@ from moldau.security.acl import AclOperation
 
 PartitionKey = tuple[str, int]  # topic, partition
 Address = tuple[str, int]
+
+ANCHOR_MARK = "+anchor="  # in the client id of our stream programs, before the topic and "@"
+_ANCHOR = re.compile(rf"{re.escape(ANCHOR_MARK)}([^@+]+)@[^@]*$")
 
 # The special timestamps of ListOffsets.
 LATEST, EARLIEST = -1, -2
@@ -113,6 +117,21 @@ class MemberDescription:
     classic: bool = True
     pattern: str | None = None
 
+    @property
+    def anchor(self) -> str:
+        """Of a stream program with several inputs: the one topic that its group assigns. Else empty."""
+        found = _ANCHOR.search(self.client_id) if ANCHOR_MARK in self.client_id else None
+        return found[1] if found else ""
+
+    @property
+    def label(self) -> str:
+        """The client id, without the marks of a stream program."""
+        return self.client_id.replace(f"{ANCHOR_MARK}{self.anchor}@", "@").removesuffix("@")
+
+    def reads(self, topic: str, partition: int) -> bool:
+        """Whether it owns a partition of one of its group's topics. With an anchor's, it owns that of each topic."""
+        return (self.anchor or topic, partition) in self.assignment
+
 
 @dataclass(frozen=True, slots=True)
 class GroupDescription:
@@ -134,5 +153,11 @@ class GroupDescription:
 
     @property
     def owners(self) -> dict[PartitionKey, MemberDescription]:
-        """The member that each partition is assigned to."""
-        return {key: member for member in self.members for key in member.assignment}
+        """The member that each partition is assigned to, itself or through an anchor."""
+        return self.owners_of(self.committed)
+
+    def owners_of(self, known: Iterable[PartitionKey]) -> dict[PartitionKey, MemberDescription]:
+        """`owners`, for a caller that also knows the inputs that have no offsets yet."""
+        assigned = {key: member for member in self.members for key in member.assignment}
+        anchored = {partition: member for member in self.members if member.anchor for _, partition in member.assignment}
+        return {key: anchored[key[1]] for key in known if key[1] in anchored} | assigned if anchored else assigned

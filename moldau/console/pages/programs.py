@@ -160,7 +160,8 @@ def _drops(reports: Sequence[ProgramReport]) -> list[DropReason]:
 def _partitions(
     view: PipelineView, topics: Sequence[str], group: GroupDescription | None, plan: ProgramReport | None
 ) -> Iterator[dict[str, Any]]:
-    committed, owners = (group.committed, group.owners) if group else ({}, {})
+    inputs = (key for topic in view.sample.cluster.topics if topic.name in topics for key in topic.keys)
+    committed, owners = (group.committed, group.owners_of(inputs)) if group else ({}, {})
     extents, lookups = view.sample.extents, plan.lookups if plan else ()
     for topic in view.sample.cluster.topics:
         for key in topic.keys if topic.name in topics else ():
@@ -170,7 +171,7 @@ def _partitions(
                 "committed": committed.get(key),
                 "end": extents.ends.get(key),
                 "lag": None if topic.name in lookups else extents.lag(key, committed.get(key, 0)),
-                "member": owners[key].client_id.removesuffix("@") if key in owners else None,
+                "member": owners[key].label if key in owners else None,
             }
 
 

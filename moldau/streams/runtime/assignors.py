@@ -12,16 +12,13 @@ with different anchors would run the same tasks, so each member names its anchor
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Mapping
 
-from moldau.client.model import MemberDescription
+from moldau.client.model import ANCHOR_MARK, MemberDescription
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError
 
 STRATEGY = "partition.assignment.strategy"
 EAGER, COOPERATIVE = "range", "cooperative-sticky"
-
-_ANCHOR = re.compile(r"\+anchor=([^@+]+)@[^@]*$")
 
 Partition = tuple[str, int]
 
@@ -48,7 +45,7 @@ class TaskAssignor:
         return [self.anchor] if self.anchor else list(self._inputs)
 
     def client_id(self, given: str) -> str:
-        return f"{given}+anchor={self.anchor}" if self.anchor else given
+        return f"{given}{ANCHOR_MARK}{self.anchor}" if self.anchor else given
 
     def tasks(self, assigned: Iterable[Partition]) -> list[Partition]:
         """The tasks that come with partitions of the subscription."""
@@ -64,19 +61,10 @@ class TaskAssignor:
     def check(self, members: Iterable[MemberDescription]) -> None:
         """Raises KafkaError if a member divides the tasks in another way. Of two such members, the later one checks."""
         for member in members:
-            if (other := anchor_of(member)) != self.anchor:
+            if (other := member.anchor) != self.anchor:
                 theirs, ours = (f"the partitions of {each or 'each topic'}" for each in (other, self.anchor))
                 raise KafkaError(
                     ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
                     f"the process at {member.host} divides the tasks by {theirs}, and this one by {ours}: "
                     "it starts when the processes of the program's other version have stopped",
                 )
-
-
-def anchor_of(member: MemberDescription) -> str:
-    found = _ANCHOR.search(member.client_id)
-    return found[1] if found else ""
-
-
-def runs_task(member: MemberDescription, topic: str, partition: int) -> bool:
-    return (anchor_of(member) or topic, partition) in member.assignment

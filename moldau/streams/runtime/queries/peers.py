@@ -23,7 +23,6 @@ from moldau.client.errors import InvalidAddress
 from moldau.client.model import MemberDescription
 from moldau.client.net.http_client import HttpClient, HttpFailure, trusting
 from moldau.core.base.errors import ConfigError, MoldauError
-from moldau.streams.runtime.assignors import runs_task
 from moldau.streams.runtime.queries.query_key import QueryKey
 from moldau.worker.rest import RestError, RestRequest
 
@@ -95,7 +94,7 @@ class QueryPeers:
     def shares(self, topic: str, partitions: Iterable[int], path: str) -> list[QueryResponse]:
         """The responses of the owners of these partitions. Fails with 503 if one does not respond."""
         wanted = list(partitions)
-        owners = [member for member in self._others() if any(runs_task(member, topic, each) for each in wanted)]
+        owners = [member for member in self._others() if any(member.reads(topic, each) for each in wanted)]
         return [self._ask(member, path) for member in owners]
 
     def require_peer(self, request: RestRequest) -> None:
