@@ -34,6 +34,17 @@ class TableName(NamedTuple):
         return self.table if self.schema is None else f"{self.schema}.{self.table}"
 
 
+class QueryText(TableName):
+    """A SELECT in the place of a table's name."""
+
+    def __str__(self) -> str:
+        return "(query)"  # the text may be secret
+
+    @property
+    def subquery(self) -> str:
+        return f"({self.table}\n) moldau_query"  # it may end with a comment
+
+
 class TableChanged(Exception):
     """A table was altered since it was described. The transaction is rolled back."""
 
@@ -123,6 +134,12 @@ class Database(ABC):
         self.finish()
         return self._connection
 
+    @property
+    def driver_error(self) -> type[Exception]:
+        """The base class of the driver's errors."""
+        error: type[Exception] = self._engine.dialect.loaded_dbapi.Error
+        return error
+
     def finish(self) -> None:  # noqa: B027 - most databases insert synchronously
         """Wait for a pending `insert`. Any other statement and the end of a transaction also wait."""
 
@@ -178,12 +195,6 @@ class Database(ABC):
     def shape(self, name: TableName) -> object:
         """A fingerprint that changes when the table's columns or their types change."""
 
-    def tables(self) -> list[TableName]:
-        """The tables of the default schema, except the offsets table."""
-        return [
-            TableName(None, name) for name in sa.inspect(self.connection).get_table_names() if name != OFFSETS_TABLE
-        ]
-
     @property
     def default_schema(self) -> str | None:
         return self._engine.dialect.default_schema_name
@@ -238,6 +249,10 @@ class Database(ABC):
 
     def clause(self, name: TableName) -> sa.TableClause:
         """A table in a query."""
+        if isinstance(name, QueryText):
+            return sa.table(
+                sa.quoted_name(name.subquery.replace("%", "%%" if self.has_percent_parameters else "%"), False)
+            )
         schema = None if name.schema is None else self.identifier(name.schema)
         return sa.table(self.identifier(name.table), schema=schema)
 

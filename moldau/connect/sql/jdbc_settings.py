@@ -6,6 +6,7 @@ import logging
 import threading
 from collections.abc import Mapping
 from datetime import UTC, timedelta, timezone, tzinfo
+from functools import cached_property
 from re import fullmatch
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
@@ -51,8 +52,12 @@ class JdbcSettings(Connector):
         self._properties = {each.removeprefix(_PROPERTY): settings[each] for each in extra}
         self.interrupted = threading.Event()  # `interrupt` sets it, to end a wait between attempts
         super().__init__(name, {each: value for each, value in settings.items() if each not in extra})
+        _ = self.zone  # raises BadSettings
+
+    @cached_property
+    def zone(self) -> tzinfo:
         try:
-            self.zone = parse_zone(self.timezone_name)
+            return parse_zone(self.timezone_name)
         except ValueError as error:
             raise BadSettings({"db.timezone": str(error)}) from None
 
@@ -91,13 +96,6 @@ def parse_zone(name: str) -> tzinfo:
 
 
 _RESTARTS = "No effect: a failed task is restarted without limit, after the worker's moldau.restart.delay.ms."
-
-
-class JdbcSourceSettings(JdbcSettings):
-    _validates = Setting("validate.non.null", str, "false", allowed=["false"], doc="Nullable columns are accepted.")
-    _table_types = Setting(
-        "table.types", list[str], ["TABLE"], allowed=["TABLE"], doc="To read a view, name it in table.whitelist."
-    )
 
 
 class JdbcSinkSettings(JdbcSettings):

@@ -136,3 +136,28 @@ def _shortest(value: float) -> float:
     exact = _FLOAT.pack(value)
     shorter = (float(f"{value:.{digits}g}") for digits in (6, 7, 8, 9))
     return next((each for each in shorter if _FLOAT.pack(each) == exact), value)
+
+
+def result_columns(connection: Any, subquery: str) -> list[tuple[str, TypeEngine[Any]]]:
+    """The names and types of a query's columns."""
+    with connection.cursor() as cursor:
+        cursor.execute(f"SELECT * FROM {subquery} LIMIT 0")
+        # The public description lacks the sign and the character set.
+        return [(each.name, declared_type(_declared(each))) for each in cursor._result.fields]
+
+
+def _declared(described: Any) -> str:
+    is_unsigned = bool(described.flags & _UNSIGNED_FLAG)
+    name = _PROTOCOL_TYPES.get(described.type_code, "blob" if described.charsetnr == _BINARY_CHARSET else "text")
+    if name == "decimal":  # the length includes the point and the sign
+        return f"decimal({described.length - bool(described.scale) - (not is_unsigned)},{described.scale})"
+    size = min(described.scale, 6) if "time" in name else described.length
+    return f"{name}({size}){' unsigned' if is_unsigned else ''}"
+
+
+_UNSIGNED_FLAG, _BINARY_CHARSET = 32, 63
+_PROTOCOL_TYPES = {
+    1: "tinyint", 2: "smallint", 9: "mediumint", 3: "int", 8: "bigint", 16: "bit", 6: "text", 245: "json",
+    0: "decimal", 246: "decimal", 4: "float", 5: "double",
+    7: "timestamp", 10: "date", 11: "time", 12: "datetime", 13: "year",
+}

@@ -2,111 +2,71 @@
 
 from __future__ import annotations
 
+import json
 import logging
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+import sqlalchemy as sa
+from sqlalchemy.types import TypeEngine
 
 from moldau.connect.connector import SourceConnector
-from moldau.connect.records import TOPIC_NAME, Positions, SourceBatch
-from moldau.connect.settings import BadSettings, Secret, Setting
-from moldau.connect.sql.address import parse_address
-from moldau.connect.sql.database import Database, SqlTable, TableName
-from moldau.connect.sql.drivers import connect
-from moldau.connect.sql.jdbc_settings import JdbcSourceSettings
-from moldau.connect.sql.source.numeric_mapping import BEST_FIT, NONE, PRECISION_ONLY
-from moldau.connect.sql.source.pollers import (
-    MICROSECONDS,
-    MICROSECONDS_TEXT,
-    MILLISECONDS,
-    PollerSettings,
-    TablePoller,
-    poller,
-)
+from moldau.connect.records import TOPIC_NAME, Position, Positions, SourceBatch
+from moldau.connect.sql.database import Database, QueryText, SqlTable, TableName
+from moldau.connect.sql.source.pollers import TablePoller, poller
+from moldau.connect.sql.source.relations import QUERY_PARTITION, describe
+from moldau.connect.sql.source.settings import SqlSourceSettings
+from moldau.connect.sql.source.time_fields import MICROSECONDS, MICROSECONDS_TEXT
 
 logger = logging.getLogger("moldau.connect")
 
 _WAITING_MS = 50  # between checks of open transactions
 _LEAST_MS = 10
+_DIVIDE_MS, _LEAST_DIVIDE_MS = 60_000, 1000
 
 
-class SqlSource(JdbcSourceSettings, SourceConnector):
-    """Reads tables of PostgreSQL or SQLite."""
+class SqlSource(SqlSourceSettings, SourceConnector):
+    """Reads tables, or a query, of a SQL database."""
 
-    url = Setting("connection.url", str, doc="The database: jdbc:postgresql://HOST/DATABASE or jdbc:sqlite:PATH.")
-    user = Setting("connection.user", str, None, doc="The user who logs in.")
-    password = Setting("connection.password", Secret, None, doc="The user's password.")
-    mode = Setting(
-        "mode",
-        str,
-        allowed=("bulk", "incrementing", "timestamp", "timestamp+incrementing"),
-        doc="Whether to read all rows each time, or new rows by an incrementing column, a timestamp, or both.",
-    )
-    counting = Setting(
-        "incrementing.column.name", str, None, doc="The incrementing column; by default, the primary key."
-    )
-    timestamps = Setting(
-        "timestamp.column.name",
-        list[str],
-        [],
-        doc="The modification time column; of several, the first that is not NULL.",
-    )
-    tables = Setting("table.whitelist", list[str], [], doc="The tables, as TABLE or SCHEMA.TABLE; by default, all.")
-    prefix = Setting("topic.prefix", str, doc="Prepended to a table's name to form its topic's name.")
-    interval_ms = Setting(
-        "poll.interval.ms", int, 5000, least=0, doc="How long to wait after everything was read, in milliseconds."
-    )
-    rows = Setting("batch.max.rows", int, 1000, least=1, doc="The maximum number of rows in a batch.")
-    delay_ms = Setting(
-        "timestamp.delay.interval.ms", int, 0, least=0, doc="How old a row must be to be read by its time, in ms."
-    )
-    gap_ms = Setting("incrementing.gap.ms", int, 0, least=0, doc="The minimum wait for a skipped number, in ms.")
-    gaps = Setting("incrementing.gaps.max", int, 2000, least=1, doc="The maximum number of gaps to wait for.")
-    key = Setting("key.columns", list[str], [], doc="The columns for the record's key; by default, it has none.")
-    granularity = Setting(
-        "timestamp.granularity",
-        str,
-        MILLISECONDS,
-        allowed=(MILLISECONDS, MICROSECONDS, MICROSECONDS_TEXT),
-        doc="Whether times and timestamps have milliseconds or microseconds, or are ISO 8601 text.",
-    )
-    numeric_mapping = Setting(
-        "numeric.mapping",
-        str,
-        NONE,
-        allowed=(NONE, PRECISION_ONLY, BEST_FIT),
-        doc="Whether decimal columns become integers, or also doubles, where that is exact.",
-    )
+    prefers_bulk = True
     _database: Database | None = None
 
     def check(self) -> None:
-        problems: dict[str, str] = {}
-        try:
-            parse_address(self.url, self.user, self.password)
-        except ValueError as error:
-            problems["connection.url"] = str(error)
-        if "timestamp" in self.mode and not self.timestamps:
-            problems["timestamp.column.name"] = f"mode={self.mode} needs it"
-        if "timestamp" not in self.mode and self.timestamps:
-            problems["timestamp.column.name"] = f"mode={self.mode} does not use it"
-        if "incrementing" not in self.mode and self.counting:
-            problems["incrementing.column.name"] = f"mode={self.mode} does not use it"
-        if self.prefix and not TOPIC_NAME.fullmatch(self.prefix):
-            problems["topic.prefix"] = "topic names may contain only letters, digits, '.', '_' and '-'"
-        if problems:
-            raise BadSettings(problems)
+        super().check()
+        if not self.query and not self.tables:
+            interval_ms = _DIVIDE_MS if self.tables_interval_ms is None else self.tables_interval_ms
+            self.divide_interval_s = max(interval_ms, _LEAST_DIVIDE_MS) / 1000
+
+    def divide(self, tasks_max: int) -> Sequence[Mapping[str, str]]:
+        if tasks_max == 1 or self.query:
+            return [{}]  # a single task finds its tables by itself
+        self._database = self._database or self.open_database(writes=False)
+        with self._database.transaction():
+            names = self.selection().tables(self._database)
+        tasks = max(1, min(tasks_max, len(names)))
+        return [{"tables": json.dumps(names[first::tasks])} for first in range(tasks)]
 
     def start(self, positions: Positions) -> None:
-        self._warn_of_unused_settings()
-        self._database = connect(parse_address(self.url, self.user, self.password), writes=False, once=self.once)
+        for name in self.unused_settings():
+            logger.warning("%s: %s has no effect with mode=%s", self.name, name, self.mode)
         self._positions = positions
-        self._pollers: dict[TableName, TablePoller] = {}
-        self._names: dict[str, TableName] = {}  # the tables of table.whitelist
-        self._unusable: dict[TableName, tuple[object, ValueError]] = {}  # with their shape: they may be altered
+        self._reached: dict[TableName, Position] = {}  # the positions of the batches that were returned
         self._warned: set[tuple[TableName, str]] = set()
-        self._batches = self._rounds()
+        self._unusable: dict[TableName, tuple[object, ValueError]] = {}  # with their shape: they may be altered
+        self._failures = 0
         self._due_s = time.monotonic()
+        self._open()
+
+    def _open(self) -> None:
+        self._database = self.open_database(writes=False)
+        self._pollers: dict[TableName, TablePoller] = {}
+        self._names: list[TableName] = []
+        self._listing_due_s = 0.0
+        self._batches = self._rounds()
 
     def interrupt(self) -> None:
+        self.interrupted.set()
         if self._database is not None:
             self._database.interrupt()
 
@@ -122,7 +82,7 @@ class SqlSource(JdbcSourceSettings, SourceConnector):
                 time.sleep(max(0.0, min(self._due_s, until_s) - now_s))
                 if until_s < self._due_s:
                     return None
-            batch = next(self._batches)
+            batch = self._next_batch()
             if batch is not None:
                 return batch
             is_waiting = any(each.is_waiting for each in self._pollers.values())
@@ -132,6 +92,27 @@ class SqlSource(JdbcSourceSettings, SourceConnector):
                 if self.once and is_waiting:
                     logger.warning("%s: some rows wait for open transactions; the next run reads them", self.name)
                 return None
+
+    def _next_batch(self) -> SourceBatch | None:
+        """After a database error, it connects again and goes on after the last batch, as often as allowed."""
+        while True:
+            assert self._database is not None
+            driver_error = self._database.driver_error
+            try:
+                batch = next(self._batches)
+            except (sa.exc.DBAPIError, driver_error) as error:
+                self._failures += 1
+                if self._failures > self.retries:
+                    raise
+                logger.warning("%s: a query failed, retrying: %s", self.name, getattr(error, "orig", error))
+                if self.interrupted.wait(self.interval_ms / 1000):
+                    raise
+                database, self._database = self._database, None
+                database.close()
+                self._open()
+            else:
+                self._failures = 0
+                return batch
 
     def _rounds(self) -> Iterator[SourceBatch | None]:
         """A batch from each table in turn, and None after an empty round."""
@@ -144,6 +125,8 @@ class SqlSource(JdbcSourceSettings, SourceConnector):
                 while (batch := each.read()) is not None:
                     found = True
                     self._report_truncated(name, each)
+                    if batch.position is not None:
+                        self._reached[name] = batch.position
                     yield batch
                     if not each.stays:
                         break
@@ -169,10 +152,7 @@ class SqlSource(JdbcSourceSettings, SourceConnector):
         """The readable tables. Raises ValueError if none is."""
         assert self._database is not None
         with self._database.transaction():
-            for text in self.tables:
-                if text not in self._names:
-                    self._names[text] = self._named(text)
-            names = list(self._names.values()) if self.tables else self._database.tables()
+            names = self._listed(self._database)
             for name in names:
                 if name not in self._pollers:
                     self._add(name)
@@ -180,23 +160,35 @@ class SqlSource(JdbcSourceSettings, SourceConnector):
             raise self._unusable[names[0]][1]
         return {name: self._pollers[name] for name in names if name in self._pollers}
 
-    def _named(self, text: str) -> TableName:
-        """A name with a dot is SCHEMA.TABLE, unless a table has exactly that name."""
-        assert self._database is not None
-        plain = TableName(None, text)
-        schema, dot, table = text.partition(".")
-        if not dot or not self._database.has_schemas or self._database.find(plain) is not None:
-            return plain
-        return TableName(schema, table)
+    def _listed(self, database: Database) -> list[TableName]:
+        """This task's tables. Unless they are named, it looks for new ones from time to time."""
+        if time.monotonic() >= self._listing_due_s:
+            is_first = not self._listing_due_s
+            if query := self.query:
+                self._names = [query]
+            elif "tables" in self.share:
+                self._names = [TableName(*each) for each in json.loads(self.share["tables"])]
+            else:
+                self._names = self.selection().tables(database)
+            interval_ms = self.interval_ms if self.tables_interval_ms is None else self.tables_interval_ms
+            self._listing_due_s = float("inf") if self.tables else time.monotonic() + interval_ms / 1000
+            if is_first and not self._names:
+                logger.warning("%s: no table matches its settings yet", self.name)
+        return self._names
 
     def _add(self, name: TableName) -> None:
         """A table that does not fit the settings is skipped until it is altered, so that the others are read."""
         assert self._database is not None
+        if isinstance(name, QueryText):
+            expected: dict[str, TypeEngine[Any]] = {column.lower(): sa.DateTime() for column in self.timestamps}
+            expected[(self.counting or "").lower()] = sa.BigInteger()
+            self._pollers[name] = self._poller(describe(self._database, name, expected))
+            return
         if name in self._unusable and self._unusable[name][0] == self._database.shape(name):
             return
         table = self._database.find(name)
         if table is None:
-            raise ValueError(f"the table {name} in table.whitelist does not exist")
+            raise ValueError(f"the table {name} no longer exists")
         try:
             self._pollers[name] = self._poller(table)
         except ValueError as error:
@@ -207,17 +199,13 @@ class SqlSource(JdbcSourceSettings, SourceConnector):
 
     def _poller(self, table: SqlTable) -> TablePoller:
         assert self._database is not None
-        topic = self.prefix + table.name.table
+        is_query = isinstance(table.name, QueryText)
+        topic = self.prefix if is_query else self.prefix + table.name.table
         if not TOPIC_NAME.fullmatch(topic):
             raise ValueError(f"{topic!r} is not a valid topic name: read the table through a view with another name")
-        asked = PollerSettings(
-            self.mode, self.counting, self.timestamps, self.key, self.rows, self.delay_ms, self.gap_ms, self.gaps
-        )._replace(
-            once=self.once,
-            granularity=self.granularity,
-            fixed_schemas=self.fixed_schemas,
-            numeric_mapping=self.numeric_mapping,
-        )
-        partitions = [self._database.partition(table.name), *self._database.former_partitions(table.name)]
-        stored = next(filter(None, map(self._positions.get, partitions)), None)
+        asked = self.poller_settings(self._database, table.name)._replace(fixed_schemas=self.fixed_schemas)
+        partitions = [QUERY_PARTITION]
+        if not is_query:
+            partitions = [self._database.partition(table.name), *self._database.former_partitions(table.name)]
+        stored = self._reached.get(table.name) or next(filter(None, map(self._positions.get, partitions)), None)
         return poller(self._database, table, topic, asked, stored)

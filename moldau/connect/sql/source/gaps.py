@@ -8,6 +8,7 @@ Gaps are part of the stored position, as text: "3,7:9" means 3, 7, 8 and 9.
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_right
 from collections.abc import Collection, Iterable, Set
 from typing import Generic, TypeVar
@@ -50,7 +51,7 @@ class SequenceGaps:
     def fill(self, numbers: Collection[int]) -> None:
         """Remove numbers that arrived late."""
         for number in numbers:
-            index = bisect_right(self.ranges, (number, 2**63)) - 1
+            index = bisect_right(self.ranges, (number, math.inf)) - 1
             first, last = self.ranges[index]
             parts = [(first, number - 1), (number + 1, last)]
             self.ranges[index : index + 1] = [(low, high) for low, high in parts if low <= high]

@@ -1,4 +1,4 @@
-"""`numeric.mapping`: decimal columns as integers or doubles, where their declared precision makes that exact."""
+"""`numeric.mapping`: decimal columns as integers or doubles. Only best_fit_eager_double may round."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 from moldau.connect.converters.logical_types import PRECISION
 from moldau.connect.records import Schema
 
-NONE, PRECISION_ONLY, BEST_FIT = "none", "precision_only", "best_fit"
+NONE, PRECISION_ONLY, BEST_FIT, EAGER_DOUBLE = "none", "precision_only", "best_fit", "best_fit_eager_double"
 
 # By the most digits that each type always holds.
 _INTEGERS = {2: Schema("int8", True), 4: Schema("int16", True), 9: Schema("int32", True), 18: Schema("int64", True)}
@@ -28,6 +28,8 @@ def mapped(
 
 
 def _narrowed(mapping: str, schema: Schema) -> Schema:
+    if schema.type == "decimal" and mapping == EAGER_DOUBLE and schema.scale != 0:
+        return _DOUBLE  # the user has asked for rounding
     if schema.type != "decimal" or schema.scale is None or PRECISION not in schema.parameters:
         return schema
     digits = int(schema.parameters[PRECISION])

@@ -5,32 +5,30 @@ Each batch carries the poller's position, from which a new poller can resume.
 
 from __future__ import annotations
 
+import re
 import time
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from datetime import UTC, datetime, timedelta
-from datetime import time as time_of_day
+from datetime import UTC, datetime, timedelta, tzinfo
 from itertools import repeat
 from typing import Any, NamedTuple
 
 import sqlalchemy as sa
 
 from moldau.connect.records import Position, Schema, SourceBatch, SourceRecord
-from moldau.connect.sql.database import Column, Database, Selected, SqlTable
+from moldau.connect.sql.database import Column, Database, QueryText, Selected, SqlTable
 from moldau.connect.sql.source.gaps import SequenceGaps, WriterBarrier
 from moldau.connect.sql.source.numeric_mapping import NONE, mapped
 from moldau.connect.sql.source.read_ahead import ReadAheadBuffer
+from moldau.connect.sql.source.relations import relation
+from moldau.connect.sql.source.time_fields import EPOCH, MILLISECONDS, granular, local_limit, read_in
 from moldau.connect.sql.values import ColumnKind
 
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_TEXT = Schema("string", optional=True)
-_MICROS = {each.type: each for each in (Schema("time", True, micros=True), Schema("timestamp", True, micros=True))}
 _NANOS = "timestamp_nanos"
 _SKIPPED = "skipped"
 _SCHEMAS_MAX = 1000
-
-MILLISECONDS, MICROSECONDS, MICROSECONDS_TEXT = "connect_logical", "micros_logical", "micros_iso_datetime_string"
+_PARAMETER = re.compile(r"(?<![:\w\\]):(?=\w+(?![:\w]))")  # what SQLAlchemy would take for one in a text
 
 
 class PollerSettings(NamedTuple):
@@ -48,6 +46,10 @@ class PollerSettings(NamedTuple):
     granularity: str = MILLISECONDS  # of times and timestamps
     fixed_schemas: bool = False  # whether a column has one schema, even if a value does not fit it
     numeric_mapping: str = NONE
+    zone: tzinfo = UTC  # of timestamps without one
+    initial_ms: int | None = None  # the time to begin after; -1 is the present
+    suffix: str = ""
+    validates: bool = False  # whether to reject columns that can be NULL
 
 
 class TablePoller(ABC):
@@ -58,6 +60,7 @@ class TablePoller(ABC):
 
     def __init__(self, database: Database, table: SqlTable, topic: str, asked: PollerSettings) -> None:
         self._db = database
+        self._from = relation(database, table)
         self._topic = topic
         self._asked = asked
         self._schemas: dict[tuple[str, ...], Schema] = {}
@@ -71,23 +74,28 @@ class TablePoller(ABC):
         self._select = sa.select(*(self._db.readable(table, name) for name in self._names)).select_from(
             self._db.clause(table.name)
         )
+        if self._asked.suffix:
+            self._select = self._select.suffix_with(sa.text(_PARAMETER.sub(r"\\:", self._asked.suffix)))
 
     def _has_new_columns(self) -> bool:
         """If the table was altered, describe it again and rebuild `_select`. Call it in a transaction."""
-        if self._db.shape(self._table.name) == self._table.shape:
-            return False
-        table = self._db.find(self._table.name)
-        if table is None:
-            raise ValueError(f"the table {self._table.name} no longer exists")
-        self._read_columns_of(table)
-        return True
+        if is_altered := self._from.refresh():
+            self._read_columns_of(self._from.table)
+        return is_altered
+
+    def _require_not_null(self, names: Sequence[str]) -> None:
+        if self._asked.validates and self._db.nullable(self._table.name) >= set(names):
+            raise ValueError(
+                f"the column {names[0]} of {self._table.name} can be NULL, and such rows would not be read: "
+                "make it NOT NULL, or set validate.non.null=false"
+            )
 
     @abstractmethod
     def read(self) -> SourceBatch | None:
         """The next rows, or None if there are none yet."""
 
     def _column_name(self, name: str) -> str:
-        found = self._table.column(name)
+        found = self._table.column(name) or self._table.column(name.rpartition(".")[2].strip('"`'))  # as in a query
         if found is None:
             raise ValueError(f"the table {self._table.name} has no column {name}")
         return found
@@ -111,22 +119,19 @@ class TablePoller(ABC):
         ]
         if self._key:
             records = [self._with_key(record) for record in records]
-        return SourceBatch(records, self._db.partition(self._table.name), position)
+        return SourceBatch(records, self._from.partition, position)
 
     def _field(self, name: str, values: Sequence[Any]) -> tuple[Schema | list[Schema], Sequence[Any]]:
         field = self._db.fixed_field if self._asked.fixed_schemas else self._db.field
         schema, values = field(self._table.columns[name], values)
         if self._asked.numeric_mapping != NONE and self._table.kinds[name] is ColumnKind.DECIMAL:
             return mapped(self._asked.numeric_mapping, schema, values)
+        if self._table.kinds[name] is ColumnKind.LOCAL_TIMESTAMP and self._asked.zone is not UTC:
+            values = read_in(self._asked.zone, values)
         if self._table.kinds[name] in (ColumnKind.TIME, ColumnKind.TIMESTAMP, ColumnKind.LOCAL_TIMESTAMP):
-            is_time = isinstance(schema, list) or schema.type in ("time", "timestamp")
-            if is_time and self._asked.granularity == MICROSECONDS_TEXT:
-                return _TEXT, [_iso_text(each) for each in values]
-            if is_time and self._asked.granularity == MICROSECONDS:
-                return _with_micros(schema), values
-            if finer := sum(getattr(each, "microsecond", 0) % 1000 != 0 for each in values):
-                self.truncated[name] += finer
-                values = list(map(_without_micros, values))
+            schema, values, truncated = granular(self._asked.granularity, self._asked.zone, schema, values)
+            if truncated:
+                self.truncated[name] += truncated
         return schema, values
 
     def _struct(self, columns: Sequence[Schema]) -> Schema:
@@ -136,7 +141,8 @@ class TablePoller(ABC):
             if len(self._schemas) >= _SCHEMAS_MAX:
                 self._schemas.clear()
             # Confluent's source names the schema after the table, and Avro records of another name are incompatible.
-            name = self._table.name.table if self._asked.fixed_schemas else None
+            is_named = self._asked.fixed_schemas and not isinstance(self._table.name, QueryText)
+            name = self._table.name.table if is_named else None
             self._schemas[key] = Schema("struct", name=name, fields=dict(zip(self._names, columns, strict=True)))
         return self._schemas[key]
 
@@ -151,22 +157,6 @@ class TablePoller(ABC):
         schema = Schema("struct", fields={name: fields[name] for name in self._key})
         key = {name: key[name] for name in self._key}
         return SourceRecord(self._topic, record.value, key, value_schema=record.value_schema, key_schema=schema)
-
-
-def _iso_text(value: Any) -> Any:
-    if not isinstance(value, datetime | time_of_day):
-        return value
-    return value.isoformat(timespec="microseconds").replace("+00:00", "Z")
-
-
-def _with_micros(schema: Schema | list[Schema]) -> Schema | list[Schema]:
-    if isinstance(schema, list):
-        return [_MICROS.get(each.type, each) for each in schema]
-    return _MICROS[schema.type]
-
-
-def _without_micros(value: Any) -> Any:
-    return value.replace(microsecond=value.microsecond // 1000 * 1000) if hasattr(value, "microsecond") else value
 
 
 class BulkPoller(TablePoller):
@@ -186,7 +176,15 @@ class BulkPoller(TablePoller):
     def _all(self) -> Iterator[SourceBatch]:
         with self._db.snapshot():
             self._has_new_columns()
-            result = self._db.connection.execution_options(stream_results=True).execute(self._select)
+            name, streamed = self._table.name, {"stream_results": True}
+            if isinstance(name, QueryText) and all(
+                isinstance(each, sa.ColumnClause) for each in self._select.selected_columns
+            ):
+                # Not as a subquery, whose ORDER BY some databases ignore.
+                verbatim = streamed | {"no_parameters": True}
+                result = self._db.connection.exec_driver_sql(name.table, execution_options=verbatim)
+            else:
+                result = self._db.connection.execute(self._select, execution_options=streamed)
             while rows := result.fetchmany(self._asked.rows):
                 yield self._batch(rows, None)
 
@@ -209,6 +207,7 @@ class IncrementingPoller(TablePoller):
     ) -> None:
         super().__init__(database, table, topic, asked)
         name = self._name = self._column_name(column)
+        self._require_not_null([name])
         if table.kinds[name] not in (ColumnKind.INTEGER, ColumnKind.DECIMAL):
             raise ValueError(
                 f"the column {name} of {table.name} cannot be the incrementing column: it is not an integer"
@@ -219,7 +218,7 @@ class IncrementingPoller(TablePoller):
         self._gaps = SequenceGaps.parse(str((stored or {}).get("gaps") or ""))
         self._settled: int | None = None
         self._settling: WriterBarrier[int] | None = None
-        self._is_unique = database.is_unique(table, name)
+        self._is_unique = self._from.is_unique(name)
         self._ahead = ReadAheadBuffer(asked.rows, together=not self._is_unique)
         count = (stored or {}).get("count")
         self._count = None if count is None else int(count)
@@ -271,7 +270,7 @@ class IncrementingPoller(TablePoller):
             self._begin_to_settle(top)
         over = self._db.has_late_rows and self._is_settled()
         limit = self._asked.rows
-        indexed = not self._gaps or self._db.is_indexed(self._table.name, self._name)
+        indexed = not self._gaps or self._from.is_indexed(self._name) is not False
         with self._db.snapshot():
             self._has_new_columns()
             select = self._select.add_columns(self._column).order_by(self._column)
@@ -290,7 +289,7 @@ class IncrementingPoller(TablePoller):
                 after = self._column.is_not(None) if self._last is None else self._column > self._last
                 rows = self._db.connection.execute(select.where(after).limit(self._ahead.limit)).all()
                 self._ahead.put(self._whole(select, rows, self._ahead.limit))
-        if len(self._ahead) >= self._ahead.limit and not self._db.is_indexed(self._table.name, self._name):
+        if len(self._ahead) >= self._ahead.limit and not self._from.is_indexed(self._name):
             self._ahead.raise_limit()
         return self._advance(late, self._ahead.take(limit - len(late)) if len(late) < limit else ())
 
@@ -328,14 +327,14 @@ class IncrementingPoller(TablePoller):
     def _begin_to_settle(self, top: int | None) -> None:
         seen = [number for number in (top, self._last) if number is not None]  # the rows up to there may be deleted
         if seen:
-            writers = self._db.writers(self._table.name, self._name)  # after the highest number was seen
+            writers = self._from.writers(self._name)  # after the highest number was seen
             self._settling = WriterBarrier(max(seen), writers, time.monotonic())
 
     def _is_settled(self) -> bool:
         """Whether the next snapshot has every row up to an earlier maximum."""
         if self._settling is None:
             return False
-        writers = self._db.writers(self._table.name, self._name)
+        writers = self._from.writers(self._name)
         return self._settling.is_over(writers, time.monotonic(), self._asked.gap_ms / 1000)
 
 
@@ -362,23 +361,41 @@ class TimestampPoller(TablePoller):
     ) -> None:
         super().__init__(database, table, topic, asked)
         names = [self._column_name(name) for name in asked.timestamps]
+        self._require_not_null(names)
+        if counting is not None:
+            self._require_not_null([self._column_name(counting)])
         self._type = table.columns[names[0]]
+        is_local = table.kinds[names[0]] is ColumnKind.LOCAL_TIMESTAMP and asked.zone is not UTC
+        self._zone = asked.zone if is_local else None
+        # The database's times are then requested as instants, and converted here.
+        self._clock_type = self._type.adapt(type(self._type), timezone=True) if is_local else self._type
         self._time = database.time_column(table, names)
         self._number = None if counting is None else database.column(self._column_name(counting))
-        self._last = None if stored is None else stored.get("timestamp")
+        self._last: Any = None if stored is None else stored.get("timestamp")
         if stored is not None and isinstance(self._last, int) and (database.has_late_rows or _NANOS in stored):
-            self._last = database.jdbc_time(table, self._time, self._type, _jdbc_time(stored))
-        self._last_number = None if stored is None else stored.get("incrementing")
+            self._last = self._as_stored(_jdbc_time(stored))
+        self._last_number = (stored or {}).get("incrementing", -1)
+        self._begins_now = stored is None and asked.initial_ms == -1
+        if stored is None and asked.initial_ms is not None:
+            at = datetime.now(UTC) if self._begins_now else EPOCH + timedelta(milliseconds=asked.initial_ms)
+            self._last = self._as_stored(at)
         self._skipped = _parse_skipped(str((stored or {}).get(_SKIPPED) or ""))
         self._open: frozenset[datetime] = frozenset()  # start times of the transactions that ran at `_until`
         self._until: Any = None
         self._settling: WriterBarrier[Any] | None = None
         self._indexed_by = names[0] if len(names) == 1 else None
-        is_unique = counting is not None and database.is_unique(table, self._column_name(counting))
+        is_unique = counting is not None and self._from.is_unique(self._column_name(counting))
         self._together = 0 if is_unique else 1 if counting is None else 2
         self._ahead = ReadAheadBuffer(asked.rows, together=self._together)
 
+    def _as_stored(self, at: datetime) -> Any:
+        """An instant as the column would have it."""
+        return self._db.jdbc_time(self._table, self._time, self._type, at.astimezone(self._zone or UTC))
+
     def read(self) -> SourceBatch | None:
+        if self._begins_now:  # store it at once, or a restart would begin at a later present
+            self._begins_now = False
+            return SourceBatch([], self._from.partition, self._position())
         if self._ahead:
             return self._advance(self._ahead.take(self._asked.rows))
         self._advance_time_limit()
@@ -408,7 +425,7 @@ class TimestampPoller(TablePoller):
                     self._db.connection.execute(select.where(*same)).all()
                 )
         self._ahead.put(rows)
-        if is_full and not (self._indexed_by and self._db.is_indexed(self._table.name, self._indexed_by)):
+        if is_full and not (self._indexed_by and self._from.is_indexed(self._indexed_by)):
             self._ahead.raise_limit()
         return self._advance(self._ahead.take(self._asked.rows)) if rows else None
 
@@ -455,6 +472,8 @@ class TimestampPoller(TablePoller):
         last = self._db.time_operand(self._last, self._type)
         if self._number is None:
             return [self._time > last]
+        if not self._db.compares_rows:
+            return [self._time >= last, sa.or_(self._time > last, self._number > self._last_number), *known]
         # As a pair, which an index of both columns looks up: many rows may have the same time.
         return [sa.tuple_(*places) > sa.tuple_(last, sa.literal(self._last_number)), *known]
 
@@ -464,11 +483,15 @@ class TimestampPoller(TablePoller):
             return
         if self._settling is None:
             with self._db.snapshot():
-                until = self._db.now(self._table, self._time, self._type, self._asked.delay_ms)
-            self._settling = WriterBarrier(until, self._db.writers(self._table.name), 0.0)
+                until = self._db.now(self._table, self._time, self._clock_type, self._asked.delay_ms)
+            if self._zone is not None:
+                until = local_limit(until, self._zone)
+            self._settling = WriterBarrier(until, self._from.writers(), 0.0)
         # Before the writers: a transaction that is prepared has no session any more, but it is still a writer.
-        starts = self._db.open_starts(self._type)
-        self.is_waiting = not self._settling.is_over(self._db.writers(self._table.name), 0.0, 0.0)
+        starts = self._db.open_starts(self._clock_type)
+        if self._zone is not None:
+            starts = frozenset(each.astimezone(self._zone).replace(tzinfo=None) for each in starts)
+        self.is_waiting = not self._settling.is_over(self._from.writers(), 0.0, 0.0)
         if not self.is_waiting:
             self._until, self._settling, self._open = self._settling.number, None, starts
             for start in starts:
@@ -490,7 +513,7 @@ def _jdbc_time(stored: Position) -> datetime:
     """Confluent's source stores milliseconds since 1970, and the whole fraction of the second again in nanoseconds."""
     seconds, millis = divmod(int(stored["timestamp"] or 0), 1000)
     nanos = int(stored.get(_NANOS) or millis * 1_000_000)
-    return _EPOCH + timedelta(seconds=seconds, microseconds=nanos // 1000)
+    return EPOCH + timedelta(seconds=seconds, microseconds=nanos // 1000)
 
 
 def poller(

@@ -55,6 +55,12 @@ class TestByTimeAndNumber(TestSqlSource):
     more = {"mode": "timestamp+incrementing", "timestamp.column.name": "at"}
 
 
+class TestOnAnyDatabase(TestSqlSource):
+    @pytest.fixture
+    def target(self, generic: Target) -> Target:
+        return generic
+
+
 def test_rows_by_the_time_of_their_change(target: Target) -> None:
     """Any number of rows can have the same time."""
     target.sql("CREATE TABLE t (id bigint PRIMARY KEY, made timestamp, changed timestamp)")
@@ -86,7 +92,7 @@ def test_rows_by_the_time_of_their_change(target: Target) -> None:
 )
 def test_rows_without_a_number_or_time_hide_no_others(target: Target, more: dict[str, str], rows: str) -> None:
     target.sql("CREATE TABLE t (n bigint, name text, at timestamp)")
-    target.sql("INSERT INTO t SELECT NULL, 'none', NULL FROM (VALUES (1), (2), (3)) AS three")
+    target.sql("INSERT INTO t SELECT NULL, 'none', NULL FROM (SELECT 1 UNION SELECT 2 UNION SELECT 3) AS three")
     target.sql("INSERT INTO t VALUES (1, 'one', '2026-01-01 00:00:00'), (2, 'two', '2026-01-01 00:01:00')")
     source = SqlSource("c", {"connection.url": target.url, **SETTINGS, "batch.max.rows": rows, **more})
     source.start(Positions())
@@ -327,8 +333,13 @@ def test_tables_that_do_not_fit(target: Target, table: str, more: dict[str, str]
     [
         ({"connection.url": "jdbc:oracle:thin:@db"}, "connection.url"),
         ({"mode": "timestamp"}, "timestamp.column.name"),
-        ({"timestamp.column.name": "at"}, "timestamp.column.name"),
-        ({"mode": "bulk", "incrementing.column.name": "id"}, "incrementing.column.name"),
+        ({"query": "SELECT 1", "topic.prefix": "t"}, "incrementing.column.name"),
+        ({"query": "SELECT 1", "mode": "bulk"}, "topic.prefix"),
+        ({"query": "SELECT 1", "mode": "bulk", "topic.prefix": "t", "table.whitelist": "a"}, "table.whitelist"),
+        ({"table.include.list": "a("}, "table.include.list"),
+        ({"timestamp.columns.mapping": "at"}, "timestamp.columns.mapping"),
+        ({"transaction.isolation.mode": "READ_UNCOMMITTED"}, "transaction.isolation.mode"),
+        ({"connection.socketFactory": "Mine"}, "connection.url"),
         ({"topic.prefix": "my db "}, "topic.prefix"),
     ],
 )

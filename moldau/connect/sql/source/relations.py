@@ -1,0 +1,173 @@
+"""What a poller reads from: a table, or the result of the user's query, which it treats as a table without a key."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import sqlalchemy as sa
+from sqlalchemy.dialects import postgresql
+from sqlalchemy.types import TypeEngine
+
+from moldau.connect.records import Partition
+from moldau.connect.sql.database import Database, QueryText, SqlTable, TableName
+from moldau.connect.sql.generic import GenericDatabase
+from moldau.connect.sql.values import column_type
+
+QUERY_PARTITION: Partition = {"query": "query"}  # as in Confluent's source
+_SAMPLE_ROWS = 1000
+# A query locks every table that it reads, also through views, until its transaction ends.
+_LOCKED_TABLES = """
+SELECT DISTINCT nspname, relname FROM pg_locks JOIN pg_class ON relation = pg_class.oid
+JOIN pg_namespace ON relnamespace = pg_namespace.oid
+WHERE pid = pg_backend_pid() AND relkind IN ('r', 'p') AND nspname <> 'pg_catalog'
+"""
+_TYPE_NAMES = "SELECT oid::int8, format_type(oid, NULL) FROM pg_type WHERE oid = ANY(%s::oid[])"
+
+Columns = list[tuple[str, TypeEngine[Any]]]
+
+
+class QueryResult(SqlTable):
+    """The columns of a query. `sources`: the tables whose writers can add rows to it."""
+
+    sources: tuple[TableName, ...] = ()
+
+
+class Relation:
+    """A table."""
+
+    def __init__(self, database: Database, table: SqlTable) -> None:
+        self._db = database
+        self.table = table
+
+    @property
+    def partition(self) -> Partition:
+        return self._db.partition(self.table.name)
+
+    def refresh(self) -> bool:
+        """Describe it again if it was altered, and return whether it was. In a transaction."""
+        if self._db.shape(self.table.name) == self.table.shape:
+            return False
+        table = self._db.find(self.table.name)
+        if table is None:
+            raise ValueError(f"the table {self.table.name} no longer exists")
+        self.table = table
+        return True
+
+    def is_unique(self, column: str) -> bool:
+        return self._db.is_unique(self.table, column)
+
+    def is_indexed(self, column: str) -> bool | None:
+        """None if that is not known."""
+        return self._db.is_indexed(self.table.name, column)
+
+    def writers(self, counting: str | None = None) -> frozenset[str]:
+        return self._db.writers(self.table.name, counting)
+
+
+class _Query(Relation):
+    table: QueryResult
+
+    @property
+    def partition(self) -> Partition:
+        return QUERY_PARTITION
+
+    def refresh(self) -> bool:
+        if isinstance(self._db, GenericDatabase):  # its types come from a sample, which would vary
+            return False
+        before, self.table = self.table, describe(self._db, QueryText(None, self.table.name.table), {})
+        return self.table.shape != before.shape
+
+    def is_unique(self, column: str) -> bool:
+        del column
+        return False
+
+    def is_indexed(self, column: str) -> None:
+        del column
+
+    def writers(self, counting: str | None = None) -> frozenset[str]:
+        return frozenset().union(*(self._db.writers(name, counting) for name in self.table.sources))
+
+
+def relation(database: Database, table: SqlTable) -> Relation:
+    return _Query(database, table) if isinstance(table, QueryResult) else Relation(database, table)
+
+
+def describe(database: Database, query: QueryText, expected: Mapping[str, TypeEngine[Any]]) -> QueryResult:
+    """The result of a query. `expected`: types by lower-case name, where the database gives none. In a transaction."""
+    sources: tuple[TableName, ...] = (query,)
+    select: sa.Select[Any] = sa.select(sa.literal_column("*")).select_from(database.clause(query))
+    dialect = database.connection.dialect.name
+    if isinstance(database, GenericDatabase):
+        columns = _sampled(database, select, expected)
+    elif dialect == "postgresql":
+        columns = _of_postgresql(database, select)
+        sources = tuple(TableName(*row) for row in database.driver.execute(_LOCKED_TABLES))
+    elif dialect == "sqlite":
+        columns = _of_sqlite(database, query)
+    else:
+        from moldau.connect.sql.mysql.columns import result_columns  # needs the driver
+
+        columns = result_columns(database.driver, query.subquery)
+    names = [name for name, _ in columns]
+    if repeated := [name for name in names if names.count(name) > 1]:
+        raise ValueError(f"the query has two columns named {repeated[0]}: rename one with AS")
+    result = QueryResult(query, dict(columns), repr(columns))
+    result.sources = sources
+    return result
+
+
+def _sampled(database: Database, select: sa.Select[Any], expected: Mapping[str, TypeEngine[Any]]) -> Columns:
+    """The DB-API has no portable types, so they come from the first rows."""
+    result = database.connection.execute(select.limit(_SAMPLE_ROWS))
+    names, rows = list(map(str, result.keys())), result.all()
+    columns: Columns = []
+    for place, name in enumerate(names):
+        values = [row[place] for row in rows if row[place] is not None]
+        found = column_type(None, values) or expected.get(name.lower()) or sa.types.NullType()
+        if isinstance(found, sa.DateTime):
+            found = sa.DateTime(timezone=bool(values and values[0].tzinfo))
+        columns.append((name, sa.types.NullType() if isinstance(found, sa.JSON | sa.Text) else found))
+    return columns
+
+
+def _of_sqlite(database: Database, query: QueryText) -> Columns:
+    """Only a view shows the declared types. A computed column has none."""
+    database.execute(f"CREATE TEMPORARY VIEW moldau_query AS {query.table}")
+    try:
+        view = database.find(TableName("temp", "moldau_query"))
+    finally:
+        database.execute("DROP VIEW temp.moldau_query")
+    assert view is not None
+    return list(view.columns.items())
+
+
+def _of_postgresql(database: Database, select: sa.Select[Any]) -> Columns:
+    with database.connection.execute(select.limit(0)) as result:
+        described: list[Any] = list(result.cursor.description or ())
+    names = dict(database.driver.execute(_TYPE_NAMES, [[each.type_code for each in described]]).fetchall())
+    return [(each.name, _postgresql_type(names[each.type_code], each.precision, each.scale)) for each in described]
+
+
+def _postgresql_type(name: str, precision: int | None, scale: int | None) -> TypeEngine[Any]:
+    if name.endswith("[]"):
+        return sa.ARRAY(_postgresql_type(name.removesuffix("[]"), precision, scale))
+    if name == "numeric":
+        return sa.Numeric(precision, scale)
+    if name.startswith("time") and name.endswith(" time zone"):
+        kind = postgresql.TIMESTAMP if name.startswith("timestamp") else postgresql.TIME
+        return kind(timezone=" with " in name, precision=precision)
+    return _POSTGRESQL_TYPES.get(name, sa.types.NullType())
+
+
+_POSTGRESQL_TYPES: dict[str, TypeEngine[Any]] = {
+    "boolean": sa.Boolean(),
+    "smallint": sa.SmallInteger(),
+    "integer": sa.Integer(),
+    "bigint": sa.BigInteger(),
+    "real": sa.REAL(),
+    "double precision": sa.Double(),
+    "bytea": sa.LargeBinary(),
+    "date": sa.Date(),
+    **dict.fromkeys(("text", "character", "character varying"), sa.Text()),
+}

@@ -1,0 +1,125 @@
+"""Which tables the source reads, and by which columns: Confluent's lists, patterns and mappings."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from moldau.connect.sql.database import OFFSETS_TABLE, Database, TableName
+
+ColumnMapping = Sequence[tuple[re.Pattern[str], list[str]]]
+
+
+def patterns(texts: Iterable[str]) -> list[re.Pattern[str]]:
+    """Raises ValueError."""
+    try:
+        return [re.compile(text) for text in texts]
+    except re.error as error:
+        raise ValueError(f"{error.pattern!r} is not a regular expression: {error}") from None
+
+
+def column_mapping(entries: Iterable[str]) -> ColumnMapping:
+    """Parse `REGEX:COLUMN` and `REGEX:[COLUMN|COLUMN]`. Raises ValueError."""
+    mapping = []
+    for entry in entries:
+        tables, _, columns = entry.rpartition(":")
+        names = [name.strip() for name in columns.strip("[] ").split("|")]
+        if not tables or not all(names):
+            raise ValueError(f"expected REGEX:COLUMN or REGEX:[COLUMN|COLUMN], not {entry!r}")
+        mapping.append((patterns([tables.strip()])[0], names))
+    return mapping
+
+
+def mapped_columns(mapping: ColumnMapping, database: Database, name: TableName) -> list[str]:
+    """Raises ValueError unless exactly one entry is for this table."""
+    found = [columns for pattern, columns in mapping if _matches([pattern], database, name)]
+    if len(found) != 1:
+        raise ValueError(f"{len(found)} entries of the column mapping match the table {name}, and exactly one must")
+    return found[0]
+
+
+def _spellings(database: Database, name: TableName) -> list[str]:
+    """TABLE, SCHEMA.TABLE and CATALOG.SCHEMA.TABLE."""
+    parts = [part for part in (database.catalog, name.schema or database.default_schema, name.table) if part]
+    return [".".join(parts[first:]) for first in range(len(parts))]
+
+
+def _matches(any_of: Sequence[re.Pattern[str]], database: Database, name: TableName) -> bool:
+    # A bare name means the default schema: `orders` must not select the orders of every database on the server.
+    spellings = _spellings(database, name)[: None if name.schema in (None, database.default_schema) else -1]
+    return any(pattern.fullmatch(text) for pattern in any_of for text in spellings)
+
+
+def _is_like(pattern: str | None, name: str | None) -> bool:
+    """SQL's LIKE, as JDBC's patterns are. Case is ignored, because SQLAlchemy reports some names in lower case."""
+    if not pattern or name is None:
+        return True
+    wildcards = {"%": ".*", "_": "."}
+    parts = (wildcards.get(each) or re.escape(each[-1]) for each in re.findall(r"\\.|.", pattern))
+    return re.fullmatch("".join(parts), name, re.IGNORECASE) is not None
+
+
+class TableSelection(NamedTuple):
+    whitelist: Sequence[str]
+    blacklist: Sequence[str]
+    include: Sequence[re.Pattern[str]]
+    exclude: Sequence[re.Pattern[str]]
+    schema_pattern: str | None
+    catalog_pattern: str | None
+    types: Sequence[str]
+    ignores_case: bool
+
+    def tables(self, database: Database) -> list[TableName]:
+        """In a transaction. Raises ValueError if a table of the whitelist does not exist."""
+        if not _is_like(self.catalog_pattern, database.catalog):
+            raise ValueError(f"catalog.pattern does not match {database.catalog}, the database of connection.url")
+        if self.whitelist:
+            names = [name for text in self.whitelist for name in self._named(database, text)]
+        else:
+            is_wide = self.include or self._pattern(database) or database.default_schema is None
+            names = self._listed(database, self._schemas(database) if is_wide else [None], self.types)
+        return [
+            name
+            for name in dict.fromkeys(names)
+            if (not self.include or _matches(self.include, database, name))
+            and not _matches(self.exclude, database, name)
+            and not any(self._is_called(text, database, name) for text in self.blacklist)
+        ]
+
+    def _pattern(self, database: Database) -> str | None:
+        """For the schemas. What JDBC calls a catalog is a schema in MySQL, whose driver ignores schema.pattern."""
+        if database.connection.dialect.name in ("mysql", "mariadb"):
+            return self.catalog_pattern
+        return self.schema_pattern if database.has_schemas else None
+
+    def _schemas(self, database: Database) -> list[str | None]:
+        matching = [name for name in database.schemas() if _is_like(self._pattern(database), name)]
+        return [None if name == database.default_schema else name for name in matching]
+
+    def _listed(self, database: Database, schemas: Sequence[str | None], types: Sequence[str]) -> list[TableName]:
+        names = [TableName(schema, table) for schema in schemas for table in sorted(database.names_in(schema, types))]
+        return [name for name in names if name.table != OFFSETS_TABLE]
+
+    def _is_called(self, text: str, database: Database, name: TableName) -> bool:
+        fold = str.casefold if self.ignores_case else str
+        return fold(re.sub('["`]', "", text)) in map(fold, _spellings(database, name))
+
+    def _named(self, database: Database, text: str) -> list[TableName]:
+        """A table of the default schema with exactly this name, or else SCHEMA.TABLE, or else those in any schema."""
+        schema, dot, table = text.partition(".")
+        if not self._pattern(database):
+            exact = [TableName(None, text), *([TableName(schema, table)] if dot and database.has_schemas else [])]
+            for name in exact:
+                if database.find(name) is not None:
+                    return [name]
+        # In MySQL the other schemas are other databases, which a bare name must not reach by accident.
+        is_wide = dot or database.catalog or self._pattern(database) or database.default_schema is None
+        every = self._listed(database, self._schemas(database) if is_wide else [None], ALL_TYPES)
+        found = [name for name in every if self._is_called(text, database, name)]
+        if not found:
+            raise ValueError(f"the table {text} in table.whitelist does not exist")
+        return found
+
+
+ALL_TYPES = ("TABLE", "VIEW", "PARTITIONED TABLE", "MATERIALIZED VIEW")
