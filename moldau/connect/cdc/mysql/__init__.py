@@ -1,0 +1,1 @@
+"""Change data capture from the binlog of MySQL and MariaDB."""

@@ -1,0 +1,87 @@
+"""MySQL's binary JSON as the text that Debezium writes for it: without spaces, and with exact numbers."""
+
+from __future__ import annotations
+
+import base64
+import json
+from decimal import Decimal
+
+from moldau.connect.cdc.mysql import cells
+from moldau.connect.cdc.mysql.columns import clock_text
+
+_LARGE_OBJECT, _LARGE_ARRAY, _LITERAL, _DOUBLE, _STRING, _OPAQUE = 1, 3, 4, 11, 12, 15
+_INTEGERS = {kind: cells.fixed(code) for kind, code in zip(range(5, 11), "hHiIqQ", strict=True)}
+_READ_DOUBLE = cells.fixed("d")
+_DECIMAL, _DATE, _TIME, _DATETIMES = 246, 10, 11, (7, 12)  # the column types of opaque values
+
+
+def json_text(content: bytes) -> str:
+    """The server reads an empty value, which a NOT NULL column may have, as null."""
+    return _value(content, content[0], 1) if content else "null"
+
+
+def _value(data: bytes, kind: int, at: int) -> str:
+    if kind <= _LARGE_ARRAY:
+        return _container(data, at, 4 if kind & 1 else 2, is_object=kind <= _LARGE_OBJECT)
+    if kind == _LITERAL:
+        return ("null", "true", "false")[data[at]]
+    if kind in _INTEGERS:
+        return str(_INTEGERS[kind](data, at)[0])
+    if kind == _DOUBLE:
+        number = _READ_DOUBLE(data, at)[0]
+        return repr(number) if not number or 1e-3 <= abs(number) < 1e7 else str(Decimal(number))
+    if kind == _STRING:
+        return _string(_counted(data, at))
+    if kind == _OPAQUE:
+        return _opaque(data[at], _counted(data, at + 1))
+    raise ValueError(f"unknown JSON type {kind}")
+
+
+def _container(data: bytes, start: int, width: int, *, is_object: bool) -> str:
+    """The count, the size, the keys' offsets and lengths, and then each value's type and its offset or itself."""
+
+    def number(at: int, size: int = width) -> int:
+        return int.from_bytes(data[at : at + size], "little")
+
+    count, at = number(start), start + 2 * width
+    keys = []
+    for _ in range(count if is_object else 0):
+        key_at = start + number(at)
+        keys.append(_string(data[key_at : key_at + number(at + width, 2)]))
+        at += width + 2
+    values = []
+    for _ in range(count):
+        kind = data[at]
+        is_inline = _LITERAL <= kind <= (8 if width == 4 else 6)
+        values.append(_value(data, kind, at + 1 if is_inline else start + number(at + 1)))
+        at += width + 1
+    if is_object:
+        return "{" + ",".join(f"{key}:{value}" for key, value in zip(keys, values, strict=True)) + "}"
+    return f"[{','.join(values)}]"
+
+
+def _counted(data: bytes, at: int) -> bytes:
+    length = shift = 0
+    while True:
+        length |= (data[at] & 0x7F) << shift
+        at, shift = at + 1, shift + 7
+        if data[at - 1] < 0x80:
+            return data[at : at + length]
+
+
+def _string(content: bytes) -> str:
+    return json.dumps(content.decode(), ensure_ascii=False)
+
+
+def _opaque(column_type: int, content: bytes) -> str:
+    if column_type == _DECIMAL:
+        return format(cells.decimal(content[0], content[1])(content, 2)[0], "f")
+    if column_type not in (_DATE, _TIME, *_DATETIMES):
+        return f'"{base64.b64encode(content).decode()}"'
+    packed = int.from_bytes(content, "little", signed=True)
+    whole, micros = divmod(abs(packed), 1 << 24)
+    if column_type == _TIME:
+        return f'"{"-" * (packed < 0)}{clock_text(cells.clock_micros(whole) + micros).removesuffix(".000000")}"'
+    year, month, day, clock = cells.moment(whole, micros)
+    time = "" if column_type == _DATE else " " + clock_text(clock).removesuffix(".000000")
+    return f'"{year:04}-{month:02}-{day:02}{time}"'

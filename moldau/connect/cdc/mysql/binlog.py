@@ -1,0 +1,202 @@
+"""The server's binlog as a sequence of events.
+
+mysql-replication asks for the dump, by file or by GTIDs. The packets are read here, because its reader cannot wait for
+a limited time, skips compressed events, and reconnects in the middle of a transaction without saying so.
+"""
+
+from __future__ import annotations
+
+import ssl
+import struct
+import time
+import zlib
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+import cramjam
+import pymysql
+from pymysqlreplication import BinLogStreamReader
+from pymysqlreplication.event import RotateEvent
+
+from moldau.connect.cdc.mysql.cells import packed_integer
+from moldau.connect.cdc.mysql.connection import Connection, code_of
+from moldau.connect.cdc.mysql.offsets import Place
+from moldau.connect.cdc.mysql.server import Server
+from moldau.connect.cdc.mysql.settings import BinlogSettings
+from moldau.core.base.errors import ConfigError
+
+ROTATE, HEARTBEAT, PAYLOAD = 4, 27, 40
+_FORMAT = 15
+_HEADER = struct.Struct("<IBIIIH")  # seconds, type, server id, size, position of the next event, flags
+_PACKET_BYTES_MAX = 0xFFFFFF
+_CANNOT_DUMP, _SAME_SERVER_ID = 1236, 4052
+_HEARTBEAT_S = 0.2
+_ROWS = frozenset({23, 24, 25, 30, 31, 32})
+_COMPRESSION, _UNCOMPRESSED_SIZE, _ZSTD = 2, 3, 0  # in the header of a payload
+
+
+class BinlogGone(ConfigError):
+    """The server does not have the changes after the stored offset."""
+
+    def __init__(self, place: Place, why: str) -> None:
+        super().__init__(
+            f"the server cannot send its binlog from {place.file}:{place.pos} ({why}). If it was purged, changes are"
+            " lost: reset the connector's offsets or set snapshot.mode=when_needed to take a new snapshot, and keep"
+            " binlogs longer with binlog_expire_logs_seconds"
+        )
+
+
+class Event(NamedTuple):
+    kind: int
+    time_s: int
+    server_id: int
+    start: int
+    end: int  # 0 if the event is not in the file
+    body: bytes
+
+
+class Binlog:
+    """Raises BinlogGone, ConfigError, and OSError or MySQLError when the connection is lost."""
+
+    def __init__(self, settings: BinlogSettings, server: Server, place: Place) -> None:
+        self._settings = settings
+        self._place = place
+        self.by_gtids = bool(place.gtids) and server.has_gtids and not settings.ignores_gtids
+        if not self.by_gtids and place.server_id not in (None, server.id):
+            raise BinlogGone(place, f"that is a file of server {place.server_id}, and this is server {server.id}")
+        self._connection = self._ask_for_dump(server)
+        self._socket, ahead = self._connection.take_socket()
+        self._buffer = bytearray(ahead)
+        self._parts: list[bytes] = []
+        self._has_checksums = False
+        self._silent_s = 0.0
+        self._unpacked: Iterator[Event] = iter(())
+
+    def _ask_for_dump(self, server: Server) -> Connection:
+        opened: list[Connection] = []
+
+        def connect(cursorclass: Any = pymysql.cursors.Cursor, **_: Any) -> Any:
+            if len(opened) == 2:  # one for the dump, and one for the library's own questions
+                raise ConnectionError("the server closed the binlog connection")
+            opened.append(server.connect())
+            opened[-1].driver.cursorclass = cursorclass
+            return opened[-1].driver
+
+        reader = BinLogStreamReader(
+            {},
+            self._settings.server_id,
+            pymysql_wrapper=connect,
+            blocking=True,
+            resume_stream=True,
+            log_file=self._place.file,
+            log_pos=self._place.pos,
+            auto_position=self._place.gtids if self.by_gtids else None,
+            is_mariadb=server.is_mariadb and self.by_gtids,
+            annotate_rows_event=self._settings.includes_query,
+            slave_heartbeat=_HEARTBEAT_S,
+            only_events=[RotateEvent],
+            enable_logging=False,
+        )
+        try:
+            if reader.fetchone() is None:  # every dump begins with the name of its file
+                raise ConnectionError("the server ended the binlog connection")
+        except pymysql.MySQLError as error:
+            raise self._explained(error) from None
+        opened[1].close()
+        self.file: str = reader.log_file
+        return opened[0]
+
+    def _explained(self, error: pymysql.MySQLError) -> Exception:
+        code, text = code_of(error), str(error.args[-1])
+        if code == _SAME_SERVER_ID or (code == _CANNOT_DUMP and "same server_" in text):
+            return ConnectionError(
+                f"another replica or connector uses database.server.id {self._settings.server_id}; give each its own"
+            )
+        return BinlogGone(self._place, text) if code == _CANNOT_DUMP else error
+
+    def close(self) -> None:
+        self._connection.close()
+
+    def next(self, wait_s: float) -> Event | None:
+        """None if no whole event arrives in time. `file` is the file of the events after it."""
+        while True:
+            if event := next(self._unpacked, None):
+                return event
+            while (packet := self._packet()) is None:
+                if not self._receive(wait_s):
+                    return None
+            event = self._event(packet)
+            if event.kind != PAYLOAD:
+                return event
+            self._unpacked = self._inner_events(event)
+
+    def _receive(self, wait_s: float) -> bool:
+        self._socket.settimeout(max(wait_s, 0))
+        began_s = time.monotonic()
+        try:
+            received = self._socket.recv(1 << 18)
+        except (TimeoutError, BlockingIOError, ssl.SSLWantReadError):
+            self._silent_s += time.monotonic() - began_s
+            if self._silent_s * 1000 > self._settings.connect_timeout_ms:
+                raise ConnectionError("the server sent no binlog heartbeat within connect.timeout.ms") from None
+            return False
+        if not received:
+            raise ConnectionError("the server closed the binlog connection")
+        self._silent_s = 0.0
+        self._buffer += received
+        return True
+
+    def _packet(self) -> bytes | None:
+        buffer = self._buffer
+        while len(buffer) >= 4 and len(buffer) >= (end := 4 + int.from_bytes(buffer[:3], "little")):
+            self._parts.append(bytes(buffer[4:end]))
+            del buffer[:end]
+            if end - 4 < _PACKET_BYTES_MAX:
+                packet, self._parts = b"".join(self._parts), []
+                return packet
+        return None
+
+    def _event(self, packet: bytes) -> Event:
+        if packet[0] == 0xFF:
+            code = int.from_bytes(packet[1:3], "little")
+            raise self._explained(pymysql.OperationalError(code, packet[9:].decode(errors="replace")))
+        if packet[0]:
+            raise ConnectionError("the server ended the binlog connection")
+        time_s, kind, server_id, size, end, _ = _HEADER.unpack_from(packet, 1)
+        has_checksum = self._has_checksums
+        if kind == _FORMAT:
+            self._has_checksums = packet[-5] == 1
+        elif kind in (ROTATE, HEARTBEAT):  # made up by the server, also between files that differ in this
+            has_checksum = _is_intact(packet)
+        elif has_checksum and kind in _ROWS and not _is_intact(packet):
+            raise ConnectionError(f"the event before {self.file}:{end} has a wrong checksum")
+        body = packet[20:-4] if has_checksum else packet[20:]
+        if kind == ROTATE:
+            self.file, end = body[8:].decode(), int.from_bytes(body[:8], "little")
+            return Event(kind, time_s, server_id, end, end, body)
+        return Event(kind, time_s, server_id, end if kind == HEARTBEAT else end - size, end, body)
+
+    def _inner_events(self, payload: Event) -> Iterator[Event]:
+        """MySQL's compressed transaction: (field, length, value)... 0, and then its events without checksums."""
+        fields, at = {}, 0
+        while field := payload.body[at]:
+            length, at = packed_integer(payload.body, at + 1)
+            fields[field] = packed_integer(payload.body, at)[0]
+            at += length
+        content = payload.body[at + 1 :]
+        if fields[_COMPRESSION] == _ZSTD:
+            if fields[_UNCOMPRESSED_SIZE] > self._settings.payload_bytes_max:
+                raise ConfigError(
+                    f"the compressed transaction at {self.file}:{payload.start} has {fields[_UNCOMPRESSED_SIZE]} bytes;"
+                    " raise binlog.compressed.transaction.max.bytes"
+                )
+            content = bytes(cramjam.zstd.decompress(content))
+        at = 0
+        while at < len(content):
+            time_s, kind, server_id, size, _, _ = _HEADER.unpack_from(content, at)
+            yield Event(kind, time_s, server_id, payload.start, payload.end, content[at + _HEADER.size : at + size])
+            at += size
+
+
+def _is_intact(packet: bytes) -> bool:
+    return zlib.crc32(memoryview(packet)[1:-4]) == int.from_bytes(packet[-4:], "little")

@@ -1,0 +1,242 @@
+"""One run of the connector: decides where to begin, and puts snapshots and the binlog into one sequence of batches."""
+
+from __future__ import annotations
+
+import logging
+import time
+
+from moldau.connect.cdc.heartbeats import Heartbeats
+from moldau.connect.cdc.incremental import IncrementalSnapshot
+from moldau.connect.cdc.mysql.binlog import Binlog, BinlogGone
+from moldau.connect.cdc.mysql.catalog import Catalog
+from moldau.connect.cdc.mysql.chunks import Chunks
+from moldau.connect.cdc.mysql.connection import quoted
+from moldau.connect.cdc.mysql.offsets import Place, stored_place
+from moldau.connect.cdc.mysql.schema_changes import schema_change
+from moldau.connect.cdc.mysql.server import Server
+from moldau.connect.cdc.mysql.settings import BinlogSettings
+from moldau.connect.cdc.mysql.snapshot import BATCH_BYTES, Progress, Snapshot
+from moldau.connect.cdc.mysql.stream import Stream
+from moldau.connect.cdc.mysql.tables import source_block
+from moldau.connect.cdc.names import TableId
+from moldau.connect.cdc.signals import SignalTopic
+from moldau.connect.cdc.stored_state import pack, unpack
+from moldau.connect.records import Position, SourceBatch, SourceRecord
+from moldau.core.base.errors import ConfigError
+
+logger = logging.getLogger("moldau.connect")
+
+_PROGRESS = "moldau_snapshot"
+_LISTS = "moldau_lists"
+_WITH_ROWS = ("initial", "initial_only", "always", "when_needed")
+_QUIET_OFFSET_S = 1.0  # between offsets that no record comes with
+_LAG_S = 5.0
+_BUSY_S = 0.05  # how long a batch collects changes that keep coming
+_CHUNK_WAIT_S = 0.01
+
+
+class Capture:
+    def __init__(self, settings: BinlogSettings) -> None:
+        self._settings = settings
+        self._server = Server(settings)
+        self._catalog = Catalog(settings, self._server)
+        self._chunks = Chunks(settings, self._server, self._catalog, self._committed)
+        self._heartbeats = Heartbeats(settings)
+        self._lists = settings.packed_lists
+        self._signals: SignalTopic | None = None
+        self._snapshot: Snapshot | None = None
+        self._stream: Stream | None = None
+        self._records: list[SourceRecord] = []
+        self._returned: Position | None = None
+        self._offset_due_s = self._lag_due_s = 0.0
+
+    def interrupt(self) -> None:
+        self._server.interrupt()
+
+    def close(self) -> None:
+        self._server.close()
+        if self._signals is not None:
+            self._signals.close()
+
+    def start(self, position: Position | None) -> None:
+        settings, server = self._settings, self._server
+        with server.explaining_denials():
+            server.open()
+            tables = self._catalog.captured()
+            server.require_setup(tables)
+            if not tables:
+                logger.warning("%s: the include and exclude lists select no table that exists", settings.name)
+            self._incremental = IncrementalSnapshot(settings, self._chunks, position)
+            self._returned = position
+            if settings.previewing:
+                self._snapshot = Snapshot(settings, server, self._catalog, Progress())
+                self._place = self._snapshot.place
+                return
+            self._signals = SignalTopic(settings, position)
+            self._end = server.log_end()
+            is_repeated = settings.snapshot_mode == "always" and _PROGRESS not in (position or {})
+            if position is None or is_repeated or _is_unfinished_by_debezium(position):
+                self._begin(tables)
+            else:
+                try:
+                    self._resume(position, tables)
+                except BinlogGone as error:
+                    self._begin_again(error)
+
+    def _begin(self, tables: list[TableId]) -> None:
+        settings, server, mode = self._settings, self._server, self._settings.snapshot_mode
+        if mode == "recovery":
+            raise ConfigError("snapshot.mode=recovery needs a stored offset; use initial or no_data")
+        if mode in _WITH_ROWS:
+            self._snapshot = Snapshot(settings, server, self._catalog, Progress())
+            self._place = self._snapshot.place
+            if mode != "initial_only":  # a missing privilege shows now, and not after the snapshot
+                Binlog(settings, server, self._place).close()
+        else:
+            self._place = server.log_start() if mode == "never" else server.end_place()
+            self._open_stream()
+        if settings.schema_changes and mode != "never":
+            self._records += filter(None, map(self._definition, tables))
+
+    def _definition(self, table: TableId) -> SourceRecord | None:
+        current = self._catalog.describe(table)
+        if current is None:
+            return None
+        ddl = self._server.control.rows(f"SHOW CREATE TABLE {quoted(*table)}")[0][1]
+        source = source_block(self._settings, table, time.time_ns() // 1000, *self._place[:2], "true")
+        return schema_change(self._settings, source, ddl, "CREATE", table, current)
+
+    def _begin_again(self, error: BinlogGone) -> None:
+        if self._settings.snapshot_mode != "when_needed":
+            raise error
+        logger.warning("%s takes a new snapshot, which has no deletes: %s", self._settings.name, error)
+        self._settings.counts["lost_binlogs"] += 1
+        for each in (self._stream, self._snapshot):
+            if each is not None:
+                each.close()
+        self._stream = None
+        self._incremental.discard_chunk()
+        self._begin(self._catalog.captured())
+
+    def _resume(self, position: Position, tables: list[TableId]) -> None:
+        settings = self._settings
+        self._place = stored_place(position)
+        if _PROGRESS in position and settings.snapshot_mode in _WITH_ROWS:
+            self._snapshot = Snapshot(settings, self._server, self._catalog, unpack(position[_PROGRESS], Progress))
+        elif settings.snapshot_mode == "initial_only":
+            return
+        elif _LISTS in position and settings.snapshot_mode in _WITH_ROWS:
+            for table in filter(settings.snapshots, settings.added_since(position[_LISTS], tables)):
+                self._incremental.add(table)
+        for table in tables:  # Debezium's cursors are Java objects, so its unfinished tables are read from their start
+            if f'"{table}"' in str(position.get("incremental_snapshot_collections")):
+                self._incremental.add(table)
+        self._open_stream()
+
+    def _open_stream(self) -> None:
+        self._stream = Stream(
+            self._settings, self._server, self._place, self._incremental, self._chunks, self._snapshot
+        )
+
+    def _committed(self) -> Place:
+        assert self._stream is not None
+        return self._stream.committed
+
+    def poll(self, wait_s: float) -> SourceBatch | None:
+        deadline_s = time.monotonic() + wait_s
+        with self._server.explaining_denials():
+            while True:
+                try:
+                    is_urgent = self._work(deadline_s)
+                except BinlogGone as error:
+                    self._begin_again(error)
+                    continue
+                is_over = self._is_done() if self._settings.once else time.monotonic() >= deadline_s
+                if batch := self._batch(is_urgent or (is_over and self._settings.once)):
+                    return batch
+                if is_over:
+                    return None
+                if self._settings.once:
+                    deadline_s = time.monotonic() + _BUSY_S
+
+    def _is_done(self) -> bool:
+        """Whether all that the database had at the start is read."""
+        if self._snapshot is not None:
+            return False
+        return self._stream is None or (self._stream.reached >= self._end and not self._incremental.is_running)
+
+    def _work(self, deadline_s: float) -> bool:
+        """Returns whether the offset has changed in more than its place."""
+        snapshot, stream = self._snapshot, self._stream
+        if stream is not None:
+            self._read_binlog(stream, deadline_s)
+            if snapshot is None:
+                return self._between_changes(stream)
+            if stream.has_ended:
+                stream.close()
+                self._stream, self._place = None, snapshot.place
+        elif snapshot is not None:
+            self._records += snapshot.read()
+            if snapshot.is_done:
+                logger.info("%s has finished its snapshot", self._settings.name)
+                snapshot.close()
+                self._snapshot = None
+                return True
+        elif self._settings.snapshot_mode != "initial_only" and not self._settings.previewing:
+            self._open_stream()
+        elif not self._settings.once:
+            time.sleep(max(0.0, deadline_s - time.monotonic()))
+        return False
+
+    def _read_binlog(self, stream: Stream, deadline_s: float) -> None:
+        began_s, most = time.monotonic(), self._settings.batch_size
+        wait_s = 0.0 if self._records else deadline_s - began_s
+        if self._incremental.is_running and self._snapshot is None:
+            wait_s = min(wait_s, _CHUNK_WAIT_S)
+        while len(stream.records) < most and stream.size < BATCH_BYTES and not stream.has_ended and stream.step(wait_s):
+            wait_s = 0.0
+            # A waiting chunk can only be written between transactions, so a batch should end there.
+            if time.monotonic() - began_s > _BUSY_S * (1 if stream.is_between_transactions else 10):
+                break
+        self._records += stream.records
+        stream.records, stream.size, self._place = [], 0, stream.place
+        if began_s >= self._lag_due_s and stream.reached > (0, 0):
+            self._lag_due_s = began_s + _LAG_S
+            self._settings.gauges["binlog_lag_bytes"] = self._server.bytes_after(stream.reached)
+        self._settings.gauges["binlog_lag_seconds"] = stream.time_s and max(0.0, time.time() - stream.time_s)
+
+    def _between_changes(self, stream: Stream) -> bool:
+        settings = self._settings
+        if heartbeat := self._heartbeats.due():
+            self._records.append(heartbeat)
+            if settings.heartbeat_query:
+                self._server.control.rows(settings.heartbeat_query)
+        assert self._signals is not None
+        for signal in self._signals.poll():
+            self._incremental.signal(signal, self._catalog.captured())
+        if not self._incremental.is_running:
+            self._chunks.release()
+        if not stream.is_between_transactions or not (ready := self._incremental.step(stream.reached)):
+            return False
+        source = source_block(settings, ready[0], time.time_ns() // 1000, *self._place[:2], "incremental")
+        self._records += (table.events.read(table.values(cells), source) for table, cells in ready[1])
+        return True
+
+    def _batch(self, is_urgent: bool) -> SourceBatch | None:
+        if not (self._records or is_urgent or time.monotonic() >= self._offset_due_s):
+            return None
+        position = {**self._place.position, _LISTS: self._lists, **self._incremental.position}
+        if self._signals is not None:
+            position |= self._signals.position
+        if self._snapshot is not None:  # Debezium takes the snapshot again if it finds its own two keys
+            position |= {"snapshot": "INITIAL", "snapshot_completed": False, _PROGRESS: pack(self._snapshot.progress)}
+        if not self._records and position == self._returned:
+            return None
+        records, self._records, self._returned = self._records, [], position
+        self._offset_due_s = time.monotonic() + _QUIET_OFFSET_S
+        return SourceBatch(records, self._settings.partition, position)
+
+
+def _is_unfinished_by_debezium(position: Position) -> bool:
+    is_running = str(position.get("snapshot")).lower() in ("true", "initial")
+    return is_running and _PROGRESS not in position and str(position.get("snapshot_completed")).lower() != "true"

@@ -1,0 +1,122 @@
+"""The tables as they are now, from information_schema."""
+
+from __future__ import annotations
+
+import re
+from itertools import groupby
+from typing import Any
+
+from msgspec import structs
+
+from moldau.connect.cdc.mysql.columns import BINARIES, Column, Table, text_parser
+from moldau.connect.cdc.mysql.server import Server
+from moldau.connect.cdc.mysql.settings import BinlogSettings
+from moldau.connect.cdc.names import TableId
+from moldau.core.base.errors import ConfigError
+
+_LITERAL = re.compile(r"'((?:[^'\\]|''|\\.)*)'", re.DOTALL)
+_ESCAPES = {"''": "'", "\\n": "\n", "\\r": "\r", "\\0": "\0", "\\Z": "\x1a"}
+_SIZE = re.compile(r"\w+\((\d+)(?:,(\d+))?\)")
+_NOW = re.compile(r"(current_timestamp|now)(\(\d?\))?", re.IGNORECASE)
+_NUMBER = re.compile(r"-?[0-9.]+(e[-+]?\d+)?|b'[01]*'")
+_COLUMNS = (
+    "COLUMN_NAME, DATA_TYPE, COLUMN_TYPE, IS_NULLABLE, CHARACTER_SET_NAME, COLLATION_NAME, COLUMN_DEFAULT, EXTRA,"
+    " COLUMN_KEY"
+)
+
+
+class Catalog:
+    def __init__(self, settings: BinlogSettings, server: Server) -> None:
+        self._settings = settings
+        self._server = server
+
+    def _rows(self, statement: str) -> list[tuple[Any, ...]]:
+        """Some columns of MySQL's views are binary."""
+        rows = self._server.control.rows(statement)
+        return [tuple(each.decode(errors="replace") if isinstance(each, bytes) else each for each in r) for r in rows]
+
+    def captured(self) -> list[TableId]:
+        """Raises ConfigError for a table that cannot be captured."""
+        rows = self._rows(
+            "SELECT TABLE_SCHEMA, TABLE_NAME, TABLE_TYPE FROM information_schema.TABLES"
+            " WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED')"
+        )
+        kinds = {TableId(database, name): kind for database, name, kind in rows}
+        found = sorted(filter(self._settings.captures, kinds))
+        for table in found:
+            require_plain(table, kinds[table])
+        return found
+
+    def describe(self, table: TableId) -> Table | None:
+        """None if it does not exist."""
+        database, name = map(self._server.control.literal, table)
+        where = f"WHERE TABLE_SCHEMA = {database} AND TABLE_NAME = {name}"
+        facts = self._rows(f"SELECT TABLE_TYPE, TABLE_COLLATION FROM information_schema.TABLES {where}")
+        rows = self._rows(f"SELECT {_COLUMNS} FROM information_schema.COLUMNS {where} ORDER BY ORDINAL_POSITION")
+        if not facts or not rows:
+            return None
+        parts = self._rows(
+            f"SELECT INDEX_NAME, COLUMN_NAME FROM information_schema.STATISTICS {where} AND NON_UNIQUE = 0"
+            " ORDER BY INDEX_NAME <> 'PRIMARY', INDEX_NAME, SEQ_IN_INDEX"
+        )
+        keys = (tuple(part[1] for part in index) for _, index in groupby(parts, lambda part: part[0]))
+        marked = {row[0] for row in rows if row[8] == "PRI"}
+        key = next((each for each in keys if set(each) == marked), ())
+        kind, collation = facts[0]
+        return Table(table, tuple(map(self._column, rows)), key, kind, collation and collation.partition("_")[0])
+
+    def _column(self, row: tuple[Any, ...]) -> Column:
+        name, kind, declared, nullable, charset, collation, default, extra, _ = row
+        has_members = kind in ("enum", "set")
+        size = _SIZE.match(declared)
+        column = Column(
+            name,
+            "geometrycollection" if kind == "geomcollection" else kind,
+            nullable == "YES",
+            unsigned=not has_members and " unsigned" in declared,
+            length=int(size[1]) if size else None,
+            scale=int(size[2]) if size and size[2] else None,
+            charset=charset,
+            members=tuple(map(_unescaped, _LITERAL.findall(declared))) if has_members else (),
+            collation=collation,
+            zerofill=not has_members and " zerofill" in declared,
+            auto_increment="auto_increment" in extra,
+            generated=" GENERATED" in extra,
+        )
+        text = self._default_text(column, default, extra)
+        return column if text is None else structs.replace(column, default=_default(column, text), default_text=text)
+
+    def _default_text(self, column: Column, default: str | None, extra: str) -> str | None:
+        """None for no default, and for an expression. As in Debezium, the current time is the start of 1970."""
+        if default is None:
+            return None
+        if column.type in ("datetime", "timestamp") and _NOW.fullmatch(default):
+            return "1970-01-01 00:00:00"
+        if not self._server.is_mariadb:
+            return None if "DEFAULT_GENERATED" in extra else default
+        if literal := _LITERAL.fullmatch(default):
+            return _unescaped(literal[1])
+        return default if _NUMBER.fullmatch(default) else None
+
+
+def require_plain(table: TableId, kind: str) -> None:
+    if kind == "SYSTEM VERSIONED":
+        raise ConfigError(
+            f"{table} is system-versioned, and the binlog mixes its history with its rows; add it to table.exclude.list"
+        )
+
+
+def _unescaped(text: str) -> str:
+    return re.sub(r"''|\\.", lambda found: _ESCAPES.get(found[0], found[0][1]), text, flags=re.DOTALL)
+
+
+def _default(column: Column, text: str) -> Any:
+    try:
+        if column.type == "bit":
+            return int(text[2:-1], 2)
+        if column.type in BINARIES:
+            value = bytes.fromhex(text[2:]) if text.startswith("0x") else text.encode("ascii")
+            return value.ljust(column.length or 0, b"\0") if column.type == "binary" else value
+        return (text_parser(column) or str)(text)
+    except (ValueError, ArithmeticError):  # the catalog does not show it exactly
+        return None

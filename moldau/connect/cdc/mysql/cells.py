@@ -1,0 +1,165 @@
+"""Readers of the cells in a row event. Each takes the bytes and an index, and returns a value and the next index.
+
+mysql-replication's own readers change values: the year 0 becomes 1900, negative times with a fraction are off, an
+empty SET becomes NULL, BINARY loses its padding, and latin1 is not the server's latin1.
+"""
+
+from __future__ import annotations
+
+import struct
+import zlib
+from collections.abc import Callable, Sequence
+from decimal import Decimal
+from typing import Any
+
+Reader = Callable[[bytes, int], tuple[Any, int]]
+
+_DIGIT_BYTES = (0, 1, 1, 2, 2, 3, 3, 4, 4, 4)  # for a group of 0 to 9 decimal digits
+_FIXED = {1: "b", 2: "h", 4: "i", 8: "q"}
+
+
+def packed_integer(data: bytes, at: int) -> tuple[int, int]:
+    """The protocol's length-encoded integer."""
+    first = data[at]
+    if first < 251:
+        return first, at + 1
+    end = at + 1 + {252: 2, 253: 3, 254: 8}[first]
+    return int.from_bytes(data[at + 1 : end], "little"), end
+
+
+def fixed(code: str) -> Reader:
+    layout = struct.Struct(f"<{code}")
+    unpack, size = layout.unpack_from, layout.size
+    return lambda data, at: (unpack(data, at)[0], at + size)
+
+
+def integer(size: int, *, unsigned: bool) -> Reader:
+    if size in _FIXED:
+        return fixed(_FIXED[size].upper() if unsigned else _FIXED[size])
+    return lambda data, at: (int.from_bytes(data[at : at + size], "little", signed=not unsigned), at + size)
+
+
+def bits(length: int) -> Reader:
+    size = (length + 7) // 8
+    return lambda data, at: (int.from_bytes(data[at : at + size]), at + size)
+
+
+def year(data: bytes, at: int) -> tuple[int, int]:
+    return data[at] and 1900 + data[at], at + 1
+
+
+def sized(prefix: int, convert: Callable[[bytes], Any]) -> Reader:
+    """Bytes after their length."""
+
+    def read(data: bytes, at: int) -> tuple[Any, int]:
+        start = at + prefix
+        end = start + (data[at] if prefix == 1 else int.from_bytes(data[at:start], "little"))
+        return convert(data[start:end]), end
+
+    return read
+
+
+def inflated(content: bytes) -> bytes:
+    """MariaDB's compressed columns and events: a header, the length in up to 4 bytes, and zlib, framed or raw."""
+    if not content or not content[0] & 0x80:
+        return content[1:]
+    return zlib.decompress(content[1 + (content[0] & 7) :], -15 if content[0] & 8 else 15)
+
+
+def enum(size: int, members: Sequence[str]) -> Reader:
+    names = ("", *members)
+    return lambda data, at: (names[int.from_bytes(data[at : at + size], "little")], at + size)
+
+
+def enum_set(size: int, members: Sequence[str]) -> Reader:
+    def read(data: bytes, at: int) -> tuple[str, int]:
+        mask = int.from_bytes(data[at : at + size], "little")
+        return ",".join(name for bit, name in enumerate(members) if mask >> bit & 1), at + size
+
+    return read
+
+
+def decimal(precision: int, scale: int) -> Reader:
+    """Groups of nine digits, big-endian, with the short groups outside. A negative number has all bits inverted."""
+    whole = precision - scale
+    digits = [each for each in (whole % 9, *[9] * (whole // 9 + scale // 9), scale % 9) if each]
+    size = sum(_DIGIT_BYTES[each] for each in digits)
+    groups, shift = [], size * 8
+    for each in digits:
+        shift -= _DIGIT_BYTES[each] * 8
+        groups.append((10**each, shift, (1 << _DIGIT_BYTES[each] * 8) - 1))
+    sign_bit = 1 << size * 8 - 1
+
+    def read(data: bytes, at: int) -> tuple[Decimal, int]:
+        stored = int.from_bytes(data[at : at + size]) ^ sign_bit
+        is_negative = stored & sign_bit
+        if is_negative:
+            stored = ~stored
+        number = 0
+        for factor, shift, mask in groups:
+            number = number * factor + (stored >> shift & mask)
+        return Decimal(f"{-number if is_negative else number}E-{scale}"), at + size
+
+    return read
+
+
+def date(data: bytes, at: int) -> tuple[Any, int]:
+    stored = int.from_bytes(data[at : at + 3], "little")
+    return (stored >> 9, stored >> 5 & 15, stored & 31, 0), at + 3
+
+
+def clock_micros(packed: int) -> int:
+    """Of hours, minutes and seconds in 10, 6 and 6 bits."""
+    return ((packed >> 12) * 3600 + (packed >> 6 & 63) * 60 + (packed & 63)) * 1_000_000
+
+
+def moment(packed: int, micros: int) -> tuple[int, int, int, int]:
+    """Of year * 13 + month, day, hours, minutes and seconds in 17, 5, 5, 6 and 6 bits."""
+    return (packed >> 22) // 13, (packed >> 22) % 13, packed >> 17 & 31, clock_micros(packed & 0x1FFFF) + micros
+
+
+def _with_fraction(whole_bytes: int, digits: int, biased: bool, make: Callable[[int, int, int], Any]) -> Reader:
+    """A big-endian number with a fraction in its last bytes. `make` gets the sign, the whole part and microseconds."""
+    fraction_bytes = (digits + 1) // 2
+    size, shift, factor = whole_bytes + fraction_bytes, fraction_bytes * 8, 100 ** (3 - fraction_bytes)
+    bias, mask = 1 << size * 8 - 1 if biased else 0, (1 << shift) - 1
+
+    def read(data: bytes, at: int) -> tuple[Any, int]:
+        stored = int.from_bytes(data[at : at + size]) - bias
+        amount = abs(stored)
+        return make(-1 if stored < 0 else 1, amount >> shift, (amount & mask) * factor), at + size
+
+    return read
+
+
+def time(digits: int) -> Reader:
+    return _with_fraction(3, digits, True, lambda sign, whole, micros: sign * (clock_micros(whole) + micros))
+
+
+def datetime(digits: int) -> Reader:
+    return _with_fraction(5, digits, True, lambda _, whole, micros: moment(whole, micros))
+
+
+def timestamp(digits: int) -> Reader:
+    return _with_fraction(4, digits, False, lambda _, whole, micros: whole * 1_000_000 + micros)
+
+
+def rows(readers: Sequence[Reader], data: bytes) -> list[list[Any]]:
+    """The row images of an event. Each begins with a bitmap of its NULLs."""
+    found = []
+    at, end, bitmap_bytes, used = 0, len(data), (len(readers) + 7) // 8, (1 << len(readers)) - 1
+    while at < end:
+        nulls = int.from_bytes(data[at : at + bitmap_bytes], "little") & used
+        at += bitmap_bytes
+        row: list[Any] = []
+        for read in readers:
+            if nulls & 1:
+                row.append(None)
+            else:
+                value, at = read(data, at)
+                row.append(value)
+            nulls >>= 1
+        found.append(row)
+    if at != end:
+        raise ValueError("the rows do not end with the event")
+    return found

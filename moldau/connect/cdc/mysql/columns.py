@@ -1,0 +1,122 @@
+"""A table's definition, from the catalog or from the binlog, and the values of its columns before Debezium's mapping.
+
+Snapshots and the binlog give the same value for the same cell:
+
+    integers, YEAR, BIT   int            FLOAT, DOUBLE    float         DECIMAL    Decimal
+    text, ENUM, SET, JSON str            binary, spatial  bytes         TIME       microseconds
+    DATE, DATETIME        Moment         TIMESTAMP        microseconds since 1970; 0 is the zero date
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from datetime import date
+from decimal import Decimal
+from typing import Any
+
+import msgspec
+
+from moldau.connect.cdc.names import TableId
+
+Moment = tuple[int, int, int, int]  # year, month, day, microseconds since midnight; any of them may be 0
+
+INTEGERS = ("tinyint", "smallint", "mediumint", "int", "bigint")
+TEXTS = ("char", "varchar", "tinytext", "text", "mediumtext", "longtext")
+BINARIES = ("binary", "varbinary", "tinyblob", "blob", "mediumblob", "longblob")
+SPATIAL = (
+    *("geometry", "point", "linestring", "polygon"),
+    *("multipoint", "multilinestring", "multipolygon", "geometrycollection"),
+)
+ADDRESSES = {"uuid": 16, "inet6": 16, "inet4": 4}  # MariaDB's; the binlog has them as BINARY of this length
+DAY_US = 86_400_000_000
+_EPOCH_DAY = date(1970, 1, 1).toordinal()
+_NUMBERS = re.compile(r"\d+")
+
+
+class Unreadable(Exception):
+    """An event that cannot become records. The message has the next step."""
+
+
+class Column(msgspec.Struct, frozen=True):
+    name: str
+    type: str  # as information_schema's DATA_TYPE
+    nullable: bool = True
+    unsigned: bool = False
+    length: int | None = None  # characters, bytes, bits, digits, or digits of a fraction of a second
+    scale: int | None = None
+    charset: str | None = None
+    members: tuple[str, ...] = ()  # of an ENUM or SET
+    # Only the catalog knows the rest.
+    collation: str | None = None
+    default: Any = None
+    default_text: str | None = None
+    zerofill: bool = False
+    auto_increment: bool = False
+    generated: bool = False
+
+    @property
+    def type_name(self) -> str:
+        return self.type.upper() + " UNSIGNED" * self.unsigned + " ZEROFILL" * self.zerofill
+
+
+class Table(msgspec.Struct, frozen=True):
+    id: TableId
+    columns: tuple[Column, ...]
+    key: tuple[str, ...]  # the primary key, or the unique key that the server uses in its place
+    kind: str = "BASE TABLE"
+    charset: str | None = None
+
+    def indexes(self, names: tuple[str, ...]) -> list[int]:
+        """Where these columns are in a row. Raises KeyError."""
+        found = {column.name: at for at, column in enumerate(self.columns)}
+        return [found[name] for name in names]
+
+
+def days_since_epoch(year: int, month: int, day: int) -> int:
+    """Raises ValueError."""
+    return date(year, month, day).toordinal() - _EPOCH_DAY
+
+
+def date_of(days: int) -> date:
+    return date.fromordinal(days + _EPOCH_DAY)
+
+
+def clock_text(micros: int) -> str:
+    """[-]HH:MM:SS.ffffff"""
+    seconds, fraction = divmod(abs(micros), 1_000_000)
+    return f"{'-' * (micros < 0)}{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}.{fraction:06}"
+
+
+def text_parser(column: Column) -> Callable[[Any], Any] | None:
+    """The function that gives a value for what a query returned; None if that is the value."""
+    return int if column.type in INTEGERS else _PARSERS.get(column.type)
+
+
+def _time(text: str) -> int:
+    clock, _, fraction = text.partition(".")
+    hours, minutes, seconds = map(int, _NUMBERS.findall(clock))
+    micros = (hours * 3600 + minutes * 60 + seconds) * 1_000_000 + int(fraction.ljust(6, "0"))
+    return -micros if text[0] == "-" else micros
+
+
+def _moment(text: str) -> Moment:
+    return int(text[:4]), int(text[5:7]), int(text[8:10]), _time(text[11:]) if len(text) > 10 else 0
+
+
+def _timestamp(text: str) -> int:
+    year, month, day, micros = _moment(text)
+    return days_since_epoch(year, month, day) * DAY_US + micros if year else 0
+
+
+_PARSERS: dict[str, Callable[[Any], Any]] = {
+    "year": int,
+    "bit": int,  # selected as a number
+    "float": float,
+    "double": float,
+    "decimal": Decimal,
+    "date": _moment,
+    "datetime": _moment,
+    "timestamp": _timestamp,
+    "time": _time,
+}

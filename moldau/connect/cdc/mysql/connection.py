@@ -1,0 +1,135 @@
+"""Connections to the server. This is the only module that uses PyMySQL's private attributes."""
+
+from __future__ import annotations
+
+import re
+import socket
+import ssl
+from contextlib import suppress
+from typing import Any
+
+import pymysql
+from pymysql.converters import encoders
+from pymysql.cursors import SSCursor
+
+from moldau.connect.cdc.mysql.settings import BinlogSettings
+from moldau.core.base.errors import ConfigError
+
+_ACCESS_DENIED = (1045, 1698)
+_TLS_MISSING = 2026
+# The server must wait for a reader that is paused or whose broker is slow.
+_SESSION = (
+    "SET time_zone = '+00:00', sql_mode = '', net_write_timeout = 86400, wait_timeout = 86400,"
+    " sql_select_limit = 18446744073709551615"
+)
+
+
+def code_of(error: pymysql.MySQLError) -> int:
+    return error.args[0] if error.args and isinstance(error.args[0], int) else 0
+
+
+def quoted(*names: str) -> str:
+    return ".".join(f"`{name.replace('`', '``')}`" for name in names)
+
+
+class Connection:
+    """Values come as the server's text, or as bytes if they are binary. Raises ConfigError and MySQLError."""
+
+    def __init__(self, settings: BinlogSettings, **options: Any) -> None:
+        address = f"{settings.hostname}:{settings.port}"
+        tls = _tls_options(settings)
+        no_tls = ConfigError(f"{address} does not offer TLS; enable it there, or change database.ssl.mode")
+        try:
+            self.driver: Any = pymysql.connect(
+                host=settings.hostname,
+                port=settings.port,
+                user=settings.user,
+                password=settings.password.value.encode() if settings.password else b"",
+                charset="utf8mb4",
+                conv=dict(encoders),
+                autocommit=True,
+                connect_timeout=settings.connect_timeout_ms / 1000,
+                read_timeout=settings.query_timeout_ms / 1000 or None,
+                **tls,
+                **options,
+            )
+        except pymysql.MySQLError as error:
+            if code_of(error) in _ACCESS_DENIED:
+                raise ConfigError(f"{address}: {error.args[1]}; check database.user and database.password") from None
+            if code_of(error) == _TLS_MISSING:
+                raise no_tls from None
+            raise
+        try:
+            if "ssl" in tls and not isinstance(self.driver._sock, ssl.SSLSocket):  # older drivers go on without it
+                raise no_tls
+            for statement in re.findall(r"(?:[^;]|;;)+", settings.initial_statements):
+                if statement.strip():
+                    self.rows(statement.replace(";;", ";"))
+            self.rows(_SESSION)
+        except BaseException:
+            self.close()
+            raise
+
+    def rows(self, statement: str) -> list[tuple[Any, ...]]:
+        with self.driver.cursor() as cursor:
+            cursor.execute(statement)
+            return list(cursor.fetchall())
+
+    def value(self, statement: str) -> Any:
+        return self.rows(statement)[0][0]
+
+    def stream(self, statement: str) -> Any:
+        """A cursor that reads its rows as they are fetched."""
+        cursor = self.driver.cursor(SSCursor)
+        cursor.execute(statement)
+        return cursor
+
+    def literal(self, value: str) -> str:
+        return str(self.driver.escape(value))
+
+    def take_socket(self) -> tuple[socket.socket, bytes]:
+        """The socket, and the bytes that the driver has read ahead. The driver cannot read any more."""
+        self.driver._sock.setblocking(False)
+        try:
+            return self.driver._sock, self.driver._rfile.read1(1 << 20) or b""
+        except ssl.SSLWantReadError:
+            return self.driver._sock, b""
+
+    def interrupt(self) -> None:
+        """Make a blocked call raise. May be called from any thread."""
+        if (open_socket := self.driver._sock) is not None:
+            with suppress(OSError):
+                socket.socket.shutdown(open_socket, socket.SHUT_RDWR)  # SSLSocket's own is not thread-safe
+
+    def close(self) -> None:
+        if self.driver._result is not None:
+            self.driver._result.unbuffered_active = False  # or the driver would read the rest of a table
+        with suppress(pymysql.MySQLError):
+            self.driver.close()
+
+
+def _tls_options(settings: BinlogSettings) -> dict[str, Any]:
+    mode = settings.tls_mode
+    if mode == "disabled":
+        return {"ssl_disabled": True}
+    if mode == "preferred" and not settings.keystore:
+        return {}
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = mode == "verify_identity"
+    name = "database.ssl.truststore"
+    try:
+        if not mode.startswith("verify"):
+            context.verify_mode = ssl.CERT_NONE
+        elif settings.truststore:
+            context.load_verify_locations(settings.truststore)
+        else:
+            context.load_default_certs()
+        name = "database.ssl.keystore"
+        if settings.keystore:
+            password = settings.keystore_password.value if settings.keystore_password else ""
+            context.load_cert_chain(settings.keystore, password=password)
+    except OSError as error:
+        raise ConfigError(
+            f"{name} cannot be read as a PEM file ({error}); convert a Java store with keytool and openssl pkcs12"
+        ) from None
+    return {"ssl": context}

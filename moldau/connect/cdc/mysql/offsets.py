@@ -1,0 +1,106 @@
+"""Places in the binlog, stored with the keys of Debezium's offsets.
+
+file, pos   the start of the first transaction that is not completely written
+gtids       the transactions before it; absent if the server has no GTIDs
+event, row  within it: the events after its BEGIN that are written, and the rows of the next event
+"""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+from moldau.connect.records import Position, Scalar
+from moldau.core.base.errors import ConfigError
+
+_SERVER = "moldau_server_id"
+_MARIADB_GTID = re.compile(r"(\d+)-\d+-(\d+)")
+_MYSQL_GTIDS = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}(:\d+(-\d+)?)+")
+
+Order = tuple[int, int]  # compares places of one server
+
+
+def order_of(file: str, pos: int) -> Order:
+    return int(file.rpartition(".")[2]), pos
+
+
+class Place(NamedTuple):
+    file: str
+    pos: int
+    gtids: str | None = None
+    event: int = 0
+    row: int = 0
+    server_id: int | None = None  # whose file it is; None in an offset that Debezium wrote
+
+    @property
+    def order(self) -> Order:
+        return order_of(self.file, self.pos)
+
+    @property
+    def position(self) -> dict[str, Scalar]:
+        inside = {"event": self.event, "row": self.row} if self.event else {}
+        gtids = {} if self.gtids is None else {"gtids": self.gtids}
+        return {"file": self.file, "pos": self.pos, **gtids, **inside, _SERVER: self.server_id}
+
+
+def stored_place(position: Position) -> Place:
+    """Raises ConfigError."""
+    try:
+        file, gtids, server_id = str(position["file"]), position.get("gtids"), position.get(_SERVER)
+        pos, event, row = (int(each or 0) for each in (position["pos"], position.get("event"), position.get("row")))
+        order_of(file, pos)
+        if (event, row) == (1, 0):  # Debezium's, between transactions
+            event = 0
+        known = None if gtids is None else usable_gtids(str(gtids))
+        return Place(file, max(pos, 4), known, event, row, None if server_id is None else int(server_id))
+    except (KeyError, ValueError):
+        raise ConfigError(
+            f'the stored offset {dict(position)} is not like {{"file": "binlog.000001", "pos": 4}};'
+            " correct or reset the connector's offsets"
+        ) from None
+
+
+def usable_gtids(text: str) -> str | None:
+    """A set in its normal form. None if it has MySQL's tagged GTIDs, from which the binlog client cannot resume."""
+    parts = re.findall(r"[^,\s]+", text.lower())
+    if not all(_MARIADB_GTID.fullmatch(part) or _MYSQL_GTIDS.fullmatch(part) for part in parts):
+        return None
+    return str(GtidSet(",".join(parts)))
+
+
+class GtidSet:
+    """MySQL's intervals by server, or MariaDB's last GTID by domain."""
+
+    def __init__(self, text: str) -> None:
+        self._intervals: dict[str, list[list[int]]] = {}
+        self._last: dict[str, str] = {}
+        parts = [part for part in text.split(",") if part]
+        for part in sorted((each for each in parts if ":" not in each), key=lambda each: int(each.split("-")[2])):
+            self.add(part)
+        for server, *ranges in (each.split(":") for each in parts if ":" in each):
+            for each in ranges:
+                first, _, last = each.partition("-")
+                self._include(server, int(first), int(last or first))
+
+    def add(self, gtid: str) -> None:
+        server, colon, number = gtid.partition(":")
+        if colon:
+            self._include(server, int(number), int(number))
+        else:
+            self._last[gtid.partition("-")[0]] = gtid
+
+    def _include(self, server: str, first: int, last: int) -> None:
+        merged: list[list[int]] = []
+        for each in sorted([*self._intervals.get(server, ()), [first, last]]):
+            if merged and each[0] <= merged[-1][1] + 1:
+                merged[-1][1] = max(merged[-1][1], each[1])
+            else:
+                merged.append(each)
+        self._intervals[server] = merged
+
+    def __str__(self) -> str:
+        sets = (
+            server + "".join(f":{first}-{last}" for first, last in intervals)
+            for server, intervals in sorted(self._intervals.items())
+        )
+        return ",".join([*self._last.values(), *sets])

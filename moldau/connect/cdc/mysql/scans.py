@@ -1,0 +1,111 @@
+"""Reading a table in the order of a key, from a cursor that an offset can hold."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from decimal import Decimal
+from typing import Any
+
+from moldau.connect.cdc.incremental import Key
+from moldau.connect.cdc.mysql import columns
+from moldau.connect.cdc.mysql.columns import DAY_US, Column, Table, clock_text, date_of, text_parser
+from moldau.connect.cdc.mysql.connection import Connection, quoted
+
+_NUMBERED = (*columns.INTEGERS, "year", "bit", "enum", "set")
+_CASTS = {"date": "DATE", "datetime": "DATETIME(6)", "timestamp": "DATETIME(6)", "time": "TIME(6)"}
+
+
+class KeyOrder:
+    """The server's order of some columns. Raises KeyError if the table lacks one."""
+
+    def __init__(self, table: Table, names: tuple[str, ...]) -> None:
+        self.names = names
+        self.indexes = table.indexes(names)
+        self._columns = [table.columns[at] for at in self.indexes]
+
+    def cursor(self, cells: Sequence[Any]) -> Key:
+        return [_stored(column, cells[at]) for at, column in zip(self.indexes, self._columns, strict=True)]
+
+    def order_by(self, direction: str = "") -> str:
+        return " ORDER BY " + ", ".join(quoted(name) + direction for name in self.names) if self.names else ""
+
+    def after(self, cursor: Key) -> str:
+        return _compared([quoted(name) for name in self.names], ">", ">", self._literals(cursor))
+
+    def up_to(self, cursor: Key) -> str:
+        return _compared([quoted(name) for name in self.names], "<", "<=", self._literals(cursor))
+
+    def is_after(self, connection: Connection, key: Key, cursor: Key) -> bool:
+        if all(each.type in _NUMBERED for each in self._columns):
+            return key > cursor
+        return bool(
+            connection.value(f"SELECT {_compared(self._literals(key), '>', '>', self._literals(cursor))}") == "1"
+        )
+
+    def _literals(self, key: Key) -> list[str]:
+        return [_literal(column, value) for column, value in zip(self._columns, key, strict=True)]
+
+
+def _compared(left: Sequence[str], operator: str, last_operator: str, right: Sequence[str]) -> str:
+    """Spelled out, because the servers use no index for a comparison of rows."""
+    found = f"{left[-1]} {last_operator} {right[-1]}"
+    for one, other in zip(left[-2::-1], right[-2::-1], strict=True):
+        found = f"{one} {operator} {other} OR {one} = {other} AND ({found})"
+    return f"({found})"
+
+
+def _stored(column: Column, value: Any) -> Any:
+    """A JSON value. ENUM and SET are ordered by their numbers."""
+    kind = column.type
+    if kind == "enum":
+        return column.members.index(value) + 1 if value in column.members else 0
+    if kind == "set":
+        return sum(1 << bit for bit, name in enumerate(column.members) if name in value.split(","))
+    if kind in ("date", "datetime"):
+        return f"{value[0]:04}-{value[1]:02}-{value[2]:02} {clock_text(value[3])}"
+    if kind == "timestamp":
+        return f"{date_of(value // DAY_US) if value else '0000-00-00'} {clock_text(value % DAY_US)}"
+    if kind == "time":
+        return clock_text(value)
+    if isinstance(value, bytes):
+        return value.hex()
+    return format(value, "f") if isinstance(value, Decimal) else value
+
+
+def _literal(column: Column, value: Any) -> str:
+    """SQL for a stored value. Nothing of it reaches the statement as it is."""
+    kind = column.type
+    if kind in _NUMBERED:
+        return str(int(value))
+    if kind in ("float", "double"):
+        return f"{float(value):.17e}"
+    if kind == "decimal":
+        return format(Decimal(value), "f")
+    if kind in columns.BINARIES:
+        return f"x'{bytes.fromhex(value).hex()}'"
+    text = f"_utf8mb4 x'{str(value).encode().hex()}'"
+    if kind in _CASTS or kind in columns.ADDRESSES:
+        return f"CAST({text} AS {_CASTS.get(kind, kind)})"
+    collation = f" COLLATE {quoted(column.collation)}" if column.collation else ""
+    return f"CONVERT({text} USING {quoted(column.charset or 'utf8mb4')}){collation}"
+
+
+def select_list(table: Table, wanted: Collection[int]) -> str:
+    """The other columns are NULL, so the user needs no right to read them."""
+    return ", ".join(_selected(each) if at in wanted else "NULL" for at, each in enumerate(table.columns))
+
+
+def _selected(column: Column) -> str:
+    # The server prints only six digits of a FLOAT, and rounds a DOUBLE(M,D).
+    return quoted(column.name) + {"float": " + 0e0", "double": " + 0e0", "bit": " + 0"}.get(column.type, "")
+
+
+def read_cells(connection: Connection, table: Table, statement: str) -> Iterator[list[Any]]:
+    """The rows of a statement with the table's `select_list`, as they arrive."""
+    parsers = [(at, parse) for at, each in enumerate(table.columns) if (parse := text_parser(each))]
+    for found in connection.stream(statement):
+        row = list(found)
+        for at, parse in parsers:
+            if row[at] is not None:
+                row[at] = parse(row[at])
+        yield row

@@ -1,0 +1,160 @@
+"""The settings of Debezium's MySQL and MariaDB connectors."""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Mapping, Sequence
+from importlib.util import find_spec
+from typing import ClassVar
+
+from moldau.connect.cdc.connector import CaptureSource
+from moldau.connect.cdc.names import Patterns, Selection, TableId
+from moldau.connect.cdc.stored_state import pack, unpack
+from moldau.connect.records import Scalar
+from moldau.connect.settings import Secret, Setting
+from moldau.core.base.extras import install_command
+
+_BUILT_IN = frozenset({"mysql", "information_schema", "performance_schema", "sys"})
+_LISTS = ("database.include.list", "database.exclude.list", "table.include.list", "table.exclude.list")
+_MARIADB_TLS = {"disable": "disabled", "trust": "required", "verify-ca": "verify_ca", "verify-full": "verify_identity"}
+_TLS_MODES = ["preferred", *_MARIADB_TLS.values(), *_MARIADB_TLS]
+
+
+class BinlogSettings(CaptureSource):
+    """What the two connectors declare. Either works with either server."""
+
+    namespace_kind = "database"
+    renamed: ClassVar[Mapping[str, str]] = {
+        **CaptureSource.renamed,
+        "database.whitelist": "database.include.list",
+        "database.blacklist": "database.exclude.list",
+    }
+    without_effect: ClassVar[Sequence[str]] = (
+        *(name for name in CaptureSource.without_effect if not name.startswith("snapshot.lock")),
+        *("connect.keep.alive", "connect.keep.alive.", "use.nongraceful.disconnect", "binlog.buffer.size"),
+        *("binlog.net.read.timeout", "binlog.net.write.timeout", "min.row.count.to.stream.results"),
+        *("database.jdbc.driver", "database.protocol", "connector.adapter", "database.server.id.offset"),
+        *("inconsistent.schema.handling.mode", "resolve.create.table.like.schema", "gtid.source.filter.dml.events"),
+        *("memory.management.", "legacy.snapshot.max.threads", "statistics.metrics.enabled", "signal.emit.failure."),
+        *("custom.sanitize.pattern", "database.ssl.truststore.password"),
+        *("database.dbname", "database.name"),  # often copied from PostgreSQL's files; Debezium does not read them
+        # Text is read as utf8mb4, and TIMESTAMP columns in UTC.
+        *(
+            f"{start}.{name}"
+            for start in ("database", "driver")
+            for name in ("connectionTimeZone", "serverTimezone", "allowPublicKeyRetrieval", "characterEncoding")
+        ),
+    )
+    fixed: ClassVar[Mapping[str, Sequence[str]]] = {**CaptureSource.fixed, "include.schema.comments": ["false"]}
+    unsupported: ClassVar[Mapping[str, str]] = {
+        **CaptureSource.unsupported,
+        "gtid.source.includes": "remove it; the changes of all source servers are captured",
+        "gtid.source.excludes": "remove it; the changes of all source servers are captured",
+        "database.useSSL": "use database.ssl.mode",
+    }
+
+    port = Setting("database.port", int, 3306, least=1, most=65535, doc="The database server's port.")
+    given_server_id = Setting(
+        "database.server.id",
+        int,
+        None,
+        least=1,
+        most=2**32 - 1,
+        doc="The connector's id among the server's replicas; by default derived from its name and topic prefix.",
+    )
+    database_include = Setting("database.include.list", str, None, doc="Regular expressions of the databases.")
+    database_exclude = Setting("database.exclude.list", str, None, doc="Regular expressions of databases to leave out.")
+    initial_statements = Setting(
+        "database.initial.statements", str, "", doc="Run on each connection; separated by ';', and ';;' is a ';'."
+    )
+    connect_timeout_ms = Setting(
+        "connect.timeout.ms", int, 30_000, least=1000, doc="How long to wait for a connection or a silent binlog."
+    )
+    query_timeout_ms = Setting(
+        "database.query.timeout.ms", int, 600_000, least=0, doc="How long to wait for a response; 0: without end."
+    )
+    given_tls_mode = Setting(
+        "database.ssl.mode", str, "preferred", allowed=_TLS_MODES, doc="Whether TLS is used, and what is verified."
+    )
+    truststore = Setting("database.ssl.truststore", str, None, doc="A PEM file with the certificates to trust.")
+    keystore = Setting("database.ssl.keystore", str, None, doc="A PEM file with the client's key and certificate.")
+    keystore_password = Setting("database.ssl.keystore.password", Secret, None, doc="The password of that key.")
+    locking_mode = Setting(
+        "snapshot.locking.mode",
+        str,
+        "minimal",
+        allowed=["minimal", "minimal_percona", "minimal_percona_no_table_locks", "extended", "none"],
+        doc="none: MySQL's writers are never blocked, but changes at a snapshot's start may also be in its rows.",
+    )
+    lock_timeout_ms = Setting("snapshot.lock.timeout.ms", int, 10_000, least=0, doc="How long to wait for that lock.")
+    schema_changes = Setting("include.schema.changes", bool, True, doc="Whether DDL is written to the topic PREFIX.")
+    includes_query = Setting("include.query", bool, False, doc="Whether source.query has the change's statement.")
+    ignores_gtids = Setting("gtid.ignore.on.recovery", bool, False, doc="Whether to resume by file and position.")
+    unsigned_mode = Setting(
+        "bigint.unsigned.handling.mode", str, "long", allowed=["long", "precise"], doc="The type of BIGINT UNSIGNED."
+    )
+    time_mode = Setting(
+        "time.precision.mode",
+        str,
+        "adaptive_time_microseconds",
+        allowed=["adaptive_time_microseconds", "connect", "isostring", "microseconds", "nanoseconds"],
+        doc="The types of DATE, TIME and DATETIME.",
+    )
+    adjusts_years = Setting("enable.time.adjuster", bool, True, doc="Whether years below 100 become 1970 to 2069.")
+    xa_mode = Setting(
+        "xa.handling.mode",
+        str,
+        "fail",
+        allowed=["fail", "prepared"],
+        doc="Whether an XA transaction on a captured table stops the connector, or is written when it is prepared.",
+    )
+    payload_bytes_max = Setting(
+        "binlog.compressed.transaction.max.bytes",
+        int,
+        256 << 20,
+        least=1,
+        doc="The size of a compressed transaction of MySQL, which is decompressed in memory, at most.",
+    )
+
+    def _declared(self, given: Mapping[str, str]) -> dict[str, str]:
+        """Takes out the one custom converter that Debezium ships for these databases."""
+        rest = dict(given)
+        alias = given.get("converters", "").strip()
+        self.boolean_columns: Patterns | None = None  # empty: all
+        self.booleans_need_width = True
+        if given.get(f"{alias}.type", "").strip().endswith(".converters.TinyIntOneToBooleanConverter"):
+            del rest["converters"], rest[f"{alias}.type"]
+            selector = rest.pop(f"{alias}.selector", None)
+            self.boolean_columns = self._parsed(f"{alias}.selector", lambda: Patterns(selector), None)
+            self.booleans_need_width = rest.pop(f"{alias}.length.checker", "true").strip().lower() != "false"
+        return super()._declared(rest)
+
+    def check(self) -> None:
+        super().check()
+        if not (find_spec("pymysql") and find_spec("pymysqlreplication")):
+            self._problems["connector.class"] = f"it needs the mysql extra; run: {install_command('mysql')}"
+
+    @property
+    def server_id(self) -> int:
+        return self.given_server_id or zlib.crc32(f"{self.name}/{self.prefix}".encode()) | 1 << 30
+
+    @property
+    def tls_mode(self) -> str:
+        return _MARIADB_TLS.get(self.given_tls_mode, self.given_tls_mode)
+
+    def captures_database(self, name: str) -> bool:
+        return self.namespaces.match(name) and not (self.ignores_builtin and name.lower() in _BUILT_IN)
+
+    def captures(self, table: TableId) -> bool:
+        return self.captures_database(table.namespace) and super().captures(table)
+
+    @property
+    def packed_lists(self) -> str:
+        """The include and exclude lists, for the offset."""
+        return pack([self.settings[name] for name in _LISTS])
+
+    def added_since(self, packed_lists: Scalar, tables: Sequence[TableId]) -> list[TableId]:
+        """The tables that earlier lists left out. A table that was merely created since is complete in the binlog."""
+        lists = [Patterns(each) for each in unpack(packed_lists, list[str | None])]
+        databases, names = Selection(*lists[:2]), Selection(*lists[2:])
+        return [each for each in tables if not (databases.match(each.namespace) and names.match(str(each)))]

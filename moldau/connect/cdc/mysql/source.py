@@ -1,0 +1,42 @@
+"""The connectors that capture the changes of MySQL and MariaDB. Importing them needs no driver."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from moldau.connect.cdc.mysql.settings import BinlogSettings
+from moldau.connect.records import Positions, SourceBatch
+
+if TYPE_CHECKING:
+    from moldau.connect.cdc.mysql.capture import Capture
+
+
+class MySqlSource(BinlogSettings):
+    """Debezium's MySqlConnector: a snapshot of the tables, then their changes from the binlog."""
+
+    connector_name = "mysql"
+    _capture: Capture | None = None
+
+    def start(self, positions: Positions) -> None:
+        from moldau.connect.cdc.mysql.capture import Capture  # needs the extra, which `check` has found
+
+        self._capture = Capture(self)
+        self._capture.start(positions.get(self.partition))
+
+    def poll(self, wait_s: float) -> SourceBatch | None:
+        assert self._capture is not None
+        return self._capture.poll(wait_s)
+
+    def interrupt(self) -> None:
+        if self._capture is not None:
+            self._capture.interrupt()
+
+    def stop(self) -> None:
+        if self._capture is not None:
+            self._capture.close()
+
+
+class MariaDbSource(MySqlSource):
+    """Debezium's MariaDbConnector. Its records differ from MySqlSource's only in the connector's name."""
+
+    connector_name = "mariadb"

@@ -1,0 +1,395 @@
+"""Turns the binlog's events into records, and keeps the place after the records that it has released."""
+
+from __future__ import annotations
+
+import logging
+import struct
+import uuid
+import zlib
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from moldau.connect.cdc.incremental import IncrementalSnapshot
+from moldau.connect.cdc.mysql import cells
+from moldau.connect.cdc.mysql.binlog import HEARTBEAT, ROTATE, Binlog, Event
+from moldau.connect.cdc.mysql.catalog import Catalog, require_plain
+from moldau.connect.cdc.mysql.charsets import Charsets
+from moldau.connect.cdc.mysql.chunks import Chunks
+from moldau.connect.cdc.mysql.columns import Table, Unreadable
+from moldau.connect.cdc.mysql.offsets import GtidSet, Order, Place, order_of
+from moldau.connect.cdc.mysql.schema_changes import schema_change
+from moldau.connect.cdc.mysql.server import Server
+from moldau.connect.cdc.mysql.settings import BinlogSettings
+from moldau.connect.cdc.mysql.snapshot import BATCH_BYTES, IsRead, Snapshot
+from moldau.connect.cdc.mysql.statements import Statement, parse_statement, read_query
+from moldau.connect.cdc.mysql.table_map import TableMap, table_id
+from moldau.connect.cdc.mysql.tables import CapturedTable, source_block
+from moldau.connect.cdc.mysql.transaction import Transaction
+from moldau.connect.cdc.names import TableId
+from moldau.connect.cdc.signals import parse_signal
+from moldau.connect.cdc.transactions import TransactionMetadata
+from moldau.connect.records import SourceRecord
+from moldau.core.base.errors import ConfigError
+
+logger = logging.getLogger("moldau.connect")
+
+_QUERY, _XID, _LOAD, _TABLE_MAP, _INCIDENT, _ROWS_QUERY, _XA_PREPARE, _PARTIAL_UPDATE = 2, 16, 18, 19, 26, 29, 38, 39
+_GTID, _ANONYMOUS_GTID, _TAGGED_GTID, _ANNOTATION, _MARIADB_GTID, _COMPRESSED_QUERY = 33, 34, 42, 160, 162, 165
+_STANDALONE, _PREPARED_XA = 1, 64  # flags of MariaDB's GTID event
+# By event type: the operation, whether the header has extra data, and whether the rows are compressed.
+_ROWS = {
+    first + number: (op, has_extra, is_compressed)
+    for first, has_extra, is_compressed in (
+        (23, False, False),
+        (30, True, False),
+        (166, False, True),
+        (169, True, True),
+    )
+    for number, op in enumerate("cud")
+}
+_MAPS_MAX = 5000
+
+
+class _Mapped(NamedTuple):
+    captured: CapturedTable
+    readers: list[cells.Reader]
+    is_captured: bool  # or else it is only the signal table
+    is_signal: bool
+    is_read: IsRead | None
+
+
+class Stream:
+    """With a `snapshot` it ends at that snapshot's place, and leaves out the changes of rows that it will read."""
+
+    def __init__(
+        self,
+        settings: BinlogSettings,
+        server: Server,
+        place: Place,
+        incremental: IncrementalSnapshot,
+        chunks: Chunks,
+        snapshot: Snapshot | None = None,
+    ) -> None:
+        self._settings = settings
+        self._server = server
+        self._catalog = Catalog(settings, server)
+        self._charsets = Charsets(server)
+        self._incremental = incremental
+        self._chunks = chunks
+        self._snapshot = snapshot
+        self._binlog = Binlog(settings, server, place)
+        self._gtids = None if place.gtids is None else GtidSet(place.gtids)
+        self._metadata = TransactionMetadata(settings) if settings.transaction_metadata else None
+        self._resumed: Place | None = place
+        self._counts_annotations = place.server_id is None  # Debezium's offsets do
+        self._transaction: Transaction | None = None
+        self._by_content: dict[bytes, _Mapped | None] = {}
+        self._by_number: dict[bytes, _Mapped | None] = {}
+        self.place = place
+        # Files and positions may be another server's until this one has sent some.
+        self.reached: Order = (0, 0) if self._binlog.by_gtids else place.order
+        self.committed = Place("0", 0, place.gtids)  # the end of the last transaction
+        self.records: list[SourceRecord] = []  # released; the caller takes them
+        self.size = 0  # of the events behind `records`
+        self.time_s = 0  # of the last change; 0 if the server has nothing more
+        self._handlers: dict[int, Callable[[Event], None]] = {
+            **dict.fromkeys((_GTID, _ANONYMOUS_GTID, _TAGGED_GTID, _MARIADB_GTID), self._on_gtid),
+            **dict.fromkeys((_QUERY, _COMPRESSED_QUERY, _LOAD), self._on_query),
+            **dict.fromkeys((_XID, _XA_PREPARE), self._commit),
+            **dict.fromkeys((_ROWS_QUERY, _ANNOTATION), self._on_annotation),
+            **dict.fromkeys((*_ROWS, _PARTIAL_UPDATE), self._on_rows),
+            _TABLE_MAP: self._on_table_map,
+            _INCIDENT: self._on_incident,
+        }
+
+    def close(self) -> None:
+        self._binlog.close()
+
+    @property
+    def is_between_transactions(self) -> bool:
+        return self._transaction is None and not self.place.event
+
+    @property
+    def has_ended(self) -> bool:
+        return self._snapshot is not None and self._transaction is None and self.reached >= self._snapshot.place.order
+
+    def step(self, wait_s: float) -> bool:
+        """Handle one event. False if none came."""
+        event = self._binlog.next(wait_s)
+        if event is None:
+            return False
+        if self._transaction is None and event.end:
+            self.reached = max(self.reached, order_of(self._binlog.file, event.start))
+            if self.has_ended:
+                return True
+        if event.kind == HEARTBEAT:
+            self.time_s = 0
+        handler = self._handlers.get(event.kind)
+        if handler is not None:
+            self.time_s = event.time_s
+            self._handle(handler, event)
+        transaction = self._transaction
+        if transaction is None:
+            self._pass(event)
+        elif transaction.is_begun and event.kind not in (HEARTBEAT, ROTATE, _ANNOTATION):
+            transaction.event += 1
+            if len(transaction.held) >= self._settings.batch_size or transaction.held_bytes >= BATCH_BYTES:
+                self._release(transaction)
+                if not transaction.is_written():
+                    self.place = transaction.start._replace(event=transaction.event)
+        return True
+
+    def _handle(self, handler: Callable[[Event], None], event: Event) -> None:
+        try:
+            handler(event)
+        except Unreadable as error:
+            self._not_read(event, str(error))
+        except (ValueError, LookupError, StopIteration, struct.error, zlib.error) as error:
+            self._not_read(event, f"an event of type {event.kind} cannot be decoded ({error!r})")
+
+    def _not_read(self, event: Event, why: str) -> None:
+        what = f"at {self._binlog.file}:{event.start}, {why}"
+        if self._settings.failure_mode == "fail":
+            raise ConfigError(f"{what}. event.processing.failure.handling.mode=warn skips such events") from None
+        self._settings.counts["skipped_events"] += 1
+        if self._settings.failure_mode == "warn":
+            logger.warning("%s skips an event: %s", self._settings.name, what)
+
+    def _pass(self, event: Event) -> None:
+        """Move past an event outside of transactions, or the last one of a transaction."""
+        if event.end:
+            self.reached = max(self.reached, order_of(self._binlog.file, event.end))
+            is_skipping = self._resumed is not None and (self.place.event or event.kind != HEARTBEAT)
+            if not is_skipping and self.reached == order_of(self._binlog.file, event.end):
+                self.place = Place(self._binlog.file, event.end, self.place.gtids, server_id=self._server.id)
+
+    def _open(self, event: Event, gtid: str | None = None, commit_us: int | None = None) -> Transaction:
+        if self._transaction is not None:  # the server crashed while it wrote the last one, and rolled it back
+            self._roll_back(self._transaction, "")
+        resumed, self._resumed = self._resumed, None
+        start = Place(self._binlog.file, event.start, self.place.gtids, server_id=self._server.id)
+        self._transaction = Transaction(start, gtid, commit_us, (resumed.event, resumed.row) if resumed else (0, 0))
+        self._counts_annotations &= resumed is not None
+        return self._transaction
+
+    def _on_gtid(self, event: Event) -> None:
+        body = event.body
+        if event.kind == _MARIADB_GTID:
+            number, domain, flags = struct.unpack_from("<QIB", body)
+            transaction = self._open(event, f"{domain}-{event.server_id}-{number}")
+            transaction.is_begun, transaction.is_xa = not flags & _STANDALONE, bool(flags & _PREPARED_XA)
+            return
+        gtid = commit_us = None
+        if event.kind == _GTID:
+            gtid = f"{uuid.UUID(bytes=body[1:17])}:{int.from_bytes(body[17:25], 'little')}"
+        else:
+            self._gtids = None  # the set would be incomplete, so only files and positions are left
+        if event.kind != _TAGGED_GTID and len(body) >= 49:
+            commit_us = int.from_bytes(body[42:49], "little")
+            if commit_us >> 55:  # it was replicated, and the time of its first commit follows
+                commit_us = int.from_bytes(body[49:56], "little")
+        self._open(event, gtid, commit_us)
+
+    def _commit(self, event: Event) -> None:
+        transaction, self._transaction = self._transaction, None
+        if transaction is None:
+            return
+        if self._metadata is not None and transaction.has_changes:
+            transaction.held.append(self._metadata.end(_time_us(transaction, event) // 1000))
+        self._release(transaction)
+        if self._gtids is not None and transaction.gtid:
+            self._gtids.add(transaction.gtid)
+        gtids = None if self._gtids is None else str(self._gtids)
+        self.place = self.committed = Place(self._binlog.file, event.end, gtids, server_id=self._server.id)
+        self._by_number.clear()
+
+    def _release(self, transaction: Transaction) -> None:
+        self.size += transaction.held_bytes
+        self.records += transaction.release()
+        while transaction.signals:
+            self._incremental.signal(transaction.signals.pop(0), self._catalog.captured())
+
+    def _on_incident(self, _: Event) -> None:
+        raise Unreadable("the server reports changes that it could not log. Take a new snapshot")
+
+    def _on_annotation(self, event: Event) -> None:
+        transaction = self._transaction
+        if transaction is None:
+            return
+        if self._settings.includes_query:
+            transaction.query = event.body[event.kind == _ROWS_QUERY :].decode(errors="replace")
+        if event.kind == _ANNOTATION and self._counts_annotations and transaction.event < transaction.written[0]:
+            transaction.written = transaction.written[0] - 1, transaction.written[1]
+
+    def _on_query(self, event: Event) -> None:
+        query = read_query(event.body, self._charsets, is_load=event.kind == _LOAD, is_compressed=event.kind > _LOAD)
+        transaction = self._transaction or self._open(event)
+        statement = Statement("BEGIN") if query.text == "BEGIN" else parse_statement(query.text, query.database)
+        kind = statement.kind
+        if kind in ("BEGIN", "START") or (kind, statement.rest) == ("XA", "START"):
+            transaction.is_begun, transaction.is_xa, transaction.thread = True, kind == "XA", query.thread
+            return
+        self._handle(lambda _: self._on_statement(transaction, event, statement, query.text), event)
+        if not transaction.is_begun or kind == "COMMIT" or (kind, statement.rest) == ("ROLLBACK", ""):
+            self._commit(event)
+
+    def _on_statement(self, transaction: Transaction, event: Event, statement: Statement, text: str) -> None:
+        settings, kind = self._settings, statement.kind
+        named = [TableId(*map(str.lower, each)) if self._server.folds_names else each for each in statement.tables]
+        tables = [t for t in named if (settings.captures(t) if t.name else settings.captures_database(t.namespace))]
+        if kind == "SAVEPOINT":
+            transaction.set_savepoint(statement.rest)
+        elif kind == "ROLLBACK":
+            self._roll_back(transaction, statement.rest)
+        elif (kind, statement.rest) == ("XA", "ROLLBACK") and settings.xa_mode == "prepared":
+            settings.counts["xa_rollbacks"] += 1
+            logger.warning("%s: %s; changes that it prepared stay in the topics", settings.name, text)
+        elif kind == "DML" and tables:
+            raise Unreadable(
+                f"a change of {tables[0]} was logged as a statement, without its rows. Let all sessions use"
+                " binlog_format=ROW, and take a new snapshot of the table"
+            )
+        elif named and kind != "DML":
+            self._by_content.clear()
+            self._incremental.discard_chunk()
+            for table in tables:
+                transaction.add(self._definition_records(transaction, event, kind, table, text))
+            if kind == "CREATE" and text.endswith("START TRANSACTION"):  # MySQL's CREATE TABLE ... SELECT
+                transaction.is_begun = True
+
+    def _roll_back(self, transaction: Transaction, savepoint: str) -> None:
+        """The binlog has rolled-back rows if their transaction also changed a table that has no transactions."""
+        self._incremental.discard_chunk()
+        is_undone = transaction.roll_back(savepoint)
+        transaction.has_changes = bool(transaction.released or transaction.held)
+        if not is_undone:
+            raise Unreadable(
+                "a transaction rolls back more changes than max.batch.size, and some are in the topics already."
+                " Take a new snapshot of its tables"
+            )
+
+    def _definition_records(
+        self, transaction: Transaction, event: Event, kind: str, table: TableId, text: str
+    ) -> list[SourceRecord]:
+        settings = self._settings
+        source = self._source(transaction, event, table)
+        if kind == "TRUNCATE":
+            if "t" in settings.skipped_operations:
+                return []
+            current = self._catalog.describe(table) or Table(table, (), ())
+            return CapturedTable(settings, current).events.truncate(source)
+        if not settings.schema_changes:
+            return []
+        after = self._catalog.describe(table) if kind in ("CREATE", "ALTER") else None
+        if after is not None and self._server.mentions_later(self._binlog.file, event.end, table.name):
+            after = None
+        return [schema_change(settings, source, text, kind, table, after)]
+
+    def _source(self, transaction: Transaction, event: Event, table: TableId) -> dict[str, Any]:
+        logged = {"gtid": transaction.gtid, "thread": transaction.thread, "query": transaction.query}
+        time_us, file = _time_us(transaction, event), self._binlog.file
+        return source_block(self._settings, table, time_us, file, event.start, server_id=event.server_id, **logged)
+
+    def _on_table_map(self, event: Event) -> None:
+        number, content = event.body[:6], event.body[8:]
+        self._by_number[number] = None  # its rows are skipped if it is unreadable and that is allowed
+        if content not in self._by_content:
+            if len(self._by_content) >= _MAPS_MAX:
+                self._by_content.clear()
+            self._by_content[content] = self._mapped(event.body)
+        self._by_number[number] = self._by_content[content]
+
+    def _mapped(self, body: bytes) -> _Mapped | None:
+        settings, table = self._settings, table_id(body)[0]
+        is_captured, is_signal = settings.captures(table), settings.is_signal_table(table)
+        if not (is_captured or is_signal):
+            return None
+        current = self._catalog.describe(table)
+        if current is not None:
+            require_plain(table, current.kind)
+            if current.kind == "SEQUENCE":
+                return None
+        found = TableMap(body, self._charsets, current, is_mariadb=self._server.is_mariadb)
+        is_read = self._snapshot.filter(found.table) if self._snapshot else None
+        captured = CapturedTable(settings, found.table, self._metadata)
+        return _Mapped(captured, found.readers, is_captured, is_signal, is_read)
+
+    def _on_rows(self, event: Event) -> None:
+        transaction = self._transaction
+        if transaction is None or event.body[:6] not in self._by_number:
+            raise Unreadable("the offset is inside a transaction. Set it to the position of a GTID or BEGIN event")
+        mapped = self._by_number[event.body[:6]]
+        if mapped is None:
+            return
+        table = mapped.captured.table
+        if transaction.is_xa and self._settings.xa_mode == "fail":
+            raise ConfigError(
+                f"an XA transaction changes {table.id}, and the binlog has its rows before it is decided. Set"
+                " xa.handling.mode=prepared to write them then, as Debezium does, even if it is rolled back later"
+            )
+        op, images = _images(event, mapped)
+        transaction.held_bytes += len(event.body)
+        if mapped.is_signal and op == "c":
+            self._note_signals(transaction, images)
+        if self._incremental.watched == table.id:
+            self._note_changes(table, images)
+        if mapped.is_captured:
+            self._add_changes(transaction, event, mapped, op, images)
+
+    def _note_signals(self, transaction: Transaction, images: list[list[Any]]) -> None:
+        for row, (_, kind, data, *_) in enumerate(images):
+            if not transaction.is_written(row) and (signal := parse_signal(self._settings, str(kind), data)):
+                transaction.signals.append(signal)
+
+    def _note_changes(self, table: Table, images: list[list[Any]]) -> None:
+        try:
+            indexes = table.indexes(self._chunks.identity)
+        except KeyError:  # the chunk was read after a later change of the table
+            self._incremental.discard_chunk()
+            return
+        for image in images:
+            self._incremental.changed(tuple(image[at] for at in indexes))
+
+    def _add_changes(
+        self, transaction: Transaction, event: Event, mapped: _Mapped, op: str, images: list[list[Any]]
+    ) -> None:
+        captured, is_read = mapped.captured, mapped.is_read
+        events, values = captured.events, captured.values
+        source = self._source(transaction, event, captured.table.id)
+        nothing = [None] * len(images)
+        pairs = {"c": (nothing, images), "d": (images, nothing), "u": (images[::2], images[1::2])}[op]
+        for row, pair in enumerate(zip(*pairs, strict=True)):
+            before, after = pair if is_read is None else (each if each and is_read(each) else None for each in pair)
+            if self._metadata is not None and not transaction.has_changes and (before or after):
+                transaction.has_changes = True
+                name = transaction.gtid or f"file={transaction.start.file},pos={transaction.start.pos}"
+                transaction.add([self._metadata.begin(name, _time_us(transaction, event) // 1000)], row)
+            own = {**source, "row": row} if row else source
+            if before and after:
+                transaction.add(events.update(values(before), values(after), own), row)
+            elif after:
+                transaction.add(events.create(values(after), own), row)
+            elif before:
+                transaction.add(events.delete(values(before), own), row)
+
+
+def _time_us(transaction: Transaction, event: Event) -> int:
+    return transaction.commit_us or event.time_s * 1_000_000
+
+
+def _images(event: Event, mapped: _Mapped) -> tuple[str, list[list[Any]]]:
+    """A row event: table number, flags, extra data, column count, bitmaps of the logged columns, rows."""
+    table, body = mapped.captured.table.id, event.body
+    if event.kind == _PARTIAL_UPDATE:
+        raise Unreadable(f"only a part of a JSON value of {table} was logged. Set binlog_row_value_options=''")
+    op, has_extra, is_compressed = _ROWS[event.kind]
+    count, at = cells.packed_integer(body, 8 + (int.from_bytes(body[8:10], "little") if has_extra else 0))
+    size, every = (count + 7) // 8, (1 << count) - 1
+    for _ in range(2 if op == "u" else 1):
+        if count != len(mapped.readers) or int.from_bytes(body[at : at + size], "little") & every != every:
+            raise Unreadable(
+                f"a change of {table} was logged without all its columns. Let all sessions use binlog_row_image=FULL,"
+                " and take a new snapshot of the table"
+            )
+        at += size
+    return op, cells.rows(mapped.readers, cells.inflated(body[at:]) if is_compressed else body[at:])

@@ -1,0 +1,216 @@
+"""TABLE_MAP events. With binlog_row_metadata=FULL each describes its table as it was when the rows were written.
+
+    table id, flags, database, table, column count, types, type parameters, NULL bitmap, (tag, length, value)...
+
+So no schema history is needed, and later changes of the table cannot mislabel a value.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import uuid
+from collections.abc import Callable, Iterator
+from itertools import count
+from typing import Any
+
+from msgspec import structs
+
+from moldau.connect.cdc.mysql import cells
+from moldau.connect.cdc.mysql.binary_json import json_text
+from moldau.connect.cdc.mysql.cells import Reader, packed_integer
+from moldau.connect.cdc.mysql.charsets import Charsets
+from moldau.connect.cdc.mysql.columns import ADDRESSES, BINARIES, INTEGERS, SPATIAL, TEXTS, Column, Table, Unreadable
+from moldau.connect.cdc.names import TableId
+
+_INTEGERS = {1: ("tinyint", 1), 2: ("smallint", 2), 9: ("mediumint", 3), 3: ("int", 4), 8: ("bigint", 8)}
+_FLOATS = {4: ("float", "f"), 5: ("double", "d")}
+_TIMES = {17: ("timestamp", cells.timestamp), 18: ("datetime", cells.datetime), 19: ("time", cells.time)}
+_DATE, _YEAR, _VARCHAR, _BIT, _COMPRESSED_BLOB, _COMPRESSED_VARCHAR = 10, 13, 15, 16, 140, 141
+_VECTOR, _JSON, _DECIMAL, _ENUM, _SET, _BLOB, _STRING, _GEOMETRY = 242, 245, 246, 247, 248, 252, 254, 255
+_OLD_TIMES = (7, 11, 12)
+_PARAMETER_BYTES = {
+    **dict.fromkeys((*_FLOATS, *_TIMES, _VECTOR, _JSON, _BLOB, _COMPRESSED_BLOB, _GEOMETRY), 1),
+    **dict.fromkeys((_VARCHAR, _COMPRESSED_VARCHAR, _BIT, _DECIMAL, _STRING), 2),
+}
+_SIGNS, _CHARSETS, _NAMES, _SETS, _ENUMS, _SHAPES, _KEY, _PREFIX_KEY, _MEMBER_CHARSETS = 1, 2, 4, 5, 6, 7, 8, 9, 10
+
+
+def table_id(body: bytes) -> tuple[TableId, int]:
+    """The table's name, and where the rest of the event begins."""
+    name_at = 10 + body[8]
+    end = name_at + 1 + body[name_at]
+    return TableId(body[9 : name_at - 1].decode(), body[name_at + 1 : end].decode()), end + 1
+
+
+class TableMap:
+    """`current` is the table in the catalog. It adds defaults and display widths to columns that have not changed."""
+
+    def __init__(self, body: bytes, charsets: Charsets, current: Table | None, *, is_mariadb: bool) -> None:
+        self._id, at = table_id(body)
+        self._charsets = charsets
+        self._is_mariadb = is_mariadb
+        types, at = _counted(body, at)
+        parameters, at = _counted(body, at)
+        end = at + (len(types) + 7) // 8
+        nullable = int.from_bytes(body[at:end], "little")
+        tags: dict[int, bytes] = {}
+        while end < len(body):
+            tag = body[end]
+            tags[tag], end = _counted(body, end + 1)
+        if _NAMES not in tags:
+            raise Unreadable(
+                f"changes of {self._id} were logged without column names, before binlog_row_metadata was FULL. Let"
+                " the previous connector read past them, or reset the offsets to take a new snapshot"
+            )
+        # Each list has entries only for the columns of some types.
+        self._signs = (bool(byte << bit & 0x80) for byte in tags.get(_SIGNS, b"") for bit in range(8))
+        self._text_charsets = self._charsets_in(tags, _CHARSETS)
+        self._member_charsets = self._charsets_in(tags, _MEMBER_CHARSETS)
+        self._members = {_SET: _lists(tags.get(_SETS, b"")), _ENUM: _lists(tags.get(_ENUMS, b""))}
+        self._shapes = iter(_numbers(tags.get(_SHAPES, b"")))
+        names = [each.decode() for each in _strings(tags[_NAMES])]
+        known = {each.name: each for each in current.columns} if current else {}
+        columns, at = [], 0
+        self.readers: list[Reader] = []
+        for index, (name, kind) in enumerate(zip(names, types, strict=True)):
+            size = _PARAMETER_BYTES.get(kind, 0)
+            facts, reader = self._column(kind, parameters[at : at + size], known.get(name))
+            at += size
+            columns.append(_completed(Column(name, nullable=bool(nullable >> index & 1), **facts), known.get(name)))
+            self.readers.append(reader)
+        if is_mariadb:  # the hidden hashes of long unique keys are the last columns
+            columns = [each for each in columns if each.name in known or not each.name.startswith("DB_ROW_HASH_")]
+        key = _numbers(tags.get(_KEY, b"")) or _numbers(tags.get(_PREFIX_KEY, b""))[::2]
+        self.table = Table(self._id, tuple(columns), tuple(names[each] for each in key))
+
+    def _charsets_in(self, tags: dict[int, bytes], tag: int) -> Iterator[str]:
+        """Either a default with exceptions by index or, under the next tag, one collation for each column."""
+        collations: Iterator[int] = iter(_numbers(tags.get(tag + 1, b"")))
+        if tag in tags:
+            default, *pairs = _numbers(tags[tag])
+            exceptions = dict(zip(pairs[::2], pairs[1::2], strict=True))
+            collations = (exceptions.get(index, default) for index in count())
+        return (self._charsets.by_collation[each] for each in collations)
+
+    def _column(self, kind: int, parameters: bytes, known: Column | None) -> tuple[dict[str, Any], Reader]:
+        if kind in _INTEGERS:
+            (name, size), unsigned = _INTEGERS[kind], next(self._signs)
+            return {"type": name, "unsigned": unsigned}, cells.integer(size, unsigned=unsigned)
+        if kind in _FLOATS:
+            return {"type": _FLOATS[kind][0], "unsigned": next(self._signs)}, cells.fixed(_FLOATS[kind][1])
+        if kind == _DECIMAL:
+            digits = {"length": parameters[0], "scale": parameters[1]}
+            return {"type": "decimal", "unsigned": next(self._signs), **digits}, cells.decimal(*parameters)
+        if kind == _YEAR:
+            next(self._signs)
+            return {"type": "year"}, cells.year
+        if kind == _BIT:
+            length = parameters[1] * 8 + parameters[0]
+            return {"type": "bit", "length": length}, cells.bits(length)
+        if kind == _DATE:
+            return {"type": "date"}, cells.date
+        if kind in _TIMES:
+            return {"type": _TIMES[kind][0], "length": parameters[0] or None}, _TIMES[kind][1](parameters[0])
+        if kind == _JSON:
+            return {"type": "json"}, cells.sized(parameters[0], json_text)
+        if kind == _VECTOR:
+            next(self._text_charsets)
+            return {"type": "vector"}, cells.sized(parameters[0], bytes)
+        if kind == _GEOMETRY:
+            if self._is_mariadb:
+                next(self._text_charsets)
+            return {"type": SPATIAL[next(self._shapes)]}, cells.sized(parameters[0], bytes)
+        if kind == _STRING and parameters[0] in self._members:
+            return self._enumerated(*parameters)
+        if kind in (_STRING, _VARCHAR, _COMPRESSED_VARCHAR, _BLOB, _COMPRESSED_BLOB):
+            return self._string(kind, parameters, known)
+        if kind in _OLD_TIMES:
+            raise Unreadable(f"{self._id} has times in an old format; run ALTER TABLE {self._id} FORCE, and reset")
+        raise Unreadable(f"{self._id} has a column of the unknown type {kind}; add it to table.exclude.list")
+
+    def _enumerated(self, kind: int, size: int) -> tuple[dict[str, Any], Reader]:
+        charset = next(self._member_charsets)
+        members = tuple(map(self._charsets.decoder(charset), next(self._members[kind])))
+        name, reader = ("enum", cells.enum) if kind == _ENUM else ("set", cells.enum_set)
+        return {"type": name, "charset": charset, "members": members}, reader(size, members)
+
+    def _string(self, kind: int, parameters: bytes, known: Column | None) -> tuple[dict[str, Any], Reader]:
+        charset = next(self._text_charsets)
+        is_binary, is_compressed = charset == "binary", kind in (_COMPRESSED_VARCHAR, _COMPRESSED_BLOB)
+        names = BINARIES if is_binary else TEXTS
+        decode: Callable[[bytes], Any] = bytes if is_binary else self._charsets.decoder(charset)
+        facts: dict[str, Any] = {"charset": None if is_binary else charset}
+        if kind in (_BLOB, _COMPRESSED_BLOB):
+            prefix = parameters[0]
+            facts["type"] = names[1 + prefix]
+        else:
+            size = int.from_bytes(parameters, "little")
+            if kind == _STRING:  # two more bits of the length are in the type's byte, inverted
+                size = (parameters[0] & 0x30 ^ 0x30) << 4 | parameters[1]
+            prefix = 1 if size < 256 else 2
+            facts |= {
+                "type": names[kind != _STRING],
+                "length": (size - is_compressed) // self._charsets.widths[charset],
+            }
+        if facts["type"] == "binary":
+            if known is not None and ADDRESSES.get(known.type) == size:
+                return {"type": known.type}, cells.sized(1, lambda content: _address(known.type, content, size))
+            return facts, cells.sized(prefix, lambda content: content.ljust(size, b"\0"))
+        return facts, cells.sized(
+            prefix, (lambda content: decode(cells.inflated(content))) if is_compressed else decode
+        )
+
+
+def _address(kind: str, content: bytes, size: int) -> str:
+    content = content.ljust(size, b"\0")
+    if kind == "uuid":
+        return str(uuid.UUID(bytes=content))
+    if (
+        size == 16
+        and not any(content[:10])
+        and (content[10:12] == b"\xff\xff" or content[10:12] == b"\0\0" != content[12:14])
+    ):
+        return f"::{'ffff:' * bool(content[10])}{ipaddress.ip_address(content[12:])}"
+    return str(ipaddress.ip_address(content))
+
+
+def _completed(logged: Column, known: Column | None) -> Column:
+    if known is None or (known.type, known.unsigned, known.nullable) != (logged.type, logged.unsigned, logged.nullable):
+        return logged
+    has_no_logged_size = logged.type in (*INTEGERS, "float", "double", "year", "vector")
+    if not has_no_logged_size and (known.length, known.scale) != (logged.length, logged.scale):
+        return logged
+    if logged.members and known.members != logged.members:
+        return logged
+    return structs.replace(known, charset=logged.charset)
+
+
+def _counted(data: bytes, at: int) -> tuple[bytes, int]:
+    length, at = packed_integer(data, at)
+    return data[at : at + length], at + length
+
+
+def _numbers(data: bytes) -> list[int]:
+    found, at = [], 0
+    while at < len(data):
+        number, at = packed_integer(data, at)
+        found.append(number)
+    return found
+
+
+def _strings(data: bytes) -> Iterator[bytes]:
+    at = 0
+    while at < len(data):
+        each, at = _counted(data, at)
+        yield each
+
+
+def _lists(data: bytes) -> Iterator[list[bytes]]:
+    at = 0
+    while at < len(data):
+        length, at = packed_integer(data, at)
+        found = []
+        for _ in range(length):
+            each, at = _counted(data, at)
+            found.append(each)
+        yield found

@@ -1,0 +1,89 @@
+"""One version of a captured table: its cells become Debezium's values, and its changes records."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+from typing import Any
+
+from moldau.connect.cdc import events, schemas
+from moldau.connect.cdc.mysql.columns import Table
+from moldau.connect.cdc.mysql.settings import BinlogSettings
+from moldau.connect.cdc.mysql.type_mapping import mapped
+from moldau.connect.cdc.names import TableId
+from moldau.connect.cdc.schemas import INT32, INT64, STRING, optional
+from moldau.connect.cdc.transactions import TransactionMetadata
+from moldau.connect.records import Schema
+from moldau.core.base.errors import ConfigError
+
+logger = logging.getLogger("moldau.connect")
+
+_SOURCE = {
+    "table": optional(STRING),
+    "server_id": INT64,
+    "gtid": optional(STRING),
+    "file": STRING,
+    "pos": INT64,
+    "row": INT32,
+    "thread": optional(INT64),
+    "query": optional(STRING),
+}
+
+
+def source_schema(settings: BinlogSettings) -> Schema:
+    return schemas.source_schema(settings.connector_name, _SOURCE)
+
+
+def source_block(
+    settings: BinlogSettings, table: TableId, time_us: int, file: str, pos: int, snapshot: str = "false", **more: Any
+) -> dict[str, Any]:
+    """`more`: what only the binlog tells."""
+    own = {"table": table.name or None, "server_id": 0, "gtid": None, "file": file, "pos": pos, "row": 0}
+    common = events.source_block(settings, table.namespace, time_us, snapshot)
+    return {**common, **own, "thread": None, "query": None, **more}
+
+
+class CapturedTable:
+    """`is_read`: its rows come from a snapshot."""
+
+    def __init__(
+        self,
+        settings: BinlogSettings,
+        table: Table,
+        transactions: TransactionMetadata | None = None,
+        *,
+        is_read: bool = False,
+    ) -> None:
+        self._settings = settings
+        self.table = table
+        # A key must be the same in a snapshot and in a change, or compaction would keep both.
+        key = settings.message_key(table.id, [each.name for each in table.columns], table.key)
+        types = [mapped(settings, table.id, each, padded=not is_read or each.name in key) for each in table.columns]
+        columns = [
+            events.Column(each.name, schema, each.type_name, each.length, each.scale)
+            for each, (schema, _) in zip(table.columns, types, strict=True)
+        ]
+        self.events = events.TableEvents(settings, table.id, columns, table.key, source_schema(settings), transactions)
+        self.used = {each.at for each in (*self.events.fields, *self.events.key_fields)}
+        self._conversions = [(at, convert) for at, (_, convert) in enumerate(types) if convert and at in self.used]
+
+    def values(self, cells: Sequence[Any]) -> list[Any]:
+        """Raises ConfigError for a value that its field cannot hold."""
+        row = list(cells)
+        for at, convert in self._conversions:
+            if row[at] is not None:
+                try:
+                    row[at] = convert(row[at])
+                except ValueError as error:
+                    self._not_converted(at, error)
+                    row[at] = None
+        return row
+
+    def _not_converted(self, at: int, error: ValueError) -> None:
+        settings = self._settings
+        what = f"a value of {self.table.id}.{self.table.columns[at].name} cannot be converted: {error}"
+        if settings.conversion_failure_mode == "fail" or not self.table.columns[at].nullable:  # 0 would be wrong
+            raise ConfigError(what) from None
+        settings.counts["unconverted_values"] += 1
+        if settings.conversion_failure_mode == "warn":
+            logger.warning("%s: %s", settings.name, what)

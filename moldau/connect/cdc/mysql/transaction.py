@@ -1,0 +1,53 @@
+"""The transaction that is being read from the binlog, and its records that are not yet released."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from moldau.connect.cdc.mysql.offsets import Place
+from moldau.connect.cdc.signals import Signal
+from moldau.connect.records import SourceRecord
+
+
+@dataclass
+class Transaction:
+    """Records are held until the commit or a full batch, so that a rollback in the binlog can still remove them."""
+
+    start: Place
+    gtid: str | None = None
+    commit_us: int | None = None
+    written: tuple[int, int] = (0, 0)  # the event and row before which an earlier run has written everything
+    is_begun: bool = False  # False: it may be a single statement
+    is_xa: bool = False
+    thread: int | None = None
+    query: str | None = None
+    event: int = 0  # the number of the current event; BEGIN is 0
+    held: list[SourceRecord] = field(default_factory=list)
+    held_bytes: int = 0
+    signals: list[Signal] = field(default_factory=list)
+    released: int = 0
+    has_changes: bool = False
+    savepoints: dict[str, int] = field(default_factory=dict)
+
+    def is_written(self, row: int = 0) -> bool:
+        return (self.event, row) < self.written
+
+    def add(self, records: list[SourceRecord], row: int = 0) -> None:
+        if self.is_written(row):
+            self.released += len(records)
+        else:
+            self.held += records
+
+    def release(self) -> list[SourceRecord]:
+        records, self.held, self.held_bytes = self.held, [], 0
+        self.released += len(records)
+        return records
+
+    def set_savepoint(self, name: str) -> None:
+        self.savepoints[name] = self.released + len(self.held)
+
+    def roll_back(self, savepoint: str) -> bool:
+        """To the start if `savepoint` is empty. False if some of the records were released."""
+        kept = self.savepoints.get(savepoint, 0) - self.released
+        del self.held[max(kept, 0) :]
+        return kept >= 0 or self.is_written()
