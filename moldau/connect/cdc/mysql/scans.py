@@ -10,6 +10,7 @@ from moldau.connect.cdc.incremental import Key
 from moldau.connect.cdc.mysql import columns
 from moldau.connect.cdc.mysql.columns import DAY_US, Column, Table, clock_text, date_of, text_parser
 from moldau.connect.cdc.mysql.connection import Connection, quoted
+from moldau.core.base.errors import ConfigError
 
 _NUMBERED = (*columns.INTEGERS, "year", "bit", "enum", "set")
 _CASTS = {"date": "DATE", "datetime": "DATETIME(6)", "timestamp": "DATETIME(6)", "time": "TIME(6)"}
@@ -58,6 +59,8 @@ def _stored(column: Column, value: Any) -> Any:
     """A JSON value. ENUM and SET are ordered by their numbers."""
     kind = column.type
     if kind == "enum":
+        if value and value not in column.members:  # the catalog has "?" for a character outside of utf8mb3
+            raise ConfigError(f"the catalog misspells the member {value!r} of the key column {column.name}; rename it")
         return column.members.index(value) + 1 if value in column.members else 0
     if kind == "set":
         return sum(1 << bit for bit, name in enumerate(column.members) if name in value.split(","))

@@ -33,9 +33,20 @@ _TEXT, _NUMBER, _FLAG = optional(STRING), optional(INT32), optional(BOOLEAN)
 _TEXTS = Schema("array", optional=True, items=STRING)
 _COLUMN = _struct(
     "schema.Column",
-    name=STRING, jdbcType=INT32, nativeType=_NUMBER, typeName=STRING, typeExpression=_TEXT,
-    charsetName=_TEXT, length=_NUMBER, scale=_NUMBER, position=INT32, optional=_FLAG,
-    autoIncremented=_FLAG, generated=_FLAG, comment=_TEXT, defaultValueExpression=_TEXT,
+    name=STRING,
+    jdbcType=INT32,
+    nativeType=_NUMBER,
+    typeName=STRING,
+    typeExpression=_TEXT,
+    charsetName=_TEXT,
+    length=_NUMBER,
+    scale=_NUMBER,
+    position=INT32,
+    optional=_FLAG,
+    autoIncremented=_FLAG,
+    generated=_FLAG,
+    comment=_TEXT,
+    defaultValueExpression=_TEXT,
     enumValues=_TEXTS,
 )
 _TABLE = _struct(

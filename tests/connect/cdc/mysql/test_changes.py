@@ -1,0 +1,205 @@
+"""Changes from the binlog of a real server."""
+
+from __future__ import annotations
+
+import json
+from decimal import Decimal
+
+import pytest
+
+from moldau.core.base.errors import ConfigError
+from tests.connect.cdc.mysql import every_type
+from tests.connect.cdc.mysql.rig import Rig
+from tests.support.apps.mysql import MySQL
+
+pytestmark = pytest.mark.slow
+
+ITEMS = "CREATE TABLE items (id INT PRIMARY KEY, note TEXT)"
+
+
+def ids(changes: list[tuple[str, dict[str, int]]]) -> list[str]:
+    return [f"{op}{row['id'] if row else ''}" for op, row in changes]
+
+
+def insert(numbers: range, note: str = "'a'") -> str:
+    return "INSERT INTO items VALUES " + ", ".join(f"({each}, {note})" for each in numbers)
+
+
+def test_the_binlog_gives_the_values_that_a_query_gives(rig: Rig) -> None:
+    is_mysql = isinstance(rig.server, MySQL)
+    columns = every_type.MYSQL if is_mysql else {**every_type.MARIADB, **every_type.MARIADB_ONLY}
+    rig.sql(every_type.create(columns), *every_type.inserts(columns, 1))
+    read = [row for _, row in rig.run()]
+    rig.sql(*every_type.inserts(columns, 11))
+    streamed = [row for _, row in rig.run()]
+    assert [row["c_time2"] for row in streamed] == [360_000_250_000, -10_000, -3_600_000_000, None]
+    assert [row["c_set"] for row in streamed] == ["z,x", "z,y,x", "", None]
+    assert streamed[2]["c_wide"] == Decimal("-1e-9")
+    assert [row.pop("c_timestamp6") for row in (read[0], streamed[0])] == [
+        "2024-02-29T12:34:56.12Z",
+        "2024-02-29T12:34:56.120000Z",
+    ]
+    assert len(read) == len(streamed) == 4
+    for one, other in zip(read, streamed, strict=True):
+        for row in (one, other):
+            row.update(id=0, c_timestamp6=None, c_opaque=None, c_json=json.loads(row["c_json"] or "0", parse_int=float))
+        assert one == other
+    first, last = (dict(each.value_schema.fields["after"].fields) for each in (rig.records[0], rig.records[-1]))
+    assert first | {"m_emoji": None} == last | {"m_emoji": None}  # the catalog shows such a member as "?"
+
+
+def test_operations_key_changes_and_truncates(rig: Rig) -> None:
+    rig.settings |= {"skipped.operations": "none", "provide.transaction.metadata": "true"}
+    rig.sql(ITEMS, insert(range(1, 3)))
+    rig.run()
+    rig.sql("UPDATE items SET note = 'b' WHERE id = 1", "UPDATE items SET id = 5 WHERE id = 2", "DELETE FROM items")
+    rig.sql("/* a comment */ truncate table `shop` . `items`")
+    assert ids(rig.run()) == ["u1", "d2", "c5", "d1", "d5", "t"]
+    assert [each.key for each in rig.records if each.value is None] == [{"id": 2}, {"id": 1}, {"id": 5}]
+    counts = [each.value["event_count"] for each in rig.records if each.topic == "db.transaction"]
+    assert counts == [None, 1, None, 2, None, 2]
+    assert rig.run() == []
+
+
+def test_schema_changes_while_it_is_stopped_mislabel_nothing(rig: Rig) -> None:
+    rig.settings["include.schema.changes"] = "true"
+    rig.sql("CREATE TABLE items (id INT PRIMARY KEY, a INT, b INT)")
+    rig.run()
+    rig.sql(
+        "INSERT INTO items VALUES (1, 10, 20)",
+        "ALTER TABLE items CHANGE a b INT, CHANGE b a INT",
+        "INSERT INTO items VALUES (2, 10, 20)",
+        "ALTER TABLE items DROP b, ADD c ENUM('x', 'y') FIRST, MODIFY a VARCHAR(5)",
+        "INSERT INTO items VALUES ('y', 3, 'z')",
+        "CREATE TABLE copied (PRIMARY KEY (id)) SELECT id FROM items WHERE id = 3",
+        "DROP TABLE items",
+        "CREATE TABLE other (id INT PRIMARY KEY)",
+    )
+    rows = [{"id": 1, "a": 10, "b": 20}, {"id": 2, "b": 10, "a": 20}, {"c": "y", "id": 3, "a": "z"}, {"id": 3}]
+    assert [row for _, row in rig.run()] == rows
+    changes = [each.value["tableChanges"][0] for each in rig.records if each.topic == "db"]
+    assert [each["type"] for each in changes] == ["CREATE", "ALTER", "ALTER", "CREATE", "DROP", "CREATE"]
+    assert changes[1]["table"] is None
+    assert changes[-1]["table"]["primaryKeyColumnNames"] == ["id"]
+
+
+@pytest.mark.parametrize("by_file", [False, True])
+def test_it_resumes_inside_a_large_transaction(rig: Rig, by_file: bool) -> None:
+    rig.settings |= {"max.batch.size": "7", "gtid.ignore.on.recovery": str(by_file), "include.query": "true"}
+    rig.settings["provide.transaction.metadata"] = "true"
+    rig.sql(ITEMS)
+    rig.run()
+    rig.sql("BEGIN", insert(range(60), "REPEAT('x', 3000)"), "UPDATE items SET id = id + 100", "COMMIT")
+    rig.run(records=1)
+    assert rig.position is not None
+    assert "event" in rig.position
+    while rig.run(records=50):
+        pass
+    assert rig.replica("items") == rig.sql("SELECT * FROM items")
+    orders = [each.value["transaction"]["total_order"] for each in rig.records if each.value and "op" in each.value]
+    assert orders == list(range(1, 181))
+    assert [each.value["status"] for each in rig.records if each.topic == "db.transaction"] == ["BEGIN", "END"]
+
+
+@pytest.mark.prove
+def test_a_row_larger_than_a_packet(mysql_rig: Rig) -> None:
+    mysql_rig.sql("CREATE TABLE items (id INT PRIMARY KEY, note LONGTEXT)")
+    mysql_rig.run()
+    mysql_rig.sql(insert(range(1), "REPEAT('x', 17000000)"))
+    assert mysql_rig.run() == [("c", {"id": 0, "note": "x" * 17_000_000})]
+
+
+def test_compressed_events(rig: Rig) -> None:
+    rig.settings |= {"max.batch.size": "7", "skipped.operations": "none"}
+    rig.sql(ITEMS)
+    rig.run()
+    name = "binlog_transaction_compression" if isinstance(rig.server, MySQL) else "log_bin_compress"
+    rig.sql(f"SET GLOBAL {name} = ON")
+    try:
+        rig.sql(insert(range(30), "REPEAT('x', 3000)"), "DELETE FROM items WHERE id = 3")
+        rig.sql(f"TRUNCATE /* {'x' * 300} */ items")
+    finally:
+        rig.sql(f"SET GLOBAL {name} = OFF")
+    rig.run(records=1)
+    rig.run()
+    assert ids(rig.changes()) == [*(f"c{each}" for each in range(30)), "d3", "t"]
+
+
+def test_rolled_back_rows_in_the_binlog_are_left_out(rig: Rig) -> None:
+    rig.settings["table.include.list"] = "shop.items"
+    rig.sql(ITEMS, "CREATE TABLE plain (id INT) ENGINE=MyISAM")
+    rig.run()
+    undone = ["SAVEPOINT `a b`", insert(range(2, 9)), "INSERT INTO plain VALUES (1)", "ROLLBACK TO `a b`"]
+    rig.sql("BEGIN", insert(range(1)), *undone, insert(range(9, 10)), "COMMIT")
+    before = rig.position
+    assert ids(rig.run()) == ["c0", "c9"]
+    rig.position, rig.settings["max.batch.size"] = before, "2"
+    with pytest.raises(ConfigError, match="rolls back more changes"):
+        rig.run()
+
+
+def test_xa_transactions_need_a_decision(rig: Rig) -> None:
+    rig.sql(ITEMS)
+    rig.run()
+    for number, end in enumerate([("XA PREPARE 'a'", "XA COMMIT 'a'"), ("XA PREPARE 'a'", "XA ROLLBACK 'a'")]):
+        rig.sql("XA START 'a'", insert(range(number, number + 1)), "XA END 'a'", *end)
+    rig.sql(insert(range(2, 3)))
+    with pytest.raises(ConfigError, match=r"xa\.handling\.mode=prepared"):
+        rig.run()
+    rig.settings["xa.handling.mode"] = "prepared"
+    assert ids(rig.run()) == ["c0", "c1", "c2"]
+    assert rig.source.counts["xa_rollbacks"] == 1
+
+
+@pytest.mark.parametrize(
+    ("session", "message"),
+    [("binlog_format = STATEMENT", "logged as a statement"), ("binlog_row_image = MINIMAL", "without all its columns")],
+)
+def test_a_session_that_logs_too_little_stops_it(rig: Rig, session: str, message: str) -> None:
+    rig.sql(ITEMS, insert(range(1)))
+    rig.run()
+    rig.sql(f"SET {session}", "UPDATE items SET note = 'b'", "SET binlog_format = ROW", insert(range(1, 2)))
+    with pytest.raises(ConfigError, match=message):
+        rig.run()
+    rig.settings["event.processing.failure.handling.mode"] = "warn"
+    assert ids(rig.run()) == ["c1"]
+    assert rig.source.counts["skipped_events"] == 1
+
+
+def test_a_number_that_does_not_fit_is_never_wrapped(mariadb_rig: Rig) -> None:
+    rig = mariadb_rig
+    rig.sql("CREATE TABLE items (id BIGINT UNSIGNED PRIMARY KEY, yes BOOL)", "INSERT INTO items VALUES (~0, 1)")
+    with pytest.raises(ConfigError, match=r"shop\.items\.id .*bigint\.unsigned\.handling\.mode=precise"):
+        rig.run()
+    converter = "io.debezium.connector.binlog.converters.TinyIntOneToBooleanConverter"
+    rig.settings |= {"bigint.unsigned.handling.mode": "precise", "converters": "b", "b.type": converter}
+    [(_, row)] = rig.run()
+    assert (row["id"], row["yes"] is True) == (Decimal(2**64 - 1), True)
+
+
+def test_the_offset_advances_while_the_tables_are_quiet(rig: Rig) -> None:
+    rig.settings["table.include.list"] = "shop.items"
+    rig.sql(ITEMS, "CREATE TABLE other (id INT)")
+    rig.run()
+    with rig.running() as source:
+        rig.sql("INSERT INTO other VALUES (1)", "FLUSH BINARY LOGS")
+        newest = rig.sql("SHOW BINARY LOGS")[-1][0]
+        rig.poll_until(lambda: rig.position and rig.position["file"] == newest)
+        rig.sql(insert(range(1)))
+        rig.poll_until(lambda: rig.records)
+        assert {"binlog_lag_bytes", "binlog_lag_seconds"} <= source.gauges.keys()
+    assert rig.records[0].value["source"]["file"] == newest
+
+
+@pytest.mark.parametrize("by_file", [False, True])
+def test_a_purged_binlog_stops_it_or_starts_a_snapshot(rig: Rig, by_file: bool) -> None:
+    rig.settings["gtid.ignore.on.recovery"] = str(by_file)
+    rig.sql(ITEMS)
+    rig.run()
+    rig.sql(insert(range(1)), "FLUSH BINARY LOGS")
+    while len(logs := rig.sql("SHOW BINARY LOGS")) > 1:  # a file is kept until its readers have left
+        rig.sql("FLUSH ENGINE LOGS", f"PURGE BINARY LOGS TO '{logs[-1][0]}'")
+    with pytest.raises(ConfigError, match="reset the connector's offsets"):
+        rig.run()
+    rig.settings["snapshot.mode"] = "when_needed"
+    assert ids(rig.run()) == ["r0"]

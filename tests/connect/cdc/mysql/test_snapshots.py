@@ -1,0 +1,164 @@
+"""Initial and incremental snapshots of a real server."""
+
+from __future__ import annotations
+
+import json
+import random
+from typing import Any
+
+import pytest
+
+from moldau.connect.cdc.mysql.source import MariaDbSource
+from moldau.connect.records import Positions
+from tests.connect.cdc.mysql.rig import Rig
+
+pytestmark = pytest.mark.slow
+
+SIGNALS = "CREATE TABLE signals (id VARCHAR(42) PRIMARY KEY, type VARCHAR(32), data VARCHAR(2048))"
+
+
+def fill(rig: Rig, table: str, rows: int) -> None:
+    values = ", ".join(f"({each}, 0)" for each in range(rows))
+    rig.sql(f"CREATE TABLE {table} (id INT PRIMARY KEY, n INT)", f"INSERT INTO {table} VALUES {values}")
+
+
+def test_markers_and_modes(rig: Rig) -> None:
+    fill(rig, "a", 3)
+    fill(rig, "b", 2)
+    rig.sql("CREATE TABLE empty_table (id INT)")
+    rig.settings["snapshot.mode"] = "initial_only"
+    rig.run()
+    markers = [each.value["source"]["snapshot"] for each in rig.records]
+    assert markers == ["first", "true", "last_in_data_collection", "first_in_data_collection", "last"]
+    rig.sql("DELETE FROM b")
+    assert rig.run() == []
+    rig.settings |= {"snapshot.mode": "always", "snapshot.locking.mode": "none"}
+    assert [op for op, _ in rig.run()] == ["r"] * 3
+    rig.position, rig.settings["snapshot.mode"] = None, "schema_only"
+    assert rig.run() == []
+    rig.sql("DELETE FROM a WHERE id = 1")
+    assert rig.run() == [("d", {"id": 1, "n": 0})]
+
+
+def test_it_resumes_with_no_row_twice_while_rows_change(rig: Rig) -> None:
+    chance = random.Random(7)
+    names = [first + second for first in "aBcÄ" for second in "xYz"]  # the server's order is not Python's
+    for table in "ab":
+        rig.sql(f"CREATE TABLE {table} (name VARCHAR(5), id INT, n INT, PRIMARY KEY (name, id))")
+        rows = ", ".join(f"('{name}', {each}, 0)" for name in names for each in range(3))
+        rig.sql(f"INSERT IGNORE INTO {table} VALUES {rows}")
+    rig.settings["max.batch.size"] = "6"
+    crashes = 0
+    while rig.position is None or "snapshot" in rig.position:
+        rig.run(records=12)
+        crashes += 1
+        table, one, other = chance.choice("ab"), chance.choice(names), chance.choice(names)
+        rig.sql(
+            f"UPDATE {table} SET n = n + 1 WHERE name = '{chance.choice(names)}'",
+            f"UPDATE IGNORE {table} SET name = '{other}', id = id + 10 WHERE name = '{one}' LIMIT 1",
+            f"DELETE FROM {table} WHERE name = '{other}' LIMIT 1",
+            f"INSERT IGNORE INTO {table} VALUES ('{one}', {100 + crashes}, 0)",
+        )
+    rig.run()
+    assert crashes > 3
+    for table in "ab":
+        assert rig.replica(table) == sorted(rig.sql(f"SELECT * FROM {table}"))
+
+
+KEYS = {
+    "DECIMAL(30,2)": ["-1.5", "12345678901234567890.01", "12345678901234567890.02"],
+    "VARBINARY(4)": ["x'00'", "x'0000'", "x'ff'"],
+    "DATETIME(6)": ["'0000-00-00'", "'2024-01-01 00:00:00.000001'", "'2024-01-01 00:00:00.000002'"],
+    "TIMESTAMP(3)": ["'2001-01-01'", "'2024-01-01 00:00:00.001'", "'2024-01-02'"],
+    "DATE": ["'1000-01-01'", "'2024-01-01'", "'2024-01-02'"],
+    "TIME": ["'-100:00:00'", "'-1:00:00'", "'30:00:00'"],
+    "ENUM('z','a','m')": ["'z'", "'a'", "'m'"],
+    "FLOAT": ["0.1", "0.2", "0.3"],
+    "CHAR(3) CHARACTER SET latin1": ["'a'''", "'é'", "'Z'"],
+}
+
+
+def test_it_resumes_by_a_key_of_any_type(rig: Rig) -> None:
+    definitions = ", ".join(f"k{number} {kind} NOT NULL" for number, kind in enumerate(KEYS))
+    key = ", ".join(f"k{number}" for number in range(len(KEYS)))
+    chance = random.Random(3)
+    rows = [[each[1] for each in KEYS.values()]]
+    for at, values in enumerate(KEYS.values()):  # each differs from the first row in one column
+        rows += [[*rows[0][:at], value, *rows[0][at + 1 :]] for value in (values[0], values[2])]
+    chance.shuffle(rows)
+    listed = ", ".join(f"({number}, 0, {', '.join(row)})" for number, row in enumerate(rows))
+    rig.sql("SET sql_mode = ''", f"CREATE TABLE a (id INT, n INT, {definitions}, PRIMARY KEY ({key}))")
+    rig.sql("SET sql_mode = ''", f"INSERT INTO a VALUES {listed}")
+    rig.settings["max.batch.size"] = "5"
+    while rig.position is None or "snapshot" in rig.position:
+        reads = len([op for op, _ in rig.changes() if op == "r"])
+        with rig.running():
+            rig.poll_until(lambda reads=reads: len([op for op, _ in rig.changes() if op == "r"]) > reads)
+        rig.sql("UPDATE a SET n = n + 1")
+    rig.run()
+    assert [row[:2] for row in rig.replica("a")] == sorted(rig.sql("SELECT id, n FROM a"))
+
+
+def test_a_table_without_a_key_is_read_again_after_a_truncate(mariadb_rig: Rig) -> None:
+    rig = mariadb_rig
+    rig.sql("CREATE TABLE a (n INT)", "INSERT INTO a VALUES (1), (2), (3)")
+    rig.settings |= {"max.batch.size": "2", "skipped.operations": "none"}
+    rig.run(records=1)
+    assert [op for op, _ in rig.run()] == ["t", "r", "r", "r"]
+    assert rig.source.counts["repeated_snapshots"] == 1
+
+
+def test_a_select_of_the_users_own_and_a_preview(mariadb_rig: Rig) -> None:
+    rig = mariadb_rig
+    fill(rig, "a", 3)
+    overrides = "snapshot.select.statement.overrides"
+    rig.settings |= {overrides: "shop.a", f"{overrides}.shop.a": "SELECT id FROM shop.a WHERE id % 2 = 0"}
+    source = MariaDbSource("preview", rig.settings)
+    source.previewing = source.once = True
+    try:
+        source.start(Positions())
+        batch = source.poll(0)
+        assert batch is not None
+        assert [each.value["after"] for each in batch.records] == [{"id": 0, "n": None}, {"id": 2, "n": None}]
+        assert source.poll(0) is None
+    finally:
+        source.stop()
+
+
+def test_a_table_that_is_added_to_the_list_is_read_beside_the_stream(rig: Rig) -> None:
+    fill(rig, "a", 1)
+    fill(rig, "b", 30)
+    rig.settings |= {"table.include.list": "shop.a,shop.new", "incremental.snapshot.chunk.size": "4"}
+    rig.run()
+    fill(rig, "new", 1)  # complete in the binlog, so it needs no snapshot
+    rig.settings["table.include.list"] += ",shop.b"
+    rig.run(records=6)
+    with rig.running():
+        for number in range(5):
+            rig.sql(f"UPDATE b SET n = n + 1 WHERE id % 7 = {number}", f"DELETE FROM b WHERE id = {29 - number}")
+            rig.poll()
+    rig.run()
+    rows: dict[int, Any] = {}
+    values = [(each.key["id"], each.value) for each in rig.records if each.topic == "db.shop.b" and each.value]
+    for key, value in values:
+        rows[key] = value["after"]
+    assert [tuple(row.values()) for _, row in sorted(rows.items()) if row] == rig.sql("SELECT * FROM b")
+    reads = [key for key, value in values if value["op"] == "r"]
+    assert len(reads) == len(set(reads))
+    assert rig.replica("new") == [(0, 0)]
+
+
+def test_a_signal_starts_a_snapshot(rig: Rig) -> None:
+    fill(rig, "a", 9)
+    rig.sql(SIGNALS)
+    rig.settings |= {"signal.data.collection": "shop.signals", "table.include.list": "shop.a"}
+    rig.settings["snapshot.mode"] = "no_data"
+    rig.run()
+    for number, condition in enumerate(["no_such_column", "id % 4 = 0"]):
+        conditions = [{"data-collection": "shop.a", "filter": condition}]
+        data = json.dumps({"data-collections": ["shop.a"], "additional-conditions": conditions})
+        rig.sql(f"INSERT INTO signals VALUES ('{number}', 'execute-snapshot', '{data}')")
+    assert [row["id"] for _, row in rig.run()] == [0, 4, 8]
+    assert rig.records[0].value["source"]["snapshot"] == "incremental"
+    assert rig.source.counts["skipped_snapshots"] == 1
+    assert rig.run() == []
