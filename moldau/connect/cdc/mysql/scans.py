@@ -99,6 +99,8 @@ def select_list(table: Table, wanted: Collection[int]) -> str:
 
 
 def _selected(column: Column) -> str:
+    if column.type == "vector":  # the driver takes this type for text
+        return f"CAST({quoted(column.name)} AS BINARY)"
     # The server prints only six digits of a FLOAT, and rounds a DOUBLE(M,D).
     return quoted(column.name) + {"float": " + 0e0", "double": " + 0e0", "bit": " + 0"}.get(column.type, "")
 

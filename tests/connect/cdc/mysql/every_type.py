@@ -79,7 +79,10 @@ COMMON: dict[str, tuple[str, str, str, str]] = {
     "d_stamp": ("TIMESTAMP NOT NULL DEFAULT CURRENT_TIMESTAMP", "'2024-01-01'", "'2024-01-02'", "'2024-01-03'"),
     "d_fixed": ("TIMESTAMP NOT NULL DEFAULT '2020-01-02 03:04:05'", "'2024-01-01'", "'2024-01-02'", "DEFAULT"),
 }
-_OPAQUE = "JSON_ARRAY(CAST(1.50 AS DECIMAL(5,2)), DATE '2024-02-29', TIMESTAMP '2024-02-29 01:02:03.5', TIME '01:02:03', 1e-5)"
+_OPAQUE = (
+    "JSON_ARRAY(CAST(1.50 AS DECIMAL(5,2)), DATE '2024-02-29', TIMESTAMP '2024-02-29 01:02:03.5',"
+    " TIME '01:02:03', 1e-5)"
+)
 MYSQL = {
     "c_vector": ("VECTOR(3)", *(f"STRING_TO_VECTOR('[{n}, 2.5, -1]')" for n in (1, 2, 3))),
     **COMMON,

@@ -125,7 +125,8 @@ def test_compressed_events(rig: Rig) -> None:
     assert ids(rig.changes()) == [*(f"c{each}" for each in range(30)), "d3", "t"]
 
 
-def test_rolled_back_rows_in_the_binlog_are_left_out(rig: Rig) -> None:
+def test_rolled_back_rows_in_the_binlog_are_left_out(mariadb_rig: Rig) -> None:
+    rig = mariadb_rig  # MySQL with GTIDs rejects such a transaction
     rig.settings["table.include.list"] = "shop.items"
     rig.sql(ITEMS, "CREATE TABLE plain (id INT) ENGINE=MyISAM")
     rig.run()
