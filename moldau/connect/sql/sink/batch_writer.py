@@ -12,7 +12,7 @@ from msgspec import structs
 
 from moldau.connect.records import RowRecords, SinkRecord
 from moldau.connect.sql.database import Database, TableName
-from moldau.connect.sql.sink.envelopes import MARKERS, EventKind, Placeholder, event_kind, row_schema
+from moldau.connect.sql.sink.envelopes import EventKind, Placeholder, event_kind, may_be_events, row_schema
 from moldau.connect.sql.sink.key_changes import NEW_KEY, OLD_KEY, KeyChanges, header
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.row_writer import RowWriter
@@ -33,7 +33,7 @@ class BatchWriter:
     def write(self, records: Sequence[SinkRecord]) -> None:
         """Call it in a transaction. Raises the database's `data_errors` for a bad record, and NeedsDdl."""
         self.counts.clear()
-        if isinstance(records, RowRecords) and MARKERS.isdisjoint(records.rows.fields):
+        if isinstance(records, RowRecords) and not may_be_events(records.rows.fields):
             self._rows.write_rows(records)
             return
         for name, of_table in self._by_table(records):
@@ -74,7 +74,7 @@ class BatchWriter:
         own = {field for field in value if table.column(field) is not None} - _row(value).keys()
         if kind is EventKind.METADATA:
             return own >= {field for field, each in value.items() if each is not None}
-        return own >= {"op", "source"}
+        return own >= {"op", "source"} and any(map(table.column, ("before", "after")))
 
     def _write_flat(self, name: TableName, records: Sequence[SinkRecord]) -> None:
         options = self._options

@@ -27,9 +27,12 @@ Reader = Callable[[Any], Any]
 _EPOCH = datetime(1970, 1, 1)
 _DAY_US = 86_400_000_000
 _CYCLE_US = 146_097 * _DAY_US  # the calendar repeats every 400 years
-_INFINITIES = {9223372036825200000: "infinity", -9223372036832400000: "-infinity"}
-# Debezium has these days for infinite dates, far before the first date of any database.
-_INFINITE_DAYS = {-2147472692: "infinity", -2147472691: "-infinity"}
+# What Debezium sends for PostgreSQL's infinities, in its several modes and versions.
+_INFINITIES = {
+    **dict.fromkeys((9223372036825200000, 2**63 - 1, "+292278994-08-16T23:00:00Z", "+5877611-06-21Z"), "infinity"),
+    **dict.fromkeys((-9223372036832400000, -(2**63), "-292275055-05-16T23:00:00Z", "-5877611-06-22Z"), "-infinity"),
+}
+_INFINITE_DAYS = {2146033979: "infinity", -2147472692: "infinity", -2147472691: "-infinity"}
 _SIGNED_YEAR = re.compile(r"([-+][0-9]{4,}|0000)(-[0-9]{2}-[0-9]{2})(?:T([0-9:.]+))?Z")
 _SQLITE_DIGITS = 15
 _MYSQL_BITS = 64
@@ -37,7 +40,8 @@ _SRID_FLAG = 0x20000000  # of the type in PostGIS's extended WKB
 
 _TIME, _DATA = "io.debezium.time.", "io.debezium.data."
 _DECIMAL, _BITS, _POINT = f"{_DATA}VariableScaleDecimal", f"{_DATA}Bits", f"{_DATA}geometry.Point"
-_GEOMETRIES = (_POINT, f"{_DATA}geometry.Geometry", f"{_DATA}geometry.Geography")
+_LINE, _CIRCLE = f"{_DATA}geometry.Line", f"{_DATA}geometry.Circle"
+_GEOMETRIES = (_POINT, _LINE, _CIRCLE, f"{_DATA}geometry.Geometry", f"{_DATA}geometry.Geography")
 _ISO_TEXTS = tuple(_TIME + name for name in ("ZonedTimestamp", "IsoDate", "IsoTime", "IsoTimestamp"))
 # Numbers since 1970 in UTC, for fields that a setting declares to be timestamps.
 INSTANTS = {
@@ -60,11 +64,16 @@ _NUMBERS = {
 }
 
 
-class _Point(UserDefinedType[Any]):
+class _Shape(UserDefinedType[Any]):
+    """One of PostgreSQL's geometric types, which SQLAlchemy lacks."""
+
     cache_ok = True
 
+    def __init__(self, name: str) -> None:
+        self.name = name
+
     def get_col_spec(self, **_: Any) -> str:
-        return "point"
+        return self.name
 
 
 _BY_MEANING: dict[str, TypeEngine[Any]] = {
@@ -92,7 +101,9 @@ _POSTGRESQL_COLUMNS: dict[str | None, TypeEngine[Any]] = {
     f"{_DATA}Json": postgresql.JSON(),  # it keeps the text, which jsonb would not for a source column of json
     f"{_DATA}Uuid": sa.Uuid(),
     _BITS: postgresql.BIT(varying=True),
-    _POINT: _Point(),
+    _POINT: _Shape("point"),
+    _LINE: _Shape("line"),
+    _CIRCLE: _Shape("circle"),
 }
 
 
@@ -156,8 +167,10 @@ def reader(schema: Schema, column: TypeEngine[Any], family: str, *, captured: bo
         return _only(
             bytes, _bits if as_number else lambda value: f"{_bits(value):0{length}b}" if value or length else ""
         )
+    if name in _GEOMETRIES and kind is ColumnKind.BYTES:
+        return _only(dict, _mysql_geometry if family == "mysql" else lambda value: _wkb(value)[0])
     if name in _GEOMETRIES and kind is ColumnKind.OTHER:
-        return _only(dict, _mysql_geometry if family == "mysql" else _point if name == _POINT else _extended_wkb)
+        return _only(dict, _shape_text)
     return None
 
 
@@ -239,6 +252,8 @@ def _far(year: int, rest: str) -> str:
 
 
 def _iso_text(is_zoned: bool, value: str) -> str:
+    if value in _INFINITIES:
+        return _INFINITIES[value]
     if far := _SIGNED_YEAR.fullmatch(value):
         return _far(int(far[1]), far[2] + (f" {far[3]}{'+00' * is_zoned}" if far[3] else ""))
     return value if is_zoned else value.removesuffix("Z")  # the other types have no zone, whatever the Z says
@@ -281,8 +296,27 @@ def _extended_wkb(value: dict[str, Any]) -> str:
     return wkb.hex()
 
 
-def _point(value: dict[str, Any]) -> str:
-    return f"({value.get('x')},{value.get('y')})"
+def _shape_text(value: dict[str, Any]) -> str:
+    """PostgreSQL's text for one of its own shapes, or else PostGIS's."""
+    try:
+        if "x" in value:
+            return f"({value['x']},{value['y']})"
+        if "center" in value:
+            return f"<{_shape_text(value['center'])},{value['radius']}>"
+        if "a" in value:
+            return f"{{{value['a']},{value['b']},{value['c']}}}"
+        extensions = value.get("extensions") or {}
+        shape = extensions.get("type")
+        if shape not in ("lseg", "path", "box", "polygon"):
+            return _extended_wkb(value)
+        wkb, is_ring = _wkb(value)[0], shape in ("box", "polygon")
+        pairs = struct.iter_unpack("<dd" if wkb[0] else ">dd", wkb[13 if is_ring else 9 :])  # after type and counts
+        points = [f"({x},{y})" for x, y in pairs]
+    except (KeyError, TypeError, struct.error):
+        raise ValueError(f"{abbreviate_value(value)} is not a geometry") from None
+    if is_ring:  # its first point is repeated at the end
+        return ",".join(points[0:3:2] if shape == "box" else points[:-1])
+    return f"({','.join(points)})" if extensions.get("closed") == "true" else f"[{','.join(points)}]"
 
 
 def _hstore(value: Any) -> Any:

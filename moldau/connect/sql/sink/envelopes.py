@@ -14,7 +14,6 @@ import msgspec
 from moldau.connect.records import Schema, SinkRecord
 
 PLACEHOLDER = "__debezium_unavailable_value"
-MARKERS = frozenset({"source", "ts_ms", "data_collections"})  # each of Debezium's records has one of these fields
 
 _OPERATIONS = ("c", "r", "u", "d", "t")
 _TRANSACTION = frozenset({"status", "id", "event_count", "data_collections"})
@@ -28,6 +27,12 @@ _METADATA_SCHEMAS = (
 class EventKind(Enum):
     CHANGE = "change"  # an envelope with a row's change, or a truncate
     METADATA = "metadata"  # a heartbeat, schema change, transaction boundary or logical message
+
+
+def may_be_events(fields: Sequence[str]) -> bool:
+    """Whether records with these fields and no schema need `event_kind`."""
+    has_source = "source" in fields and ("op" in fields or "ddl" in fields)
+    return has_source or "data_collections" in fields or tuple(fields) == ("ts_ms",)
 
 
 def event_kind(record: SinkRecord) -> EventKind | None:

@@ -7,7 +7,7 @@ batches or partitions, so the delete stores the values in the target, and the cr
     moldau_connect_key_changes   id | content
 
 `id` is the SHA-256 of the connector, the table and the LSN that both events have. `content` is a MessagePack map from
-columns to values. The table is created when it is first needed, and is empty between key changes.
+columns to values. The table is created when it is first needed, and holds only key changes that are half applied.
 """
 
 from __future__ import annotations

@@ -60,7 +60,7 @@ class SinkOffsetsTable:
         self._connector = connector
         self._ids: Mapping[str, str] = {}
         self._opened: set[TopicPartition] = set()
-        self._reopened: set[TopicPartition] = set()  # those that have had no record since
+        self._reopened: set[TopicPartition] = set()  # since the last batch
         self._create_table()
         self._has_ids = self._has_id_column() or self._add_id_column()
 
@@ -131,10 +131,9 @@ class SinkOffsetsTable:
     def require_current(self, records: Sequence[SinkRecord]) -> None:
         """Reject records that were read before their partition was away: `move` has since learnt the new offset."""
         for record in records if self._reopened else ():
-            if (place := record.origin) in self._reopened:
-                if record.offset < self.known[place]:
-                    raise self._moved(place)
-                self._reopened.remove(place)
+            if (place := record.origin) in self._reopened and record.offset < self.known[place]:
+                raise self._moved(place)
+        self._reopened.clear()
 
     def hold(self, partitions: Iterable[TopicPartition]) -> None:
         """Mark this transaction, so that the next owner of a partition can end it if this task freezes."""

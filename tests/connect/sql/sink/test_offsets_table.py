@@ -5,9 +5,13 @@ from __future__ import annotations
 from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
+import pytest
+import sqlalchemy as sa
 
-from moldau.connect import TopicPartition
+from moldau.connect import SinkRecord, TopicPartition
+from moldau.connect.sql.postgresql import takeover
 from moldau.connect.sql.sink.connector import SqlSink
+from moldau.connect.sql.sink.offsets_table import OffsetsMoved
 from tests.connect.sql.conftest import Target
 from tests.support.apps.connect_rig import until
 
@@ -45,3 +49,52 @@ def test_a_sink_starts_while_another_creates_the_offsets_table(postgresql: Targe
         until(lambda: bool(postgresql.sql("SELECT 1 FROM pg_locks WHERE NOT granted")))
         other.commit()
         assert offset.result() == 10
+
+
+def _opened(target: Target) -> SqlSink:
+    sink = SqlSink("c", {"connection.url": target.url, "auto.create": "true", "table.name.format": "t"})
+    sink.start()
+    sink.open([PLACE])
+    return sink
+
+
+def _numbers(offsets: range) -> list[SinkRecord]:
+    return [SinkRecord("t", 0, offset, None, {"n": offset}) for offset in offsets]
+
+
+def test_offsets_belong_to_the_origin_of_routed_records(sqlite: Target) -> None:
+    sink = _opened(sqlite)
+    routes = [("b", 0), ("a", 1), ("b", 2), ("b", 2)]
+    sink.put([SinkRecord(topic, 0, offset, None, {"n": offset}, original_topic="t") for topic, offset in routes])
+    sink.stop()
+    assert sqlite.sql("SELECT topic, next_offset FROM moldau_connect_offsets") == [("t", 3)]
+    assert sqlite.sql("SELECT count(*) FROM t") == [(4,)]
+
+
+def test_a_task_that_gets_its_partition_back_rejects_what_it_read_before(generic: Target) -> None:
+    zombie, successor = _opened(generic), _opened(generic)
+    successor.put(_numbers(range(3)))
+    with pytest.raises(OffsetsMoved):
+        zombie.put(_numbers(range(2)))
+    assert zombie.open([PLACE]) == {PLACE: 3}
+    with pytest.raises(OffsetsMoved):
+        zombie.put(_numbers(range(2)))
+    zombie.put(_numbers(range(3, 4)))
+    with pytest.raises(OffsetsMoved):
+        successor.put(_numbers(range(3, 5)))
+    zombie.stop()
+    successor.stop()
+    assert generic.sql("SELECT n FROM t") == [(0,), (1,), (2,), (3,)]
+
+
+def test_a_task_that_froze_in_its_transaction_is_fenced(postgresql: Target, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(takeover, "GRACE_S", 0)
+    frozen = _opened(postgresql)
+    finish = frozen.begin_put(_numbers(range(20)))  # in the middle of a COPY
+    successor = _opened(postgresql)
+    successor.put(_numbers(range(10)))
+    with pytest.raises((psycopg.OperationalError, sa.exc.OperationalError)):
+        finish()
+    frozen.stop()
+    successor.stop()
+    assert postgresql.sql("SELECT count(*) FROM t") == [(10,)]
