@@ -76,11 +76,6 @@ class JdbcSettings(Connector):
                     raise
         return connect(self.address(), writes=writes, once=self.once)
 
-    def _warn_of_unused_settings(self) -> None:
-        for name, instead in _UNUSED.items():
-            if self.settings.get(name) is not None:
-                logger.warning("%s: %s has no effect; %s", self.name, name, instead)
-
 
 def parse_zone(name: str) -> tzinfo:
     """A zone by its name, or an offset as Java writes it, such as GMT+08:00. Raises ValueError."""
@@ -93,21 +88,3 @@ def parse_zone(name: str) -> tzinfo:
         return ZoneInfo(name)
     except (ZoneInfoNotFoundError, ValueError, OSError):
         raise ValueError(f"{name!r} is not a time zone; use a name such as Europe/Prague, or GMT+01:00") from None
-
-
-_RESTARTS = "No effect: a failed task is restarted without limit, after the worker's moldau.restart.delay.ms."
-
-
-class JdbcSinkSettings(JdbcSettings):
-    _batch_size = Setting("batch.size", int, None, doc="No effect: set consumer.override.max.poll.records.")
-    _retries = Setting("max.retries", int, None, doc=_RESTARTS)
-    _retry_backoff = Setting("retry.backoff.ms", int, None, doc=_RESTARTS)
-
-
-_UNUSED = {
-    "batch.size": "consumer.override.max.poll.records limits the size of a batch",
-    **dict.fromkeys(
-        ("max.retries", "retry.backoff.ms"),
-        "a failed task is restarted without limit",
-    ),
-}

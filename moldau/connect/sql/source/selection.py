@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from moldau.connect.sql.database import OFFSETS_TABLE, Database, TableName
+from moldau.connect.sql.database import OWN_TABLES, Database, TableName
 
 ColumnMapping = Sequence[tuple[re.Pattern[str], list[str]]]
 
@@ -99,7 +99,7 @@ class TableSelection(NamedTuple):
 
     def _listed(self, database: Database, schemas: Sequence[str | None], types: Sequence[str]) -> list[TableName]:
         names = [TableName(schema, table) for schema in schemas for table in sorted(database.names_in(schema, types))]
-        return [name for name in names if name.table != OFFSETS_TABLE]
+        return [name for name in names if name.table not in OWN_TABLES]
 
     def _is_called(self, text: str, database: Database, name: TableName) -> bool:
         fold = str.casefold if self.ignores_case else str
