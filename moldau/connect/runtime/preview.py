@@ -143,6 +143,6 @@ def _messages(config: ConnectorConfig, connection: Connection, timeout_s: float)
             if (error := message.error()) is None:
                 yield message
             elif error.code() == KafkaError._PARTITION_EOF:
-                unread.discard((message.topic(), message.partition()))  # type: ignore[arg-type]
+                unread.discard((message.topic(), message.partition()))
             else:
                 raise KafkaException(error)

@@ -149,13 +149,13 @@ def _copied(value: Any) -> Any:
 
 
 def _headers(given: Any) -> list[tuple[str, bytes | None]]:
-    headers = []
+    headers: list[tuple[str, bytes | None]] = []
     for header in given.items() if isinstance(given, dict) else given:
         match header:
             case (str(name), str(text)):
                 headers.append((name, text.encode()))
             case (str(name), bytes() | None as value):
-                headers.append((name, value))  # type: ignore[arg-type]
+                headers.append((name, value))
             case _:
                 raise TransformFailed("each header must be a pair of a str and bytes, a str or None")
     return headers

@@ -85,7 +85,7 @@ def chain_settings(settings: Mapping[str, str]) -> dict[str, Setting[Any]]:
     found: dict[str, Setting[Any]] = {}
     for group, plugins in (("transforms", TRANSFORMS), ("predicates", PREDICATES)):
         for name, own in _by_alias(group, settings, {}).items():
-            known = [_TYPE, _PREDICATE, _NEGATE] if group == "transforms" else [_TYPE]
+            known: list[Setting[Any]] = [_TYPE, _PREDICATE, _NEGATE] if group == "transforms" else [_TYPE]
             with suppress(BadSettings):
                 if isinstance(kind := _find(own, plugins), type):
                     known += declared(kind).values()

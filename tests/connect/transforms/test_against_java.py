@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 from collections import Counter
 from datetime import date, time
@@ -27,6 +28,8 @@ from tests.support.apps.transform_cases import KAFKA, Case, debezium_case, kafka
 from tests.support.requirements import need_peer, unavailable
 
 READER = JsonConverter({})
+# Debezium 3.7.0 may fail on a payload that it cannot expand, although it documents that the text is kept.
+_UNEXPANDED = re.compile(r'with type (STRUCT|ARRAY): class java.lang.String for field: "payload"')
 
 
 def with_exact_default(schema: dict[str, Any]) -> dict[str, Any]:
@@ -119,6 +122,8 @@ def difference(step: Step, given: dict[str, Any], java: Any) -> str | None:
         return None if java is result else f"only one drops it; Java: {java}"
     if "unwritable" in java:
         return None  # Java's own converter rejects the result, such as text with the schema of a timestamp
+    if isinstance(result, Record) and _UNEXPANDED.search(java.get("error", "")):
+        return None if isinstance(result.value["payload"], str) else "only we expand the payload"
     if "error" in java:
         return f"only Java fails: {java['error']}"
     assert isinstance(result, Record)
