@@ -11,7 +11,7 @@ import pytest
 
 from moldau.client.admin.admin_client import Admin
 from moldau.connect import BadRecords
-from moldau.connect.runtime import sink_task, worker
+from moldau.connect.runtime import sink_task, task_control, worker
 from moldau.connect.runtime.tasks import WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.sql.postgresql.dialect import PostgreSQL as Connection
@@ -73,7 +73,7 @@ def test_the_records_before_a_bad_one_are_written(rig: ConnectRig, sqlite: Targe
 def test_deleting_a_connector_cancels_its_statement(
     rig: ConnectRig, postgresql: Target, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(worker, "_INTERRUPT_AFTER_S", 0.0)
+    monkeypatch.setattr(task_control, "_INTERRUPT_AFTER_S", 0.0)
     postgresql.sql("CREATE TABLE lines (id int)")
     _produce(rig, b"1")
     waiting = "SELECT 1 FROM pg_locks WHERE NOT granted"
