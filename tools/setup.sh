@@ -90,11 +90,14 @@ system_packages() {
     missing=
     for pair in cc:gcc ip:iproute2 kcat:kcat java:openjdk-17-jre-headless javac:openjdk-17-jdk-headless mvn:maven \
         strace:strace logrotate:logrotate pgbouncer:pgbouncer chromium:chromium promtool:prometheus \
-        amtool:prometheus-alertmanager mariadb-install-db:mariadb-server-core my_print_defaults:mariadb-client-core; do
+        amtool:prometheus-alertmanager mariadb-install-db:mariadb-server-core my_print_defaults:mariadb-client-core \
+        rsyslogd:rsyslog journalctl:systemd; do
         command -v "${pair%%:*}" >/dev/null 2>&1 || missing="$missing ${pair##*:}"
     done
     # Debian keeps the server's programs off the PATH.
     command -v postgres >/dev/null 2>&1 || ls /usr/lib/postgresql/*/bin/postgres >/dev/null 2>&1 || missing="$missing postgresql"
+    [ -x /lib/systemd/systemd-journal-remote ] || missing="$missing systemd-journal-remote"
+    [ "$what" != prove ] || ls /usr/lib/*/rsyslog/omkafka.so >/dev/null 2>&1 || missing="$missing rsyslog-kafka"
     for pair in stdio.h:libc6-dev openssl/ssl.h:libssl-dev; do
         echo "#include <${pair%%:*}>" | cc -E -x c -o /dev/null - 2>/dev/null || missing="$missing ${pair##*:}"
     done
