@@ -91,8 +91,16 @@ def test_long_state_is_compressed() -> None:
 def test_a_stored_offset_is_read() -> None:
     cursor = '{"columns":["id"],"types":[23],"is_hashed":false,"after":["7"]}'
     stored = {
-        "lsn": 120, "lsn_proc": 120, "lsn_commit": 100, "txId": 5, "ts_usec": 9, "moldau_lists": 1,
-        "moldau_commit": 130, "moldau_changes": 2, "snapshot": "INITIAL", "snapshot_completed": False,
+        "lsn": 120,
+        "lsn_proc": 120,
+        "lsn_commit": 100,
+        "txId": 5,
+        "ts_usec": 9,
+        "moldau_lists": 1,
+        "moldau_commit": 130,
+        "moldau_changes": 2,
+        "snapshot": "INITIAL",
+        "snapshot_completed": False,
         "moldau_snapshot": f'[{{"table":["public","orders"],"cursor":{cursor}}}]',
     }
     pending = PendingTable(ORDERS, cursor=Cursor(["id"], [23], False, ["7"]))

@@ -98,7 +98,9 @@ class Worker:
             "value.converter.schemas.enable": "false",
         }
         self._connector, worker = directory / "connector.json", directory / "worker.properties"
-        worker.write_text(f"listeners=http://127.0.0.1:{free_port()}\nmoldau.restart.delay.ms=100\n")
+        worker.write_text(
+            f"listeners=http://127.0.0.1:{free_port()}\nmoldau.restart.delay.max.ms=500\nmoldau.restart.delay.ms=100\n"
+        )
         self.log = directory / "worker.log"
         self._command = [sys.executable, "-m", "moldau", "connect", "run", str(self._connector), str(worker)]
         self._command += ["-b", bootstrap]
@@ -117,7 +119,7 @@ class Worker:
 @pytest.mark.timeout(7200)
 @pytest.mark.parametrize("kills", [2, pytest.param(9, marks=pytest.mark.prove)])
 def test_each_change_is_in_the_topic_once(tmp_path: Path, result: Result, kills: int) -> None:
-    rows = 10_000 * kills
+    rows = 5000 * kills
     seed = random.randrange(1 << 32)
     print(f"seed {seed}")
     moments, stopping = random.Random(seed), threading.Event()

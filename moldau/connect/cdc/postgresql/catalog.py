@@ -93,7 +93,7 @@ def read_facts(connection: Connection, oid: int) -> TableFacts:
     columns = {name: ColumnFacts(*facts) for name, *facts in connection.execute(_COLUMNS, [oid])}
     indexes = connection.execute(_UNIQUE_INDEXES, [oid]).fetchall()
     identity = next((names for _, is_identity, names in indexes if is_identity), None)
-    primary = next((names for is_primary, _, names in indexes if is_primary), [])
+    primary: list[str] = next((names for is_primary, _, names in indexes if is_primary), [])
     return TableFacts(columns, indexes[0][2] if indexes else [], identity or primary)
 
 

@@ -85,40 +85,17 @@ class ChangeDecoder:
 
     def decode(self, messages: Sequence[bytes]) -> list[SourceRecord]:
         records = self._context.new_batch()
-        append, join, live = records.append, b"".join, self._live
         if self._context.converters:
             self._endings = {kind: ending(op.encode()) for kind, op in _OPS.items()}
-        created = self._endings.get(INSERT, b"")
-        tables, direct = self._tables, self._is_direct()
-        for data in messages:
-            if data[0] != DATA:
-                self._keepalive(data)
-                continue
-            kind = data[KIND_AT]
-            if kind == INSERT and direct:
-                # The same as `_change`, without its calls: most of a bulk load's time is spent here.
-                lsn, oid = read_change(data)
-                table = tables[oid]
-                if table is not None and (encoder := table.encoder) and table.id != self.incremental.watched:
-                    row = table.read_tuple(data, TUPLE_KIND_AT)[0]
-                    first, second, third = self._source_parts
-                    number = b"%d" % lsn
-                    try:
-                        value = join((
-                            encoder.head_without_before, encoder.new(row),
-                            first, number, second, encoder.names, third, number, created, encoder.end,
-                        ))  # fmt: skip
-                        append(SourceRecord(table.events.topic, value, encoder.key(row), None, table.events.headers))
-                    except DECLINED:
-                        pass
-                    else:
-                        live.changes += 1
-                        live.change_lsn = lsn
-                        continue
+        index, count = 0, len(messages)
+        while index < count:
+            data = messages[index]
+            kind = data[KIND_AT] if data[0] == DATA else None
             if kind in _OPS:
-                records += self._change(kind, data)
-                if self._resumed is None and direct:
+                if (end := self._encode_run(messages, index, records)) > index:
+                    index = end
                     continue
+                records += self._change(kind, data)
             elif kind == BEGIN:
                 if self.snapshot is not None and pgoutput.read_begin(data)[1] >= self.snapshot.lsn:
                     self._advance(self.snapshot.lsn)
@@ -126,15 +103,30 @@ class ChangeDecoder:
                 records += self._begin(data)
             elif kind == COMMIT:
                 records += self._commit(data)
-                if direct:
-                    continue
+            elif kind is None:
+                self._keepalive(data)
             else:
                 records += self._other(kind, data)
-            direct = self._is_direct()
+            index += 1
         return records
 
-    def _is_direct(self) -> bool:
-        return self._resumed is None and self.snapshot is None and self._origin is None and "c" not in self._skipped
+    def _encode_run(self, messages: Sequence[bytes], begin: int, records: list[SourceRecord]) -> int:
+        """Take the changes of one kind and table that need nothing of `_change`. Returns the index after them."""
+        data = messages[begin]
+        if data[TUPLE_KIND_AT] != pgoutput.NEW_ROW or self._resumed or self.snapshot or self._origin:
+            return begin
+        kind = data[KIND_AT]
+        lsn, oid = read_change(data)
+        table = self._tables[oid]
+        if table is None or table.encoder is None or table is self._signal_table:
+            return begin
+        if table.id == self.incremental.watched or _OPS[kind] in self._skipped:
+            return begin
+        end = table.encoder.run(messages, begin, records.append, self._source_parts, self._endings[kind])
+        if end > begin:
+            self._live.changes += end - begin
+            self._live.change_lsn = lsn if end == begin + 1 else read_change(messages[end - 1])[0]
+        return end
 
     def _keepalive(self, data: bytes) -> None:
         lsn, wants_reply = pgoutput.read_keepalive(data)
@@ -225,7 +217,6 @@ class ChangeDecoder:
             table = CapturedTable(self._context, relation, read_facts(self._context.connection, relation.oid))
         if is_signal_table and table is not None:
             self._signal_table = table
-            table.encoder = None  # so that its inserts go through `_change`
         self._tables[relation.oid] = table
         chunk_table = self.chunks.table
         if relation.table == self.incremental.watched and table and chunk_table and table.names != chunk_table.names:

@@ -240,7 +240,9 @@ def _zoned(digits: int, text: bytes) -> str:
 
 def _date(mode: str) -> ColumnType:
     if mode == "connect":
-        return ColumnType(Schema("date"), lambda text: temporal.as_date(temporal.days(text)))
+        return ColumnType(
+            Schema("date"), lambda text: _INFINITE_DATES.get(text) or temporal.as_date(temporal.days(text))
+        )
     if mode == "isostring":
         return ColumnType(
             schemas.ISO_DATE,
@@ -252,7 +254,7 @@ def _date(mode: str) -> ColumnType:
 def _time(mode: str, digits: int) -> ColumnType:
     micros = temporal.time_micros
     if mode == "connect":
-        return ColumnType(Schema("time"), lambda text: temporal.as_time(micros(text) // 1000 * 1000))
+        return ColumnType(Schema("time"), lambda text: temporal.as_time(micros(text) // 1000))
     if mode == "isostring":
         return ColumnType(schemas.ISO_TIME, lambda text: temporal.iso_time(micros(text)))
     if mode == "nanoseconds":
@@ -264,9 +266,9 @@ def _time(mode: str, digits: int) -> ColumnType:
 
 def _timestamp(mode: str, digits: int) -> ColumnType:
     micros, infinite = temporal.timestamp_micros, _INFINITE_TIMESTAMPS
-    if mode == "connect":  # Python's datetime cannot hold the infinities, so the value is the encoded number
+    if mode == "connect":
         return ColumnType(
-            Schema("timestamp"), lambda text: infinite.get(text) or temporal.as_datetime(micros(text) // 1000 * 1000)
+            Schema("timestamp"), lambda text: infinite.get(text) or temporal.as_datetime(micros(text) // 1000)
         )
     if mode == "isostring":
         return ColumnType(

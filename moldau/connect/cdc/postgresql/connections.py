@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import select
+import threading
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
@@ -38,6 +39,7 @@ class Connections:
     def __init__(self, settings: PostgresSettings) -> None:
         self._settings = settings
         self._open: list[Connection] = []
+        self._lock = threading.Lock()  # the slot's monitor opens one too
 
     def open(self, *, replication: bool = False) -> Connection:
         """A connection in autocommit mode. Raises ConfigError, ConnectionError."""
@@ -67,7 +69,8 @@ class Connections:
             )
         except psycopg.OperationalError as error:
             raise self._explained(" ".join(str(error).split())) from None
-        self._open = [*(each for each in self._open if not each.closed), connection]
+        with self._lock:
+            self._open = [*(each for each in self._open if not each.closed), connection]
         if not replication:
             for statement in re.findall(r"(?:[^;]|;;)+", settings.initial_statements or ""):
                 connection.execute(statement.replace(";;", ";").encode())

@@ -5,9 +5,11 @@ They raise one of `DECLINED` for anything unusual, such as NaN in a decimal; the
 
 from __future__ import annotations
 
+import struct
 import time
 from binascii import b2a_base64
 from collections.abc import Callable, Mapping, Sequence
+from functools import cached_property
 from typing import Any
 
 import msgspec
@@ -16,39 +18,61 @@ from moldau.connect.cdc.connector import DEBEZIUM_VERSION
 from moldau.connect.cdc.events import Field, TableEvents
 from moldau.connect.cdc.postgresql.column_types import ColumnType
 from moldau.connect.cdc.postgresql.connections import RawRow
+from moldau.connect.cdc.postgresql.pgoutput import TUPLE_GLOBALS, UNCHANGED, tuple_statements
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
 from moldau.connect.converters.json_converter import JsonConverter
-from moldau.connect.records import Schema
+from moldau.connect.records import Schema, SourceRecord
 
 DECLINED = (ValueError, TypeError, AttributeError, ArithmeticError, KeyError)
 
 _json = msgspec.json.encode
-_BOOLEANS = {b"t": b"true", b"f": b"false", b"1": b"true", b"0": b"false"}
 
-
-def _decimal(text: bytes) -> bytes:
-    number = int(text.replace(b".", b""))
-    content = number.to_bytes((number + (number < 0)).bit_length() // 8 + 1, signed=True)
-    return b'"%b"' % b2a_base64(content, newline=False)
-
-
-def _zoned(text: bytes, digits: int) -> bytes:
-    if text[10:11] != b" " or text[-3:] != b"+00":
-        raise ValueError("not a timestamp of the years 1 to 9999")
-    if not digits:
-        return b'"%bZ"' % text[:-3].replace(b" ", b"T")
-    return b'"%bT%b.%bZ"' % (text[:10], text[11:19], text[20:-3].ljust(digits, b"0"))
-
-
-# By `ColumnType.form`: the expression for the JSON of the text {v}.
-_EXPRESSIONS = {
-    "integer": "{v}",
-    "boolean": "booleans[{v}]",
-    "text": "json({v}.decode())",
-    "decimal": "decimal({v})",
-    "zoned": "zoned({v}, {scale})",
-    "number": "b'%d' % parse_{v}({v})",
+# By `ColumnType.form`: statements that set {out} to the JSON of the text {v}. They are inlined to save the calls.
+_STATEMENTS = {
+    "": "{out} = write_{id}({v})",
+    "integer": "{out} = {v}",
+    "boolean": "{out} = booleans[{v}]",
+    "text": "{out} = json({v}.decode())",
+    "number": "{out} = b'%d' % parse_{id}({v})",
+    "decimal": (
+        "n = int({v}.replace(b'.', b'')); "
+        "{out} = b'\"%b\"' % base64(n.to_bytes((n + (n < 0)).bit_length() // 8 + 1, signed=True))[:-1]"
+    ),
+    # The lookup fails for the infinities, and for years that are BC or have five digits.
+    "zoned": "{out} = zoned[{v}[10:11], {v}[-1]] % ({v}[:10], {v}[11:19], {v}[20:-3].ljust({scale}, b'0'))",
 }
+_GLOBALS: dict[str, Any] = {
+    **TUPLE_GLOBALS,
+    "json": _json,
+    "base64": b2a_base64,
+    "booleans": {b"t": b"true", b"f": b"false", b"1": b"true", b"0": b"false"},
+    "zoned": {(b" ", ord("0")): b'"%bT%b.%bZ"'},
+    "join": b"".join,
+    "read_lsn": struct.Struct(">xQ").unpack_from,
+    "Record": SourceRecord,
+    "DECLINED": DECLINED,
+}
+# The rows of consecutive messages that insert into the table, or update it without an old row.
+_RUN = """
+def encode(messages, begin, append, parts, ending):
+ first, second, third = parts
+ middle = second + table_names + third
+ ending += value_end
+ kind = messages[begin][25:31]
+ for index in range(begin, len(messages)):
+  data = messages[index]
+  if data[25:31] != kind: return index
+  at = 33
+  try:
+   {statements}
+   lsn = b'%d' % read_lsn(data)
+   append(Record(topic, join((value_head, {value}, first, lsn, middle, lsn, ending)), {key}, None, headers))
+  except DECLINED:
+   return index
+ return len(messages)
+"""
+
+RunEncoder = Callable[[Sequence[bytes], int, Callable[[SourceRecord], None], tuple[bytes, bytes, bytes], bytes], int]
 
 
 def json_converters(settings: PostgresSettings) -> tuple[JsonConverter, JsonConverter] | None:
@@ -59,59 +83,120 @@ def json_converters(settings: PostgresSettings) -> tuple[JsonConverter, JsonConv
     return None
 
 
-class TableEncoder:
-    """A value is `head`, before, `,"after":`, after, the parts of `SourceEncoder` around `names`, and `ending`."""
+class _RowSource:
+    """Source that builds the JSON object of `fields` from the texts v0, v1 and so on.
+
+    Only numbers get into generated source; names and values are passed as globals.
+    """
 
     def __init__(
-        self, events: TableEvents, types: Mapping[int, ColumnType], converters: tuple[JsonConverter, JsonConverter]
+        self,
+        label: str,
+        fields: Sequence[Field],
+        types: Mapping[int, ColumnType],
+        converter: JsonConverter,
+        frame: tuple[bytes, bytes] = (b"", b""),
+    ) -> None:
+        """`label` is key, new or old. An old row has NULL for the columns outside the replica identity."""
+        self.globals: dict[str, Any] = {f"end_{label}": (b"}" if fields else b"{}") + frame[1]}
+        self.statements: list[str] = []
+        self._places = [each.at for each in fields]
+        parts = []
+        for index, field in enumerate(fields):
+            kind, own, v = types[field.at], f"{label}{field.at}", f"v{field.at}"
+            absent = field.stand_in if field.mask is None else field.mask(field.stand_in)
+            self.globals |= {
+                f"parse_{own}": kind.parse,
+                f"write_{own}": _writer(field, kind, converter),
+                f"name_{own}": (b"," if index else frame[0] + b"{") + _json(field.name) + b":",
+            }
+            is_nullable = field.schema.optional or label == "old"
+            if is_nullable:
+                self.globals[f"null_{own}"] = converter.payload(absent, field.schema)
+            is_special = (
+                field.mask is not None
+                or (kind.form == "decimal" and converter.decimals == "NUMERIC")
+                or (kind.form == "zoned" and not kind.scale)
+            )
+            statement = _STATEMENTS["" if is_special else kind.form].format(out=own, id=own, v=v, scale=kind.scale)
+            self.statements += [
+                f"if {v} is None: " + (f"{own} = null_{own}" if is_nullable else "raise ValueError"),
+                f"else: {statement}",
+            ]
+            parts += [f"name_{own}", own]
+        self.parts = ", ".join([*parts, f"end_{label}"])
+
+    def compiled(self) -> Callable[[RawRow], bytes]:
+        loads = [f"v{at} = row[{at}]" for at in self._places]
+        lines = ["def encode(row):", *loads, *self.statements, f"return join(({self.parts},))"]
+        return _compiled("\n ".join(lines), self.globals)  # type: ignore[no-any-return]
+
+
+def _compiled(source: str, more: Mapping[str, Any]) -> Any:
+    names = {**_GLOBALS, **more}
+    exec(source, names)
+    return names["encode"]
+
+
+class TableEncoder:
+    """A value is `head`, before, `,"after":`, after, the parts of `SourceEncoder` around `names`, `ending`, `end`.
+
+    The functions are compiled on first use.
+    """
+
+    def __init__(
+        self,
+        events: TableEvents,
+        width: int,
+        types: Mapping[int, ColumnType],
+        converters: tuple[JsonConverter, JsonConverter],
     ) -> None:
         keys, values = converters
-        self.key: Callable[[RawRow], bytes | None] = lambda _: None
-        if events.key_schema is not None:
-            self.key = _row_encoder(events.key_fields, types, keys, keys.frame(events.key_schema))
-        self.new = _row_encoder(events.fields, types, values)
-        self.old = _row_encoder(events.fields, types, values, is_old=True)
+        self._events, self._width = events, width
+        self._key = events.key_schema and _RowSource(
+            "key", events.key_fields, types, keys, keys.frame(events.key_schema)
+        )
+        self._new = _RowSource("new", events.fields, types, values)
+        self._old = _RowSource("old", events.fields, types, values)
         start, self.end = values.frame(events.value_schema)
         self.head = start + b'{"before":'
         self.head_without_before = self.head + b'null,"after":'
         self.names = b'"schema":%b,"table":%b' % (_json(events.table.namespace), _json(events.table.name))
 
+    @cached_property
+    def key(self) -> Callable[[RawRow], bytes | None]:
+        return self._key.compiled() if self._key else lambda _: None
 
-def _row_encoder(
-    fields: Sequence[Field],
-    types: Mapping[int, ColumnType],
-    converter: JsonConverter,
-    frame: tuple[bytes, bytes] = (b"", b""),
-    *,
-    is_old: bool = False,
-) -> Callable[[RawRow], bytes]:
-    """Only numbers get into the generated source; names and values are passed as globals."""
-    names: dict[str, Any] = {"json": _json, "booleans": _BOOLEANS, "decimal": _decimal, "zoned": _zoned}
-    lines, parts = ["def encode(row):"], []
-    for index, field in enumerate(fields):
-        kind, v = types[field.at], f"v{field.at}"
-        is_special = field.mask is not None or (kind.form == "decimal" and converter.decimals == "NUMERIC")
-        expression = ("write_{v}({v})" if is_special else _EXPRESSIONS.get(kind.form, "write_{v}({v})")).format(
-            v=v, scale=kind.scale
+    @cached_property
+    def new(self) -> Callable[[RawRow], bytes]:
+        return self._new.compiled()
+
+    @cached_property
+    def old(self) -> Callable[[RawRow], bytes]:
+        return self._old.compiled()
+
+    @cached_property
+    def run(self) -> RunEncoder:
+        """Appends records from the message `begin` on, and returns the index of the first that it did not take."""
+        key, new = self._key, self._new
+        # Only values of variable length can be UNCHANGED, and their statements raise for it.
+        statements = [*tuple_statements(self._width), *new.statements, *(key.statements if key else ())]
+        source = _RUN.format(
+            statements="\n   ".join(statements), value=new.parts, key=f"join(({key.parts},))" if key else "None"
         )
-        names[f"parse_{v}"], names[f"write_{v}"] = kind.parse, _writer(field, kind, converter)
-        names[f"name_{v}"] = (b"," if index else frame[0] + b"{") + _json(field.name) + b":"
-        if field.schema.optional or is_old:
-            absent = field.stand_in if field.mask is None else field.mask(field.stand_in)
-            names[f"null_{v}"] = converter.payload(absent, field.schema)
-            expression = f"(null_{v} if {v} is None else {expression})"
-        else:
-            lines.append(f" if row[{field.at}] is None: raise ValueError")
-        lines.append(f" {v} = row[{field.at}]")
-        parts += [f"name_{v}", expression]
-    names["end"] = (b"}" if fields else b"{}") + frame[1]
-    lines.append(f" return b''.join(({''.join(f'{part}, ' for part in parts)}end,))")
-    exec("\n".join(lines), names)
-    return names["encode"]  # type: ignore[no-any-return]
+        own = {"topic": self._events.topic, "headers": self._events.headers, "table_names": self.names}
+        own |= {"value_head": self.head_without_before, "value_end": self.end}
+        return _compiled(source, own | new.globals | (key.globals if key else {}))  # type: ignore[no-any-return]
 
 
 def _writer(field: Field, kind: ColumnType, converter: JsonConverter) -> Callable[[bytes], bytes]:
-    parse, mask, payload = kind.parse, field.mask, converter.payload
+    mask, payload = field.mask, converter.payload
+
+    def parse(text: bytes) -> Any:
+        if text is UNCHANGED:
+            raise ValueError("it needs a placeholder")
+        return kind.parse(text)
+
     schema: Schema = field.schema
     if schema.items is not None and not schema.items.optional:
         return lambda text: payload(_without_nulls(parse(text)), schema)

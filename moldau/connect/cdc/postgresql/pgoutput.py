@@ -29,7 +29,7 @@ read_keepalive = struct.Struct(">xQ8x?").unpack_from  # LSN, whether a reply is 
 read_change = struct.Struct(">xQ17xI").unpack_from  # LSN, relation
 read_begin = struct.Struct(">xQ17xQqI").unpack_from  # LSN, the LSN of the commit, its time, xid
 read_commit = struct.Struct(">35xQ").unpack_from  # the LSN after the commit
-_LENGTH = struct.Struct(">xI").unpack_from
+TUPLE_GLOBALS: dict[str, Any] = {"length": struct.Struct(">xI").unpack_from, "UNCHANGED": UNCHANGED}
 _STATUS = struct.Struct(">cQQQq?")
 
 
@@ -93,23 +93,26 @@ def read_message(data: bytes) -> LogicalMessage:
     return LogicalMessage(bool(flags & 1), lsn, data[KIND_AT + 10 : end].decode(), data[end + 5 :])
 
 
-@lru_cache(maxsize=256)
-def tuple_reader(width: int) -> Callable[[bytes, int], tuple[list[Any], int]]:
-    """A function that takes a message and the place of a tuple's kind, and returns the values and their end.
-
-    It is generated, because a loop over the columns takes half as long again.
-    """
-    lines = ["def read(data, at):", " at += 3"]
+def tuple_statements(width: int) -> list[str]:
+    """Source that reads the tuple whose values begin at `data[at]` into v0, v1 and so on. It needs `TUPLE_GLOBALS`."""
+    lines = []
     for index in range(width):
         lines += [
-            " if data[at] == 116:",
-            f"  start = at + 5; at = start + length(data, at)[0]; v{index} = data[start:at]",
-            " else:",
-            f"  v{index} = None if data[at] == 110 else UNCHANGED; at += 1",
+            "if data[at] == 116:",
+            f" start = at + 5; at = start + length(data, at)[0]; v{index} = data[start:at]",
+            "else:",
+            f" v{index} = None if data[at] == 110 else UNCHANGED; at += 1",
         ]
-    lines.append(f" return [{', '.join(f'v{index}' for index in range(width))}], at")
-    names: dict[str, Any] = {"length": _LENGTH, "UNCHANGED": UNCHANGED}
-    exec("\n".join(lines), names)
+    return lines
+
+
+@lru_cache(maxsize=256)
+def tuple_reader(width: int) -> Callable[[bytes, int], tuple[list[Any], int]]:
+    """A function that takes a message and the place of a tuple's kind, and returns the values and their end."""
+    values = ", ".join(f"v{index}" for index in range(width))
+    lines = ["def read(data, at):", "at += 3", *tuple_statements(width), f"return [{values}], at"]
+    names = dict(TUPLE_GLOBALS)
+    exec("\n ".join(lines), names)
     return names["read"]  # type: ignore[no-any-return]
 
 

@@ -79,7 +79,7 @@ class Publication:
 
     def _existing(self) -> _Existing | None:
         row = self._connection.execute(_PUBLICATION, [self._settings.publication]).fetchone()
-        return row and _Existing(*row)
+        return None if row is None else _Existing(*row)
 
     def _tables(self) -> list[_Table]:
         return [_Table(TableId(schema, name), *rest) for schema, name, *rest in self._connection.execute(_TABLES)]

@@ -12,6 +12,7 @@ from moldau.connect.cdc.names import Patterns, TableId
 from moldau.connect.settings import Secret, Setting
 
 _IDENTITY = re.compile(r"(.+):\s*(DEFAULT|FULL|NOTHING|INDEX\s+(\S+))", re.IGNORECASE)
+_IdentityRule = tuple[Patterns, str, str | None]  # tables, kind, index
 
 
 class PostgresSettings(CaptureSource):
@@ -123,14 +124,16 @@ class PostgresSettings(CaptureSource):
         if self.snapshot_mode == "recovery":
             self._problems["snapshot.mode"] = "PostgreSQL needs no schema history to recover; use no_data"
         self.messages = self._selection("message.prefix")
-        self._identities = self._parsed("replica.identity.autoset.values", self._identity_rules, [])
+        self._identities: list[_IdentityRule] = self._parsed(
+            "replica.identity.autoset.values", self._identity_rules, []
+        )
         self.placeholder_bytes = self._parsed("unavailable.value.placeholder", self._placeholder_bytes, b"")
 
     def _placeholder_bytes(self) -> bytes:
         text = self.placeholder
         return bytes.fromhex(text[4:]) if text.startswith("hex:") else text.encode()
 
-    def _identity_rules(self) -> list[tuple[Patterns, str, str | None]]:
+    def _identity_rules(self) -> list[_IdentityRule]:
         rules = []
         for rule in filter(str.strip, (self.identity_values or "").split(",")):
             if not (found := _IDENTITY.fullmatch(rule.strip())):

@@ -125,7 +125,9 @@ class CapturedTable:
         self.key_places = [each.at for each in self.events.key_fields]
         self.has_logged_key = all(self.relation.columns[at].in_identity for at in self.key_places)
         self._used = sorted({*self.key_places, *(each.at for each in self.events.fields)})
-        self.encoder = context.converters and TableEncoder(self.events, self._types, context.converters)
+        self.encoder = context.converters and TableEncoder(
+            self.events, len(self.names), self._types, context.converters
+        )
 
     def places(self, names: Iterable[str]) -> list[int] | None:
         """Where these columns are in a row; None if one is missing."""

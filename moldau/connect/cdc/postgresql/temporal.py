@@ -51,7 +51,7 @@ def iso_date(day: int) -> str:
 
 
 def iso_time(micros: int, least_digits: int = 0) -> str:
-    text = as_time(micros % DAY_US).isoformat("microseconds")
+    text = (_EPOCH + micros % DAY_US * _MICROSECOND).time().isoformat("microseconds")
     return f"{text.rstrip('0').ljust(9 + least_digits, '0').rstrip('.')}Z"
 
 
@@ -59,18 +59,22 @@ def iso_timestamp(micros: int, least_digits: int = 0) -> str:
     return f"{iso_date(micros // DAY_US)}T{iso_time(micros, least_digits)}"
 
 
-def as_date(day: int) -> date:
-    return date.fromordinal(day + _EPOCH_DAY)
+# Kafka Connect's logical types. A value that Python's types cannot hold stays the number that converters write.
 
 
-def as_time(micros: int) -> time:
-    if micros >= DAY_US:
-        raise ValueError("Kafka Connect's Time ends before 24:00")
-    return (_EPOCH + micros * _MICROSECOND).time()
+def as_date(day: int) -> date | int:
+    return date.fromordinal(day + _EPOCH_DAY) if 0 < day + _EPOCH_DAY <= date.max.toordinal() else day
 
 
-def as_datetime(micros: int) -> datetime:
-    return (_EPOCH + micros * _MICROSECOND).replace(tzinfo=UTC)
+def as_time(millis: int) -> time | int:
+    return (_EPOCH + timedelta(milliseconds=millis)).time() if millis * 1000 < DAY_US else millis
+
+
+def as_datetime(millis: int) -> datetime | int:
+    try:
+        return (_EPOCH + timedelta(milliseconds=millis)).replace(tzinfo=UTC)
+    except OverflowError:
+        return millis
 
 
 def _interval_parts(text: bytes) -> tuple[int, int, int, int, int, Decimal]:

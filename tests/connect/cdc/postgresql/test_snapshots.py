@@ -11,9 +11,13 @@ from typing import Any
 import psycopg
 import pytest
 
-from moldau.connect.records import SourceRecord
+from moldau.client.config import Connection
+from moldau.connect.cdc.postgresql.source import PostgresSource
+from moldau.connect.records import Positions, SourceRecord
+from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.postgres_capture import Database, Run, summary
 from tests.support.scale import amount
+from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
 
@@ -171,6 +175,39 @@ def test_a_signal_reads_a_table_again(database: Database, kind: str, mark: str) 
         assert run.source.counts["invalid_signals"] == 1
     assert summary(run.records) == [("r", 1), ("r", 3)]
     assert run.records[-1].value["source"]["snapshot"] == mark
+
+
+def test_a_signal_from_a_topic_is_followed_once(database: Database, rig: ConnectRig, connection: Connection) -> None:
+    del rig  # it deletes the topic
+    database.run("CREATE TABLE t (id int PRIMARY KEY)", "INSERT INTO t VALUES (1)")
+    make_topic(connection.bootstrap, "db-signal", 1)
+    producer = connection.producer({})
+    for key in ("another connector", "db"):
+        producer.produce("db-signal", '{"type": "execute-snapshot", "data": {"data-collections": ["public.t"]}}', key)
+    assert producer.flush(60) == 0
+    settings = {"signal.enabled.channels": "kafka", "signal.kafka.bootstrap.servers": connection.bootstrap}
+    with Run(database, settings | {"snapshot.mode": "no_data", "signal.poll.interval.ms": "1"}) as run:
+        run.until(lambda: run.records)
+        run.restart()
+        producer.produce("db-signal", '{"type": "log", "data": {"message": "the last"}}', "db")
+        assert producer.flush(60) == 0
+        run.until(lambda: run.position["moldau_signal_offset"] == 3)
+        run.drain()
+    assert summary(run.records) == [("r", 1)]
+
+
+def test_a_preview_creates_nothing(database: Database) -> None:
+    database.run("CREATE TABLE t (id int PRIMARY KEY)", "INSERT INTO t VALUES (1)")
+    source, records = PostgresSource("preview", database.settings), []
+    source.previewing = source.once = True
+    try:
+        source.start(Positions())
+        while batch := source.poll(0.01):
+            records += batch.records
+    finally:
+        source.stop()
+    assert summary(records) == [("r", 1)]
+    assert database.run("SELECT slot_name FROM pg_replication_slots UNION SELECT pubname FROM pg_publication") == []
 
 
 def test_a_table_that_is_rewritten_during_the_snapshot_is_not_read_as_empty(database: Database) -> None:
