@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from importlib.util import find_spec
 
 from moldau.core.base.errors import MoldauError
@@ -74,7 +75,9 @@ class MissingExtra(MoldauError):
 
 
 def require_streams_extra() -> None:
-    """Raise MissingExtra unless the packages that run a program are installed."""
+    """Raise MissingExtra unless the packages that run a program are installed. Call it before importing polars."""
+    # Batches are too small to divide: more threads mostly wait for each other. `--processes` uses more cores.
+    os.environ.setdefault("POLARS_MAX_THREADS", "1")
     if find_spec("polars") is None or find_spec("numpy") is None:
         raise MissingExtra(f"running a stream program needs polars and numpy: {install_command('streams')}")
 

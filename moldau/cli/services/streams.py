@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from dataclasses import replace
 from typing import TYPE_CHECKING
@@ -60,8 +59,6 @@ def run(
     from moldau.streams.errors import require_streams_extra
     from moldau.worker.failures import LastFailure
 
-    if processes > 1:  # or each process would start a thread for every core
-        os.environ.setdefault("POLARS_MAX_THREADS", str(max(1, (os.cpu_count() or 1) // processes)))
     with LastFailure(split_address(http)[1] if http else 0, ProgramReport).recording():
         if is_faust_app(program):
             if processes > 1:

@@ -41,10 +41,14 @@ class ChangeKind(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class LazyValues:
-    """The `rows` of a batch, which `decode` gives for some indexes. After a filter, the others are never decoded."""
+    """The `rows` of a batch, which `decode` gives for some indexes. After a filter, the others are never decoded.
+
+    `json` gives them as they were read, if only that will be needed.
+    """
 
     decode: Callable[[Sequence[int]], list[Any]]
     size: int
+    json: Callable[[Any], pl.Series] | None = None
 
     def __call__(self) -> list[Any]:
         return self.decode(range(self.size))
@@ -83,6 +87,12 @@ class ColumnBatch:
             return self._rows.decode(self.frame[ROW].to_list())
         rows = self.rows
         return [rows[index] for index in self.frame[ROW].to_list()]
+
+    def original_json(self) -> pl.Series | None:
+        """The value of each record as it was read; see `LazyValues`."""
+        if isinstance(self._rows, LazyValues) and self._rows.json is not None:
+            return self._rows.json(self.frame[ROW].to_numpy())
+        return None
 
     def keys(self) -> list[bytes | None]:
         return self.frame[KEY].to_list()

@@ -1,4 +1,7 @@
-"""The decorator that compiles a kernel with Numba, and what kernels need that Numba lacks."""
+"""The decorator that compiles a kernel with Numba, and what kernels need that Numba lacks.
+
+The intrinsics take contiguous arrays of bytes, and check no bounds.
+"""
 
 from __future__ import annotations
 
@@ -6,29 +9,88 @@ import sys
 from collections.abc import Callable
 from typing import Any, TypeVar, cast
 
+from llvmlite import ir
 from numba import njit, types
+from numba.core import cgutils
 from numba.extending import intrinsic
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
+BLOCK = 32  # bytes that `special_bytes` examines
+
 
 def kernel(function: _Function) -> _Function:
     """The compiled code is cached if a directory is writable. Otherwise each process compiles it again."""
+    return _compiled(function)
+
+
+def scanner(function: _Function) -> _Function:
+    """A kernel that allocates and returns no array. It counts no references, which would cost more than its work."""
+    return _compiled(function, _nrt=False, forceinline=True)
+
+
+def _compiled(function: _Function, **options: bool) -> _Function:
     try:
-        return cast("_Function", njit(cache=True, nogil=True)(function))
+        return cast("_Function", njit(cache=True, nogil=True, **options)(function))
     except RuntimeError:  # Numba found no cache directory, as in a read-only container
-        return cast("_Function", njit(nogil=True)(function))
+        return cast("_Function", njit(nogil=True, **options)(function))
+
+
+def _address(context: Any, builder: Any, kind: Any, array: Any, at: Any) -> Any:
+    return builder.gep(context.make_array(kind)(context, builder, array).data, [at])
+
+
+def _byte_at(_typing: Any, data: Any, _at: Any) -> Any:
+    """`data[at]` as a signed number, without the test for a negative index."""
+
+    def generate(context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
+        return builder.zext(builder.load(_address(context, builder, data, *arguments)), ir.IntType(64))
+
+    return (types.int64(data, types.int64), generate) if data.layout == "C" else None
 
 
 def _word_at(_typing: Any, data: Any, _at: Any) -> Any:
-    """In a kernel: the eight bytes of a contiguous array from a position on, as a little-endian number."""
+    """The eight bytes from a position on, as a little-endian number."""
 
     def generate(context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
-        start = builder.gep(context.make_array(data)(context, builder, arguments[0]).data, [arguments[1]])
-        word = builder.load(builder.bitcast(start, context.get_value_type(types.uint64).as_pointer()), align=1)
+        start = _address(context, builder, data, *arguments)
+        word = builder.load(builder.bitcast(start, ir.IntType(64).as_pointer()), align=1)
         return word if sys.byteorder == "little" else builder.bswap(word)
 
     return (types.uint64(data, types.int64), generate) if data.layout == "C" else None
 
 
+def _special_bytes(_typing: Any, data: Any, _at: Any) -> Any:
+    """A bit for each of BLOCK bytes that is a quote, a backslash, a control character or not ASCII."""
+
+    def generate(context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
+        vector, bits = ir.VectorType(ir.IntType(8), BLOCK), ir.IntType(BLOCK)
+        block = builder.load(
+            builder.bitcast(_address(context, builder, data, *arguments), vector.as_pointer()), align=1
+        )
+        quotes, backslashes, others = (
+            builder.icmp_signed(test, block, ir.Constant(vector, [ord(character)] * BLOCK))
+            for test, character in (("==", '"'), ("==", "\\"), ("<", " "))
+        )
+        found = builder.bitcast(builder.or_(builder.or_(quotes, backslashes), others), bits)
+        return builder.zext(found if sys.byteorder == "little" else builder.bitreverse(found), ir.IntType(64))
+
+    return (types.uint64(data, types.int64), generate) if data.layout == "C" else None
+
+
+def _copy_bytes(_typing: Any, source: Any, _at: Any, target: Any, _to: Any, _count: Any) -> Any:
+    """`target[to : to + count] = source[at : at + count]`."""
+
+    def generate(context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
+        origin = _address(context, builder, source, *arguments[:2])
+        cgutils.raw_memcpy(builder, _address(context, builder, target, *arguments[2:4]), origin, arguments[4], 1)
+        return context.get_dummy_value()
+
+    signature = types.void(source, types.int64, target, types.int64, types.int64)
+    return (signature, generate) if source.layout == target.layout == "C" else None
+
+
+byte_at: Any = intrinsic(_byte_at)
 word_at: Any = intrinsic(_word_at)
+special_bytes: Any = intrinsic(_special_bytes)
+copy_bytes: Any = intrinsic(_copy_bytes)

@@ -1,7 +1,7 @@
-"""Numba kernels that decode a record batch into columns (the `streams-fast` extra).
+"""Numba kernels that decode record batches into columns (the `streams-fast` extra).
 
-One pass copies keys and values into contiguous buffers, one value per line, without a Python object per record. Numba
-caches the compiled code beside this file or in the user's cache directory.
+One pass finds each record's fields, without copying them and without a Python object per record. Numba caches the
+compiled code beside this file or in the user's cache directory.
 """
 
 from __future__ import annotations
@@ -9,22 +9,18 @@ from __future__ import annotations
 from typing import Any
 
 import numpy as np
-import numpy.typing as npt
 
-from moldau.streams.columnar.jit import kernel
+from moldau.streams.columnar.jit import byte_at, copy_bytes, scanner
 
-Numbers = npt.NDArray[np.int64]
-
-NULL = -1
 _LINE = 10
 
 
-@kernel
+@scanner
 def _varint(data: Any, at: int, end: int) -> Any:
     """(value, next position); the position is -1 where the data ends early or the number is too long."""
     value, shift = np.uint64(0), np.uint64(0)
     while at < end and shift < 64:
-        octet = data[at]
+        octet = byte_at(data, at)
         at += 1
         value |= np.uint64(octet & 0x7F) << shift
         if octet < 0x80:
@@ -33,71 +29,57 @@ def _varint(data: Any, at: int, end: int) -> Any:
     return np.int64(0), -1
 
 
-@kernel
-def read_records(
-    data: Any,
-    count: int,
-    place: Any,  # indexes of the next record, key byte, value byte and header byte
-    keys: Any,
-    key_ends: Any,
-    key_there: Any,
-    values: Any,
-    value_ends: Any,
-    value_there: Any,
-    timestamps: Any,
-    offsets: Any,
-    headers: Any,
-    header_ends: Any,
-) -> int:
-    """Append `count` records to the columns. Returns how many values contain a line feed, or -1 for corrupt data.
+@scanner
+def read_records(data: Any, batches: Any, begins: Any, sizes: Any, timestamps: Any, offsets: Any) -> int:
+    """Fill the columns. Returns the index of the first corrupt batch, or -1.
 
-    Timestamps and offsets are the batch's deltas.
+    `batches` has a row for each: the end of its records in `data`, their count, the base offset, the base timestamp,
+    and 1 if the timestamps' deltas apply. `begins` and `sizes` get a row each for keys, values and headers. The size of
+    null is -1, as is that of no headers.
     """
-    at, end, broken_lines = 0, len(data), 0
-    record, key_at, value_at, header_at = place[0], place[1], place[2], place[3]
-    for _ in range(count):
-        size, at = _varint(data, at, end)
-        stop = at + size
-        if at < 0 or size < 1 or stop > end:
-            return -1
-        time, at = _varint(data, at + 1, stop)
-        if at < 0:
-            return -1
-        offset, at = _varint(data, at, stop)
-        if at < 0:
-            return -1
-        length, at = _varint(data, at, stop)
-        if at < 0 or length > stop - at:
-            return -1
-        key_there[record] = length >= 0
-        for _ in range(length):
-            keys[key_at] = data[at]
-            key_at += 1
-            at += 1
-        length, at = _varint(data, at, stop)
-        if at < 0 or length > stop - at:
-            return -1
-        value_there[record] = length >= 0
-        length, has_line = max(length, 0), False
-        source, target = np.uint64(at), np.uint64(value_at)  # only a loop with unsigned indexes is vectorized
-        for step in range(np.uint64(length)):
-            octet = data[source + np.uint64(step)]
-            values[target + np.uint64(step)] = octet
-            has_line |= octet == _LINE
-        at, value_at = at + length, value_at + length
-        broken_lines += has_line
-        values[value_at] = _LINE
-        value_at += 1
-        key_ends[record + 1] = key_at
-        value_ends[record + 1] = value_at
-        timestamps[record] = time
-        offsets[record] = offset
-        if stop - at > 1:  # more than a count of zero
-            for index in range(at, stop):
-                headers[header_at] = data[index]
-                header_at += 1
-        header_ends[record + 1] = header_at
-        record += 1
-        at = stop
-    place[0], place[1], place[2], place[3] = record, key_at, value_at, header_at
-    return broken_lines if at == end else -1
+    at, record = 0, 0
+    for batch in range(len(batches)):
+        end = batches[batch, 0]
+        for _ in range(batches[batch, 1]):
+            size, at = _varint(data, at, end)
+            if at < 0 or size < 1 or size > end - at:
+                return batch
+            stop = at + size
+            time, at = _varint(data, at + 1, stop)
+            if at < 0:
+                return batch
+            offset, at = _varint(data, at, stop)
+            if at < 0:
+                return batch
+            for field in range(2):
+                length, at = _varint(data, at, stop)
+                if at < 0 or length >= stop - at:  # the count of headers follows
+                    return batch
+                begins[field, record], sizes[field, record] = at, max(length, -1)
+                at += max(length, 0)
+            begins[2, record], sizes[2, record] = at, stop - at if stop - at > 1 else -1
+            offsets[record] = batches[batch, 2] + offset
+            timestamps[record] = batches[batch, 3] + batches[batch, 4] * time
+            record, at = record + 1, stop
+        if at != end:
+            return batch
+    return -1
+
+
+@scanner
+def concatenate(data: Any, begins: Any, sizes: Any, target: Any, ends: Any) -> None:
+    """Copy pieces of `data`. `ends` gets 0, and then the position after each."""
+    to = ends[0] = 0
+    for piece in range(len(begins)):
+        if sizes[piece] > 0:
+            copy_bytes(data, begins[piece], target, to, sizes[piece])
+            to += sizes[piece]
+        ends[piece + 1] = to
+
+
+@scanner
+def count_lines(data: Any) -> int:
+    count = 0
+    for at in range(len(data)):
+        count += byte_at(data, at) == _LINE
+    return count

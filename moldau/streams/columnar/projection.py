@@ -16,13 +16,15 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.columns import DTYPES
-from moldau.streams.dsl.topology import SourceNode, Step, fields_read_after
+from moldau.streams.columnar.records import ValueSpans
+from moldau.streams.dsl.processors import ProcessNode
+from moldau.streams.dsl.topology import JSON, FilterNode, InputNode, SourceNode, Step, fields_read_after
+from moldau.streams.dsl.values.expressions import Expr, fields_of
 from moldau.streams.dsl.values.field_annotations import without_none
 from moldau.streams.dsl.values.field_types import RECORD_MARK
 from moldau.streams.dsl.values.schema import FieldType, ValueType
 
 _MAX_FIELDS = 60  # the fields seen are bits of one integer
-_LAST_ASCII = 127
 _LONGEST_PAUSE = 64  # batches
 
 _CLASSES = (int, str, float, bool, datetime, Any)
@@ -46,6 +48,7 @@ class JsonProjection:
         self._schema = (
             np.frombuffer(b"".join(names), np.uint8),
             np.cumsum([0, *map(len, names)]),
+            kernels.name_patterns(names),
             np.asarray([kinds[without_none(field.type)] for field in fields], np.int64),
             np.asarray([places.get(field.name, -1) for field in fields], np.int64),
             sum(each << place for place, each in enumerate(required)),
@@ -53,38 +56,39 @@ class JsonProjection:
         )
         self._pause = self._paused = 0
 
-    def read(self, lines: Any, count: int) -> dict[str, pl.Series] | None:
-        """The needed fields of `count` values, one per line. Returns None if a value may be invalid."""
+    def read(self, values: ValueSpans) -> dict[str, pl.Series] | None:
+        """The needed fields of values that are not null. Returns None if a value may be invalid."""
         if self._paused:  # back off after failures: trying every batch would cost more than it saves
             self._paused -= 1
             return None
-        found = self._read(np.frombuffer(lines, np.uint8), count)
+        found = self._read(values)
         self._pause = 0 if found is not None else min(2 * self._pause + 1, _LONGEST_PAUSE)
         self._paused = self._pause
         return found
 
-    def _read(self, data: Any, count: int) -> dict[str, pl.Series] | None:
-        shape = (self._width, count)
+    def _read(self, values: ValueSpans) -> dict[str, pl.Series] | None:
+        shape, data = (self._width, len(values.sizes)), values.data
         found = np.zeros(shape, np.int64), np.zeros(shape, np.int64), np.zeros(shape, np.bool_)
-        if not count or not self._kernels.project(data, *self._schema, *found):
+        escaped = self._kernels.project(*values, *self._schema, *found) if shape[1] else -1
+        if escaped < 0:
             return None
         if not all(self._kernels.instants(data, *(each[place] for each in found)) for place in self._times):
             return None
-        try:
-            if data.max() > _LAST_ASCII:
-                str(data.data, "utf-8")
-        except UnicodeDecodeError:
-            return None
-        columns = zip(self._columns.items(), *found, strict=False)
-        return {name: self._column(name, kind, data, *parts) for (name, kind), *parts in columns}
+        return {
+            name: self._column(name, kind, data, *(each[place] for each in found), has_escapes=escaped >> place & 1)
+            for place, (name, kind) in enumerate(self._columns.items())
+        }
 
-    def _column(self, name: str, kind: FieldType, data: Any, numbers: Any, ends: Any, present: Any) -> pl.Series:
+    def _column(
+        self, name: str, kind: FieldType, data: Any, numbers: Any, ends: Any, present: Any, *, has_escapes: int
+    ) -> pl.Series:
         import pyarrow as pa
 
         validity = None if present.all() else pa.py_buffer(np.packbits(present, bitorder="little"))
         if kind in (FieldType.STR, FieldType.FLOAT):
-            texts, text_ends = np.empty(int((ends - numbers).sum()), np.uint8), np.zeros(len(ends) + 1, np.int64)
-            self._kernels.gather(data, numbers, ends, texts, text_ends)
+            texts, text_ends = ValueSpans(data, numbers, ends - numbers).concatenated()
+            if has_escapes:
+                self._kernels.gather(data, numbers, ends, texts, text_ends)
             array = pa.LargeStringArray.from_buffers(len(ends), pa.py_buffer(text_ends), pa.py_buffer(texts), validity)
         else:
             array = (
@@ -110,12 +114,36 @@ def projection_of(root: Step) -> JsonProjection | None:
 def needed_fields(root: Step) -> list[str] | None:
     """The fields that a source and its steps read; None if they need whole values."""
     assert isinstance(root.what, SourceNode)
-    needed = fields_read_after(root)
+    needed = _fields_before_processors(root) if passes_json(root) else fields_read_after(root)
     timestamp, schema = root.what.timestamp, root.value.schema
     if needed is None or callable(timestamp) or (timestamp and schema.get(timestamp) is FieldType.STR):
         return None
     needed = [name for name in (*needed, timestamp) if name and not name.startswith(RECORD_MARK)]
     return list(dict.fromkeys(needed)) if all(name in schema for name in needed) else None
+
+
+def passes_json(root: Step) -> bool:
+    """Whether a source's values only go to processors, which decode them after the repartition."""
+    is_json = isinstance(root.what, SourceNode) and root.what.format == JSON and not root.is_table
+    if not is_json or not _is_flat(root.value) or _fields_before_processors(root) is None:
+        return False
+    # A factory could give another value when a record is processed again.
+    return all(each.default_factory is msgspec.NODEFAULT for each in msgspec.structs.fields(root.value.type))
+
+
+def _fields_before_processors(step: Step) -> list[str] | None:
+    """The fields that filters and group keys read; None if there is any other step."""
+    found: list[str] = []
+    for following in step.next:
+        what = following.what
+        if isinstance(what, InputNode) and isinstance(what.operator.what, ProcessNode):
+            found += (name for expr in what.by for name in fields_of(expr))
+            continue
+        later = _fields_before_processors(following)
+        if later is None or not isinstance(what, FilterNode) or not isinstance(what.predicate, Expr):
+            return None
+        found += [*fields_of(what.predicate), *later]
+    return found
 
 
 def _is_flat(value: ValueType) -> bool:

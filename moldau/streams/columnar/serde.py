@@ -15,6 +15,7 @@ from decimal import Decimal
 from typing import Any, Protocol
 
 import msgspec
+import numpy as np
 import polars as pl
 
 from moldau.serialization.wire_format import BY_ID, ID_BYTES
@@ -72,7 +73,8 @@ class ValueSerde:
         self._is_text = value.type is str
 
     def decode_batch(self, records: RecordColumns) -> list[Any] | None:
-        return None if records.lines is None else self.decode_lines(records.lines, len(records))
+        lines = records.lines if self._plain is None else None
+        return None if lines is None else self.decode_lines(lines, len(records))
 
     def decode_lines(self, lines: Any, count: int) -> list[Any] | None:
         """Decode `count` values, one per line. Returns None if one is invalid or empty."""
@@ -89,7 +91,8 @@ class ValueSerde:
         if self._plain is None:
             joined = b"\n".join(values)
             # If there are as many lines as values, no value contains a line feed.
-            if joined.count(b"\n") == len(values) - 1 and (found := self.decode_lines(joined, len(values))) is not None:
+            feeds = np.count_nonzero(np.frombuffer(joined, np.uint8) == ord("\n"))  # `bytes.count` is far slower
+            if feeds == len(values) - 1 and (found := self.decode_lines(joined, len(values))) is not None:
                 return found
         rows = []
         for value in self._each(values):

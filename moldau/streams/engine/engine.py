@@ -47,6 +47,8 @@ from moldau.streams.state.snapshot_manager import Stateful
 Partition = tuple[str, int]
 Logs = Mapping[str, Changelog]
 
+_COMMIT_BYTES = 16 << 20
+
 
 class StreamEngine:
     """Runs all tasks. `partitions`: the partition count of each topic. The caller keeps `clock` current."""
@@ -227,6 +229,11 @@ class StreamEngine:
         """Whether another commit has something to do, even without new records."""
         has_windows = any(table.has_backlog for table in self.tables.values())
         return has_windows or any(task.has_backlog or task.cancel_calls for task in self.operators.values())
+
+    @property
+    def is_full(self) -> bool:
+        """Whether to commit early. Operators work in the commit, and must store the input that they had no time for."""
+        return sum(task.fed_bytes for task in self.operators.values()) >= _COMMIT_BYTES
 
     def _has_backlog(self, place: Partition) -> bool:
         task = self._tasks.get(place)

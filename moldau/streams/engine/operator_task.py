@@ -53,6 +53,7 @@ class OperatorTask:
         self.store = KeyedStore(memory)
         self._plan = self.plan = plan
         self.has_backlog = False  # the last commit's time was up before its work was done
+        self.fed_bytes = 0  # since the last commit
         self.cancel_calls: Callable[[], None] | None = None  # while it waits for async calls
         self._calls_functions = any(map(calls_functions, plan.step.next))
         self._piece_rows = 1 if self._calls_functions else _FIRST_PIECE
@@ -105,6 +106,7 @@ class OperatorTask:
     def feed(self, records: RecordColumns) -> None:
         self._is_used = True
         for value in records.values:
+            self.fed_bytes += len(value or b"")
             message = shuffle_format.decode_message(value or b"")
             sender = Sender(message.input, message.partition)
             if sender.input not in self._plan.inputs:
@@ -122,7 +124,7 @@ class OperatorTask:
         """Time comes from the senders."""
 
     def commit(self, now_ms: int) -> None:
-        self.has_backlog, self.cancel_calls = False, None
+        self.has_backlog, self.cancel_calls, self.fed_bytes = False, None, 0
         progress = self.operator.advance(self._progress(), now_ms)
         self._flow.commit(progress, now_ms)
         changes = self.store.take_changes()

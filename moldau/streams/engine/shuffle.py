@@ -45,11 +45,13 @@ from moldau.streams.engine.stream_time import FUTURE, ClockMode, EngineClock, Ti
 from moldau.streams.engine.tables.partial_aggregates import OFFSET, PARTITION
 from moldau.streams.errors import Unwritable
 from moldau.streams.operators.operator import GROUP_KEY, TOPIC, VALUE
+from moldau.streams.operators.ranked_rows import rank_filter_of
 from moldau.streams.operators.windows.fragments import combiner_of
 from moldau.streams.state.formats import shuffle_format
 from moldau.streams.state.formats.shuffle_format import ShuffleChunk, ShuffleProgress
 
 CHUNK_BYTES = 1 << 19  # half of Kafka's default limit for a record
+_BUFFERED_BYTES = 2 << 20  # more is sent at once, while it is in the processor's cache
 
 
 class ShuffleWriter:
@@ -75,9 +77,12 @@ class ShuffleWriter:
         named = [*(plan.what.fields or ()), *(name for expr in plan.what.by for name in fields_of(expr))]
         self._fields = list(dict.fromkeys(named))
         self._combiner = combiner_of(plan.what.operator.what)
+        self._ranks = rank_filter_of(plan.what.operator.what)
         serde = ValueSerde(value)
         self._encode = partial(_with_tombstones, serde) if plan.root.is_table else serde.encode_column
         self._new: list[pl.DataFrame] = []
+        self._new_bytes = 0
+        self._has_rows = False  # in this transaction
         table = plan.root.what.aggregation if isinstance(plan.root.what, StoredAggregationNode) else plan.root.what
         self._is_timeless = (
             isinstance(table, AggregationNode) and table.group.window is None and not plan.what.awaits_table
@@ -96,15 +101,23 @@ class ShuffleWriter:
                 frame = self._without_future(frame, rejections)
             if frame.height:
                 self._new.append(frame.with_columns(locate(frame[ORIGIN].to_numpy())).drop(ROW, ORIGIN))
+                self._new_bytes += int(self._new[-1].estimated_size())
+                self._has_rows = True
+        if self._new_bytes >= _BUFFERED_BYTES and self._ranks is None:
+            self._send(self._take_new())
+
+    def _take_new(self) -> pl.DataFrame:
+        new, self._new, self._new_bytes = self._new, [], 0
+        return new[0] if len(new) == 1 else concat_rows(new)
 
     def commit(self, progress: TimeProgress, now_ms: int) -> None:
         if self._is_timeless:
             progress = TimeProgress(idle=True)
-        new, self._new = self._new, []
-        if new:
-            self._send(new[0] if len(new) == 1 else concat_rows(new))
-        if new or self._is_news(progress, now_ms):
-            self._sent, self._sent_ms = progress, now_ms
+        if self._new:
+            frame = self._take_new()
+            self._send(frame if self._ranks is None else self._ranks.candidates(frame, self._sent, progress))
+        if self._has_rows or self._is_news(progress, now_ms):
+            self._sent, self._sent_ms, self._has_rows = progress, now_ms, False
             told = ShuffleProgress(self._what.index, self._partition, self._partitions, progress)
             for target in range(self._targets):
                 self._write(self._topic, None, shuffle_format.encode(told), None, target)
@@ -114,9 +127,14 @@ class ShuffleWriter:
         keys = group_keys(evaluated(frame, self._by)) if self._by else frame[KEY]
         added = [keys.alias(GROUP_KEY)]
         if self._what.fields is None:
-            texts = json_values(batch)
-            added.append((pl.Series(texts, dtype=pl.Binary) if texts else self._encode(batch.selected())).alias(VALUE))
+            added.append(self._values(batch).alias(VALUE))
         return frame.select([*internal_columns(frame), *(self._what.fields or ())]).with_columns(added)
+
+    def _values(self, batch: ColumnBatch) -> pl.Series:
+        if (original := batch.original_json()) is not None:
+            return original
+        texts = json_values(batch)
+        return pl.Series(texts, dtype=pl.Binary) if texts else self._encode(batch.selected())
 
     def _without_future(self, frame: pl.DataFrame, rejections: DroppedRecords) -> pl.DataFrame:
         is_future = pl.col(STREAM_TIME) == FUTURE

@@ -33,6 +33,7 @@ from moldau.streams.columnar.batch import (
     row_numbers,
 )
 from moldau.streams.columnar.headers import headers_column
+from moldau.streams.columnar.projection import passes_json
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.topology import SinkNode, Step, steps
@@ -173,6 +174,7 @@ class StreamReader:
         self._times = None if self._field is None else event_times(self._field, flow.root.value)
         self._format = flow.formats.decoder(flow.policy.source.format, flow.root.value)
         self._projection = flow.formats.projection(flow.root)
+        self._passes_json = passes_json(flow.root)
         ends = (step.what for _, step in steps([flow.root]))
         self._tombstone_sinks = [each for each in ends if isinstance(each, SinkNode) and each.tombstones]
         self._warned = warned  # topics whose timestamps look like seconds
@@ -206,9 +208,9 @@ class StreamReader:
         if not _are_valid(timestamps):
             return None
         frame = self._frame(records.keys, timestamps).hstack(list(columns.values()))
-        return ColumnBatch(
-            frame, self.flow.root.value, LazyValues(lambda at: self._format.decode(records.values_at(at)), len(records))
-        )
+        json = records.value_column if self._passes_json else None
+        values = LazyValues(lambda at: self._format.decode(records.values_at(at)), len(records), json)
+        return ColumnBatch(frame, self.flow.root.value, values)
 
     def _decoded(self, records: RecordColumns) -> ColumnBatch | None:
         """A batch of whole values; None if a record is invalid."""

@@ -88,7 +88,7 @@ class TopicFormats:
         """Reads the columns that a source's steps need. It gives None if whole values must be decoded."""
         assert isinstance(root.what, SourceNode)
         if root.what.format == JSON and (json := projection_of(root)):
-            return lambda records: None if records.lines is None else json.read(records.lines, len(records))
+            return lambda records: None if (spans := records.spans) is None else json.read(spans)
         needed = needed_fields(root)
         if root.what.format == "avro" and needed is not None and (avro := self._avro(root.value, needed)):
             return lambda records: None if len(records) < KERNEL_RECORDS else avro.read(records)

@@ -7,9 +7,10 @@ timer then fires early, and stays fired.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from heapq import heappop, heappush
+from itertools import chain
 from typing import Any
 
 import polars as pl
@@ -18,13 +19,14 @@ from moldau.streams.columnar.batch import TIME
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.topology import calls_functions
 from moldau.streams.engine.stream_time import TimeProgress
-from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
+from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.ordered_buffer import OrderedBuffer, OrderedRows, held_back, input_values
 from moldau.streams.operators.processor_context import CallContext
 from moldau.streams.state.processor_state import EVENT_TIMERS, EXPIRIES, NEVER, WALL_TIMERS, KeyState, ProcessorStates
 from moldau.worker.user_code import sync_result
 
 _LOADED_KEYS = 4096
+_DECODED_ROWS = 1024  # at a time, so that the objects are still in the cache when they are used and freed
 
 
 class ProcessOperator:
@@ -89,6 +91,12 @@ class ProcessOperator:
         self._context.emit(frame, values)
         return frame.height
 
+    def _values(self, rows: OrderedRows) -> Iterator[list[Any]]:
+        frame = pl.DataFrame([rows.frame[VALUE]])
+        for start in range(0, frame.height, _DECODED_ROWS):
+            at = slice(start, start + _DECODED_ROWS)
+            yield input_values(self._context, OrderedRows(frame[at], rows.times[at], rows.inputs[at]))
+
     def _records(self, rows: OrderedRows) -> int:
         """Process rows until the piece is full. Returns how many."""
         ctx, states, budget = self._ctx, self.states.loaded, self._context.clock.budget
@@ -98,7 +106,7 @@ class ProcessOperator:
         seconds, deadline_s = budget.seconds, budget.deadline_s
         call, on_record = self._call_or_undo if self._is_tolerant else self._call, self._node.on_record
         is_plain = not self._is_tolerant and self._node.ttl_ms is None
-        columns = keys, input_values(self._context, rows), rows.frame[TIME].to_list(), rows.times.tolist()
+        columns = keys, chain.from_iterable(self._values(rows)), rows.frame[TIME].to_list(), rows.times.tolist()
         for row, (key, value, time, stream_time) in enumerate(zip(*columns, strict=True)):
             if (due and due[0][0] <= stream_time and not self._fire_due(stream_time)) or stream_time >= fence:
                 return row

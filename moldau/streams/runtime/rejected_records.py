@@ -2,6 +2,8 @@
 
 The broker rejects a whole batch for one record, and that aborts the transaction. When the work is repeated, the records
 of that batch are sent one by one. A record that is rejected alone is not sent again: it fails as a bad record.
+
+A delivery report costs as much as writing the record, so they are only requested for a while after a failure.
 """
 
 from __future__ import annotations
@@ -19,6 +21,7 @@ PERMANENT = frozenset(
     }
 )
 _REMEMBERED_MAX = 200_000
+_WATCHED_COMMITS = 100
 
 
 def fingerprint(topic: str | None, key: object, value: object) -> int:
@@ -33,6 +36,17 @@ class RejectedRecords:
         self.rejected: OrderedDict[tuple[int, int | None], str] = OrderedDict()  # by fingerprint and timestamp
         self.findings = 0
         self._last: KafkaError | None = None
+        self._watched_commits = 0
+
+    @property
+    def needs_reports(self) -> bool:
+        return bool(self._watched_commits or self.suspects)
+
+    def transaction_failed(self) -> None:
+        self._watched_commits = _WATCHED_COMMITS
+
+    def committed(self) -> None:
+        self._watched_commits = max(0, self._watched_commits - 1)
 
     def delivered(self, error: KafkaError | None, message: Message) -> None:
         """The producer's delivery report."""

@@ -85,7 +85,9 @@ class WorkerSession:
         self._connection = connection
         self._registry = registry
         self.group = GroupMembership(app, connection, stopping, options, snapshots, identity, self, assignor=assignor)
-        self.writer = TransactionalWriter(app, connection, identity.transactional_id, refusals, timeout, tracer)
+        self.writer = TransactionalWriter(
+            app, connection, identity.transactional_id, refusals, timeout, tracer, is_repeatable=assignor.is_cooperative
+        )
         self._reader = (
             BulkReader(connection, max_bytes=4 * _SMALL_FETCH_BYTES, partition_max_bytes=_SMALL_FETCH_BYTES)
             if options.memory_bytes < _SMALL_BUDGET_BYTES
@@ -140,7 +142,7 @@ class WorkerSession:
                 self.group.poll()
                 self._global_tables.read()
                 self._read()
-                if self.group.owns_partitions and (time.monotonic() >= due or self._is_full()):
+                if self.group.owns_partitions and (time.monotonic() >= due or engine.is_full or self._is_full()):
                     is_busy = self.commit() or self._waiting or self._parts or self._reader.drained() < self.group.open
                     is_busy = is_busy or engine.has_more_work or self._barrier.positions
                     is_busy = is_busy or (self.once and not self._has_read_own_writes())

@@ -28,7 +28,8 @@ logger = logging.getLogger("moldau.streams")
 _REQUEST_TIMEOUT_S = 30.0
 _OFFSETS_S = DEFAULT_MS / 1000  # the broker aborts the transaction after this
 _GRACE_S = 1.0  # lets the client's own, more informative timeout fire first
-_REPEATABLE_WRITES = 1 << 17  # a larger transaction is not kept for `repeat_transaction`
+_REPEATABLE_BYTES = 32 << 20  # a larger transaction is not kept for `repeat_transaction`
+_WRITE_BYTES = 250  # what keeping a record costs besides its key and value
 
 
 class TransactionalWriter:
@@ -42,7 +43,11 @@ class TransactionalWriter:
         refusals: RejectedRecords,
         timeout: TransactionTimeout,
         tracer: Tracer | None,
+        *,
+        is_repeatable: bool,
     ) -> None:
+        self._repeatable_bytes = self._room = _REPEATABLE_BYTES if is_repeatable else 0
+        self._report = refusals.delivered if refusals.needs_reports else None
         self._app = app
         self._connection = connection
         self._transactional_id = transactional_id
@@ -64,7 +69,6 @@ class TransactionalWriter:
         return self._connection.producer(
             {
                 "transactional.id": self._transactional_id,
-                "on_delivery": self._refusals.delivered,
                 SETTING: self._timeout.ms,
                 "partitioner": "murmur2_random",
                 "compression.type": "lz4",
@@ -94,7 +98,7 @@ class TransactionalWriter:
     ) -> None:
         """Write a record in the open transaction, beginning one if needed. Raises WriteFailed, Unwritable."""
         self.counts[topic] += 1
-        delivered = self._refusals.delivered if written is None else _offset_callback(written, self._refusals)
+        delivered = self._report if written is None else _offset_callback(written, self._refusals)
         suspect = None
         if self._refusals.suspects and (found := fingerprint(topic, key, value)) in self._refusals.suspects:
             if reason := self._refusals.reason(found, timestamp):
@@ -104,12 +108,14 @@ class TransactionalWriter:
         if self._tracer is not None:
             headers = [*(each for each in headers or () if each[0] != HEADER), (HEADER, self.traced(()).traceparent)]
         try:
-            self.begin()
+            if not self.in_transaction:
+                self.begin()
             while True:
                 try:
-                    self._producer.produce(
-                        topic, value, key, partition, on_delivery=delivered, timestamp=timestamp or 0, headers=headers
-                    )
+                    if headers:
+                        self._producer.produce(topic, value, key, partition, delivered, None, timestamp or 0, headers)
+                    else:  # keyword arguments would double the time of the call
+                        self._producer.produce(topic, value, key, partition, delivered, None, timestamp or 0)
                     break
                 except BufferError:
                     self._producer.poll(0.1)
@@ -117,7 +123,8 @@ class TransactionalWriter:
             if error.args[0].code() in PERMANENT:
                 raise Unwritable(f"topic {topic} rejects the record: {error.args[0].str()}") from error
             raise WriteFailed(f"{topic}: {error}") from error
-        if len(self._writes) < _REPEATABLE_WRITES:
+        if self._room > 0:
+            self._room -= _WRITE_BYTES + len(key or b"") + len(value or b"")
             self._writes.append((topic, key, value, timestamp, partition, headers, written))
         if suspect is not None:
             self._flush(suspect, timestamp)
@@ -143,15 +150,18 @@ class TransactionalWriter:
 
     def commit(self) -> None:
         self._producer.commit_transaction(_REQUEST_TIMEOUT_S)
-        self._writes, self.in_transaction = [], False
+        self._writes, self._room, self.in_transaction = [], self._repeatable_bytes, False
+        self._refusals.committed()
+        self._report = self._refusals.delivered if self._refusals.needs_reports else None
         self._end_span(None)
 
     @property
     def can_repeat(self) -> bool:
-        return len(self._writes) < _REPEATABLE_WRITES
+        return self._room > 0
 
     def repeat_transaction(self) -> None:
         writes, self._writes, counts = self._writes, [], self.counts.copy()
+        self._room = self._repeatable_bytes
         self._producer.abort_transaction(_REQUEST_TIMEOUT_S)
         self._replace_producer()  # the records that the abort has purged may have left a gap in its sequence numbers
         self._producer.begin_transaction()

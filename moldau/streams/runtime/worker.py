@@ -179,6 +179,7 @@ class StreamWorker:
                 self._snapshots.take(self.engine.states, last=True)
             except (KafkaException, KafkaError, Unreachable, WriteFailed) as error:
                 self._timeout.failed()
+                self._refusals.transaction_failed()
                 if isinstance(error, KafkaException) and error.args[0].code() == ErrorCode.INVALID_TRANSACTION_TIMEOUT:
                     self._timeout.reset()  # the broker allows less
                 if self._refusals.findings > news:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import random
+import zlib
 from contextlib import nullcontext
 from datetime import datetime, timedelta, timezone
 from functools import cache
@@ -19,6 +20,7 @@ from hypothesis import strategies as st
 from moldau.streams import App, TestDriver, col, count, sum
 from moldau.streams.columnar.batch import ColumnBatch
 from moldau.streams.columnar.projection import JsonProjection, projection_of
+from moldau.streams.columnar.records import ValueSpans
 from moldau.streams.dsl.topology import Step
 from tests.support.scale import amount
 
@@ -43,6 +45,14 @@ class Checked(msgspec.Struct):
 
     def __post_init__(self) -> None:
         raise ValueError("no")
+
+
+def spans(*values: bytes) -> ValueSpans:
+    """Scans read whole words, except near the end of a buffer. So every other one has more data after its values."""
+    sizes = np.asarray(list(map(len, values)), np.int64)
+    data = b"".join(value + b"\n" for value in values)
+    data += b'12":"' * (0 if zlib.crc32(data) % 2 else 10)
+    return ValueSpans(np.frombuffer(bytearray(data), np.uint8), np.cumsum(sizes + 1) - sizes - 1, sizes)
 
 
 def root(value: Any) -> Step:
@@ -104,7 +114,7 @@ def changed(line: bytes, place: int, octet: int) -> bytes:
 def test_what_is_taken_is_what_msgspec_decodes(lines: list[bytes]) -> None:
     lines = [line for line in lines if b"\n" not in line]
     PROJECTION._paused = 0
-    columns = PROJECTION.read(b"".join(line + b"\n" for line in lines), len(lines))
+    columns = PROJECTION.read(spans(*lines))
     if columns is not None:
         rows = [DECODER.decode(line) for line in lines]
         assert columns["user"].to_list() == [row.user for row in rows]
@@ -120,7 +130,7 @@ def test_what_is_taken_is_what_msgspec_decodes(lines: list[bytes]) -> None:
 )
 def test_plain_objects_are_taken(line: bytes) -> None:
     PROJECTION._paused = 0
-    columns = PROJECTION.read(line + b"\n", 1)
+    columns = PROJECTION.read(spans(line))
     assert columns is not None
     assert columns["at"].to_list() == [DECODER.decode(line).at]
 
@@ -128,13 +138,13 @@ def test_plain_objects_are_taken(line: bytes) -> None:
 def test_values_of_another_kind_are_tried_less_often() -> None:
     found = projection()
     strange, good = b'{"user" :"a","at":1,"share":1.5,"known":true}\n', GOOD + b"\n"
-    assert [found.read(lines, 1) is None for lines in (strange, good, good)] == [True, True, False]
+    assert [found.read(spans(lines.rstrip())) is None for lines in (strange, good, good)] == [True, True, False]
 
 
 def test_a_field_is_read_by_its_name_in_json() -> None:
     found = projection_of(root(Renamed))
     assert found is not None
-    columns = found.read(b'{"userName":"a"}\n', 1)
+    columns = found.read(spans(b'{"userName":"a"}'))
     assert columns is not None
     assert columns["user_name"].to_list() == ["a"]
 
@@ -197,7 +207,7 @@ WIDE_GOOD = (
 
 def is_read_as_by_msgspec(line: bytes) -> bool:
     """Whether the line is taken. If it is, its columns must be right."""
-    columns = wide_projection()._read(np.frombuffer(line + b"\n", np.uint8), 1)
+    columns = wide_projection()._read(spans(line))
     if columns is not None:
         row = msgspec.json.decode(line, type=Wide)
         assert [columns[name][0] for name in WIDE_FIELDS] == [getattr(row, name) for name in WIDE_FIELDS]

@@ -182,7 +182,8 @@ class HoppingView(WindowView):
             yield self._as(start, list(loaded.values()))
 
     def _as(self, start: int, panes: list[pl.DataFrame]) -> pl.DataFrame:
-        return pl.concat([self._empty, *panes]).with_columns(pl.lit(start, pl.Int64).alias(WINDOW))
+        rows = pl.concat([self._empty, *panes], rechunk=True)
+        return rows.replace_column(rows.get_column_index(WINDOW), pl.Series(WINDOW, np.full(rows.height, start)))
 
     def touched(self, keys: pl.DataFrame, starts: Sequence[int]) -> pl.DataFrame:
         group, frames = self._aggregator.group, [self._empty]

@@ -1,0 +1,94 @@
+"""Decompresses the batches of a fetch into one buffer.
+
+The general codecs allocate, clear and copy their output. For lz4, that takes twice as long as decompressing.
+"""
+
+from __future__ import annotations
+
+import weakref
+from collections import deque
+from collections.abc import Sequence
+
+import cramjam
+import numpy as np
+import numpy.typing as npt
+
+from moldau.core.protocol.batch import HEADER_SIZE, RecordBatch
+from moldau.core.protocol.compression import MAX_DECOMPRESSED, by_name, decompress
+
+Octets = npt.NDArray[np.uint8]
+
+_LZ4 = by_name("lz4").number
+_LZ4_START = bytes.fromhex("04224d186040")  # what Kafka's clients write: independent 64 KiB blocks, no checksums
+_FIRST_BLOCK = len(_LZ4_START) + 1
+_BLOCK_BYTES = 1 << 16
+_STORED = 1 << 31  # in a block's size: it is not compressed
+_USUAL_RATIO = 3
+_REUSED_BYTES = range(1 << 20, 32 << 20)
+
+# The allocator returns a buffer of this size to the system, which clears it again for each fetch.
+_unused: deque[Octets] = deque(maxlen=1)
+
+
+def decompressed(batches: Sequence[RecordBatch]) -> tuple[Octets, list[int]]:
+    """The records of all batches, and where those of each batch end. Raises CorruptData."""
+    output = _Output(sum(each.size * (_USUAL_RATIO if each.codec else 1) for each in batches) + _BLOCK_BYTES)
+    ends = []
+    for batch in batches:
+        packed = memoryview(batch.data())[HEADER_SIZE:]
+        if batch.codec != _LZ4 or not output.append_lz4(packed):
+            output.append(decompress(batch.codec, packed) if batch.codec else packed)
+        ends.append(output.size)
+    return output.finish(), ends
+
+
+class _Output:
+    def __init__(self, capacity: int) -> None:
+        self.size = 0
+        try:
+            self._array = _unused.pop()
+        except IndexError:
+            self._array = np.empty(0, np.uint8)
+        self._reserve(capacity)
+
+    def _reserve(self, count: int) -> None:
+        if self.size + count > len(self._array):
+            grown = np.empty((self.size + count) * 3 // 2, np.uint8)
+            grown[: self.size] = self._array[: self.size]
+            self._array = grown
+
+    def append(self, data: bytes | memoryview) -> None:
+        self._reserve(len(data))
+        self._array.data[self.size : self.size + len(data)] = data
+        self.size += len(data)
+
+    def append_lz4(self, frame: memoryview) -> bool:
+        """Returns False, and appends nothing, unless the frame is valid and of the usual kind."""
+        start, at = self.size, _FIRST_BLOCK
+        if frame[: len(_LZ4_START)] != _LZ4_START:
+            return False
+        while at + 4 <= len(frame) and self.size - start <= MAX_DECOMPRESSED - _BLOCK_BYTES:
+            size = int.from_bytes(frame[at : at + 4], "little")
+            begin, at = at + 4, at + 4 + size % _STORED
+            if not size and at == len(frame):
+                return True
+            if not size or at > len(frame):
+                break
+            if size >= _STORED:
+                self.append(frame[begin:at])
+                continue
+            self._reserve(_BLOCK_BYTES)
+            room = self._array.data[self.size : self.size + _BLOCK_BYTES]
+            try:
+                self.size += cramjam.lz4.decompress_block_into(frame[begin:at], room, _BLOCK_BYTES)
+            except cramjam.DecompressionError:
+                break
+        self.size = start
+        return False
+
+    def finish(self) -> Octets:
+        # Its base is no array, so all its views refer to it, and it is finalized after the last of them.
+        used = np.frombuffer(self._array.data[: self.size], np.uint8)
+        if len(self._array) in _REUSED_BYTES:
+            weakref.finalize(used, _unused.append, self._array)
+        return used

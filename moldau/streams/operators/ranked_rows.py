@@ -1,0 +1,66 @@
+"""Leaves out, before a repartition, the rows of a windowed table that cannot be among a group's top or bottom ones.
+
+A row is outranked for good by rows of its group and time that are final: none of them can be retracted.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+import polars as pl
+
+from moldau.streams.columnar.batch import CHANGE, STREAM_TIME, TIME
+from moldau.streams.columnar.polars_expressions import to_polars
+from moldau.streams.dsl.aggregates import Aggregate
+from moldau.streams.dsl.regrouping import StoredAggregationNode
+from moldau.streams.dsl.topology import AggregationNode, TopologyNode
+from moldau.streams.dsl.values.expression_types import type_of
+from moldau.streams.dsl.values.schema import FieldType
+from moldau.streams.engine.stream_time import TimeProgress
+from moldau.streams.operators.operator import GROUP_KEY
+
+ROWS_MIN = 1024  # fewer are cheaper to send than to rank
+
+
+class RankFilter:
+    def __init__(self, what: AggregationNode) -> None:
+        self._is_ranked = pl.any_horizontal(_is_ranked(each, what) for each in what.aggregates.values())
+
+    def candidates(self, frame: pl.DataFrame, sent: TimeProgress | None, progress: TimeProgress) -> pl.DataFrame:
+        """`progress` is sent after these rows, and `sent` was before them."""
+        # After idleness rows may have expired, and the operator counts those.
+        if frame.height < ROWS_MIN or CHANGE in frame.columns or (sent is not None and sent.idle):
+            return frame
+        is_final = frame[STREAM_TIME] < progress.shown
+        with suppress(pl.exceptions.PolarsError):  # the operator hits the error again and finds the failing row
+            if is_final.all():
+                return frame.filter(self._is_ranked)
+            return pl.concat([frame.filter(is_final).filter(self._is_ranked), frame.filter(~is_final)])
+        return frame
+
+
+def _is_ranked(aggregate: Aggregate, what: AggregationNode) -> pl.Expr:
+    """Ties stay, and so do rows without a rank: a group has a result even if it has only those."""
+    (lead, *_), is_top = (to_polars(each, what.of.schema) for each in aggregate.by), aggregate.kind == "top"
+    if aggregate.n == 1:
+        is_ranked = lead == (lead.max() if is_top else lead.min()).over(GROUP_KEY, TIME)
+    else:
+        is_ranked = lead.rank("min", descending=is_top).over(GROUP_KEY, TIME) <= aggregate.n
+    return is_ranked.fill_null(True)
+
+
+def _can_rank(aggregate: Aggregate, what: AggregationNode) -> bool:
+    """Whether it takes every row that has a rank."""
+    takes_all = aggregate.of is None and aggregate.where is None and not aggregate.distinct
+    is_ranking = aggregate.kind in ("top", "bottom") and aggregate.n is not None and len(aggregate.by) == 1
+    return takes_all and is_ranking and type_of(aggregate.by[0], what.of.schema) is FieldType.INT
+
+
+def rank_filter_of(node: TopologyNode) -> RankFilter | None:
+    """The filter for the input of an operator, if it has one."""
+    if not isinstance(node, StoredAggregationNode) or not (node.becomes_final and node.takes_retractions):
+        return None
+    what = node.aggregation
+    if what.group.window is None or what.fields is None:
+        return None
+    return RankFilter(what) if all(_can_rank(each, what) for each in what.aggregates.values()) else None
