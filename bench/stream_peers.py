@@ -1,16 +1,19 @@
 """Stream programs beside other stream processors: Nexmark beside Flink SQL, and a processor beside Quix Streams.
 
 Each side is one process that runs a job again in every round, as a new application, from the same topics of one Moldau
-broker. The results of every run are checked.
+broker. The results of every run are checked. A round of `streams-nexmark` takes about a minute; two are enough.
 """
 
 from __future__ import annotations
 
 import io
+import math
 import sys
+import time
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack, closing
+from functools import partial
 from itertools import count, repeat
 from pathlib import Path
 from statistics import geometric_mean
@@ -39,8 +42,8 @@ INPUTS = {
     "q11": ("bids",),
 }
 SQL = installation.HERE / "flink_sql"
-WARM_BELOW = 0.15  # a JVM's compiler time, as a fraction of the job's
-WARM_UPS_MAX = 3
+RISING_FROM = 1.05  # a JVM is warm once a run's rate is below this multiple of its best one so far
+WARM_UP_S = 120.0  # no further pass over the queries begins after this time
 CLOSING_ID = 0  # of the last event of a topic, which closes the windows before it
 
 
@@ -115,15 +118,17 @@ class Nexmark(PeerRow):
             for topic, frame in self._topics.items():
                 _produce(self._broker.bootstrap, topic, _with_closing_event(frame))
                 _produce(self._nearly_empty.bootstrap, topic, frame.head(1))
-        process = self._start_process(side, installation.flink_command() if side.name == "peer" else _MOLDAU)
-        for query in INPUTS:
-            for _ in range(WARM_UPS_MAX if scale.warm_jvm else 1):
-                self._run(side, query)
-                print(f"{self.name}: {query} of {side.name}: compilers {process.compiler_share:.0%}", file=sys.stderr)
-                if process.compiler_share < WARM_BELOW:
-                    break
+        self._start_process(side, installation.flink_command() if side.name == "peer" else _MOLDAU)
+        limit_s = WARM_UP_S if side.name == "peer" and scale.warm_jvm else 0.0
+        if (rising := warm_up(INPUTS, partial(self._warm_up_run, side), limit_s)) and limit_s:
+            print(f"{self.name}: NOT WARM: the peer's rate still rises for {', '.join(rising)}", file=sys.stderr)
         for query in INPUTS:
             self._start_s[side.name, query] = self._run_unchecked(side, query, self._nearly_empty.bootstrap).cpu_seconds
+
+    def _warm_up_run(self, side: Side, query: str) -> float:
+        seconds, compilers = self._run(side, query).cpu_seconds, self._processes[side.name].compiler_share
+        print(f"{self.name}: {query} of {side.name}: {seconds:.2f} CPU s, compilers {compilers:.0%}", file=sys.stderr)
+        return seconds
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
         used = {query: self._run(side, query) for query in INPUTS}
@@ -184,6 +189,18 @@ _MOLDAU = (sys.executable, "-m", "bench.stream_jobs")
 
 def stream_peer_rows() -> list[Row]:
     return [Nexmark(), Processor()]
+
+
+def warm_up(
+    jobs: Iterable[str], run: Callable[[str], float], limit_s: float, clock: Callable[[], float] = time.monotonic
+) -> list[str]:
+    """Run the jobs in turn, each until its CPU time stops falling. Returns those for which the time was too short."""
+    deadline_s, best = clock() + limit_s, dict.fromkeys(jobs, math.inf)
+    while True:
+        used = {job: run(job) for job in best}
+        best = {job: seconds for job, seconds in used.items() if seconds * RISING_FROM < best[job]}
+        if not best or clock() >= deadline_s:
+            return list(best)
 
 
 def flink_script(query: str, bootstrap: str, application: str, checkpoints: Path) -> str:

@@ -9,9 +9,11 @@ import polars as pl
 from moldau.streams.columnar.batch import ROW
 from moldau.streams.columnar.polars_expressions import checked_sum, to_polars
 from moldau.streams.dsl.aggregates import Aggregate
+from moldau.streams.dsl.values.expressions import FieldExpr
 from moldau.streams.dsl.values.schema import FieldType, FieldTypes
 
 COLUMNAR_KINDS = ("count", "sum", "min", "max", "mean", "reduce")
+COUNT = "\0count"
 
 
 class PartialColumn(NamedTuple):
@@ -21,6 +23,7 @@ class PartialColumn(NamedTuple):
     kind: FieldType
     compute: pl.Expr
     merge: str  # sum, min, max, reduce or summary
+    field: str | None = None  # if it merges the values of a field as they are; COUNT if it counts all records
 
 
 def argument(aggregate: Aggregate, schema: FieldTypes) -> pl.Expr:
@@ -35,7 +38,7 @@ def partial_columns(name: str, aggregate: Aggregate, schema: FieldTypes) -> list
     if aggregate.kind not in COLUMNAR_KINDS:
         return [PartialColumn(name, FieldType.BYTES, pl.lit(None, pl.Binary), "summary")]
     if aggregate.of is None and aggregate.where is None:
-        return [PartialColumn(name, FieldType.INT, pl.len().cast(pl.Int64), "sum")]
+        return [PartialColumn(name, FieldType.INT, pl.len().cast(pl.Int64), "sum", COUNT)]
     of, kind = argument(aggregate, schema), aggregate.result(schema)
     present = of.count().cast(pl.Int64)
     if aggregate.kind == "count":
@@ -46,9 +49,10 @@ def partial_columns(name: str, aggregate: Aggregate, schema: FieldTypes) -> list
             PartialColumn(f"{name}\0sum", FieldType.FLOAT, total, "sum"),
             PartialColumn(f"{name}\0count", FieldType.INT, present, "sum"),
         ]
+    field = aggregate.of.name if isinstance(aggregate.of, FieldExpr) and aggregate.where is None else None
     if aggregate.kind == "sum":
-        return [PartialColumn(name, kind, checked_sum(of, kind), "sum")]
-    return [PartialColumn(name, kind, of.min() if aggregate.kind == "min" else of.max(), aggregate.kind)]
+        return [PartialColumn(name, kind, checked_sum(of, kind), "sum", field)]
+    return [PartialColumn(name, kind, of.min() if aggregate.kind == "min" else of.max(), aggregate.kind, field)]
 
 
 def merged_column(part: PartialColumn) -> pl.Expr:

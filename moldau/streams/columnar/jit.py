@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable
 from typing import Any, TypeVar, cast
 
-from llvmlite import ir
+from llvmlite import ir  # type: ignore[import-untyped]
 from numba import njit, types
 from numba.core import cgutils
 from numba.extending import intrinsic
@@ -29,7 +29,7 @@ def scanner(function: _Function) -> _Function:
     return _compiled(function, _nrt=False, forceinline=True)
 
 
-def _compiled(function: _Function, **options: bool) -> _Function:
+def _compiled(function: _Function, **options: Any) -> _Function:
     try:
         return cast("_Function", njit(cache=True, nogil=True, **options)(function))
     except RuntimeError:  # Numba found no cache directory, as in a read-only container
@@ -83,7 +83,8 @@ def _copy_bytes(_typing: Any, source: Any, _at: Any, target: Any, _to: Any, _cou
 
     def generate(context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
         origin = _address(context, builder, source, *arguments[:2])
-        cgutils.raw_memcpy(builder, _address(context, builder, target, *arguments[2:4]), origin, arguments[4], 1)
+        destination = _address(context, builder, target, *arguments[2:4])
+        cgutils.raw_memcpy(builder, destination, origin, arguments[4], 1)  # type: ignore[no-untyped-call]
         return context.get_dummy_value()
 
     signature = types.void(source, types.int64, target, types.int64, types.int64)

@@ -44,9 +44,9 @@ def _hex(data: Any, at: int) -> int:
     for index in range(at + 1, at + 5):
         octet = byte_at(data, index)
         if _ZERO <= octet <= _NINE:
-            number = number * 16 + octet - _ZERO  # type: ignore[assignment]
+            number = number * 16 + octet - _ZERO
         elif 97 <= octet | _CASE <= 102:
-            number = number * 16 + (octet | _CASE) - 87  # type: ignore[assignment]
+            number = number * 16 + (octet | _CASE) - 87
         else:
             return -1
     return number
@@ -224,7 +224,7 @@ def _digits(data: Any, at: int, count: int) -> int:
     for index in range(at, at + count):
         if not _ZERO <= byte_at(data, index) <= _NINE:
             return -1
-        number = number * 10 + byte_at(data, index) - _ZERO  # type: ignore[assignment]
+        number = number * 10 + byte_at(data, index) - _ZERO
     return number
 
 
@@ -369,14 +369,14 @@ def project(
                 expected = np.uint64(field + 1)
                 if seen >> field & 1:
                     return -1
-                seen |= 1 << field
+                seen |= 1 << field  # type: ignore[assignment]
                 if wanted == FRACTION and INTEGER <= kind <= FRACTION:
                     number, end = begin, at
                 elif wanted != kind and wanted < ANYTHING and not (kind == NULL and nullable >> field & 1):
                     return -1
                 if column >= 0 and kind != NULL:
                     numbers[column, record], ends[column, record], present[column, record] = number, end, True
-                    escaped |= np.int64(has_escapes) << column  # type: ignore[assignment]
+                    escaped |= np.int64(has_escapes) << column
             if byte_at(data, at) == _CLOSE:
                 at += 1
                 break

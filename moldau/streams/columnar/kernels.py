@@ -1,4 +1,4 @@
-"""Numba kernels that decode record batches into columns (the `streams-fast` extra).
+"""Numba kernels that decode record batches into columns, and group rows (the `streams-fast` extra).
 
 One pass finds each record's fields, without copying them and without a Python object per record. Numba caches the
 compiled code beside this file or in the user's cache directory.
@@ -82,4 +82,32 @@ def count_lines(data: Any) -> int:
     count = 0
     for at in range(len(data)):
         count += byte_at(data, at) == _LINE
+    return count
+
+
+@scanner
+def number_rows(keys: Any, multiplier: Any, bits: int, slots: Any, firsts: Any, numbers: Any) -> int:
+    """Fill the arrays of `Groups`, and return the count of groups.
+
+    `keys` has a row for each column. `slots` is an empty hash table of `bits` bits, with more slots than rows.
+    """
+    count = 0
+    for row in range(keys.shape[1]):
+        hashed = np.uint64(0)
+        for column in range(len(keys)):
+            hashed = (hashed ^ np.uint64(keys[column, row])) * multiplier
+            hashed ^= hashed >> np.uint64(32)
+        slot = np.int64(hashed * multiplier >> np.uint64(64 - bits))
+        while slots[slot]:
+            first, column = firsts[slots[slot] - 1], 0
+            while column < len(keys) and keys[column, first] == keys[column, row]:
+                column += 1
+            if column == len(keys):
+                break
+            slot = (slot + 1) & (len(slots) - 1)
+        if not slots[slot]:
+            firsts[count] = row
+            count += 1
+            slots[slot] = count
+        numbers[row] = slots[slot] - 1
     return count

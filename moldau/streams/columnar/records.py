@@ -56,7 +56,7 @@ class ValueSpans(NamedTuple):
 
     def concatenated(self) -> PackedValues:
         """The values without anything between them; and 0, then the end of each. It needs the kernels."""
-        kernels = _kernels()
+        kernels = record_kernels()
         assert kernels is not None
         data, ends = np.empty(int(np.maximum(self.sizes, 0).sum()), np.uint8), np.empty(len(self.sizes) + 1, np.int64)
         kernels.concatenate(self.data, self.begins, self.sizes, data, ends)
@@ -79,7 +79,8 @@ class RecordColumns:
     ) -> None:
         self.headers = headers
         self.keys = keys
-        self._spans, self._values = (values, None) if isinstance(values, ValueSpans) else (None, values)
+        self._spans = values if isinstance(values, ValueSpans) else None
+        self._values: Sequence[bytes | None] | None = None if isinstance(values, ValueSpans) else values
         self._packed: PackedValues | None = None
         self.timestamps = timestamps
         self.offsets = offsets
@@ -109,7 +110,7 @@ class RecordColumns:
         """All values, one on each line. None as for `spans`, and if a value has a line feed."""
         if self.spans is None:
             return None
-        data, kernels = self.packed()[0], None if self._spans is None else _kernels()
+        data, kernels = self.packed()[0], None if self._spans is None else record_kernels()
         count = np.count_nonzero(data == _LINE) if kernels is None else kernels.count_lines(data)
         return data.data if count == len(self) else None
 
@@ -173,12 +174,12 @@ def from_lists(
 
 def columns(part: FetchedPartition) -> RecordColumns:
     """Raises CorruptData."""
-    kernels = _kernels()
+    kernels = record_kernels()
     return _one_by_one(part) if kernels is None else _compiled(part, kernels)
 
 
 @cache
-def _kernels() -> ModuleType | None:
+def record_kernels() -> ModuleType | None:
     try:
         from moldau.streams.columnar import kernels
     except ImportError:

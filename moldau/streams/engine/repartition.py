@@ -32,6 +32,15 @@ from moldau.streams.state.formats.internal_formats import (
 REPEAT_MS = 10_000
 IDLE_STEP_MS = 1000  # each broadcast is a transaction, and the time of an idle partition never stops
 _HISTORY_STEP_MS = 3_600_000  # idleness does not prune the history of a joined table
+_IDLE_STEPS = 16
+
+
+def idle_step_ms(progress: TimeProgress) -> int:
+    """How far idleness moves a time before that is sent. The longer a partition is idle, the less a delay matters."""
+    step_ms = IDLE_STEP_MS
+    while progress.idle and 2 * step_ms <= min((progress.closing - progress.shown) // _IDLE_STEPS, REPEAT_MS):
+        step_ms *= 2
+    return step_ms
 
 
 class StreamTimeBroadcaster:
@@ -63,7 +72,7 @@ class StreamTimeBroadcaster:
             return
         closing = [progress.idle, *(group.closed_before(time) for group in self._groups for time in progress[:2])]
         if self._step_ms:
-            closing += [progress.shown, progress.closing // self._step_ms]
+            closing += [progress.shown, progress.closing // max(self._step_ms, idle_step_ms(progress))]
         if closing == self._sent and now_ms - self._sent_ms < REPEAT_MS:
             return
         self._sent, self._sent_ms = closing, now_ms

@@ -40,7 +40,7 @@ from moldau.streams.engine.error_handling import (
     Places,
     RecordWriter,
 )
-from moldau.streams.engine.repartition import IDLE_STEP_MS, REPEAT_MS
+from moldau.streams.engine.repartition import REPEAT_MS, idle_step_ms
 from moldau.streams.engine.stream_time import FUTURE, ClockMode, EngineClock, TimeProgress
 from moldau.streams.engine.tables.partial_aggregates import OFFSET, PARTITION
 from moldau.streams.errors import Unwritable
@@ -152,8 +152,7 @@ class ShuffleWriter:
             targets[keys.is_null().to_numpy()] = self._partition % self._targets
         counts = np.bincount(targets, minlength=self._targets)
         ordered = frame if counts.max() == frame.height else frame[np.argsort(targets, kind="stable")]
-        offset_bytes = 8 * sum(dtype in (pl.String, pl.Binary) for dtype in frame.dtypes)  # not in the estimate
-        rows = max(1, CHUNK_BYTES * 7 // 8 // (int(frame.estimated_size()) // frame.height + offset_bytes + 1))
+        rows = max(1, CHUNK_BYTES * 7 // 8 // shuffle_format.row_bytes(frame))
         for target, (end, count) in enumerate(zip(np.cumsum(counts).tolist(), counts.tolist(), strict=True)):
             for start in range(end - count, end, rows):
                 self._send_chunk(ordered[start : min(start + rows, end)], target)
@@ -179,7 +178,7 @@ class ShuffleWriter:
             return progress != TimeProgress()
         if now_ms - self._sent_ms >= REPEAT_MS or progress._replace(closing=0) != sent._replace(closing=0):
             return True
-        step_ms = IDLE_STEP_MS if self._clock.follows is ClockMode.NONE else 1  # a test's clock costs nothing
+        step_ms = idle_step_ms(progress) if self._clock.follows is ClockMode.NONE else 1  # a test's clock costs nothing
         return abs(progress.closing - sent.closing) >= step_ms
 
 

@@ -10,6 +10,7 @@ from contextlib import suppress
 import polars as pl
 
 from moldau.streams.columnar.batch import CHANGE, STREAM_TIME, TIME
+from moldau.streams.columnar.grouping import first_rows
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.regrouping import StoredAggregationNode
@@ -20,6 +21,7 @@ from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.operators.operator import GROUP_KEY
 
 ROWS_MIN = 1024  # fewer are cheaper to send than to rank
+_GROUP = "\0ranked_group"
 
 
 class RankFilter:
@@ -34,18 +36,21 @@ class RankFilter:
         is_final = frame[STREAM_TIME] < progress.shown
         with suppress(pl.exceptions.PolarsError):  # the operator hits the error again and finds the failing row
             if is_final.all():
-                return frame.filter(self._is_ranked)
-            return pl.concat([frame.filter(is_final).filter(self._is_ranked), frame.filter(~is_final)])
+                return self._ranked(frame)
+            return pl.concat([self._ranked(frame.filter(is_final)), frame.filter(~is_final)])
         return frame
+
+    def _ranked(self, frame: pl.DataFrame) -> pl.DataFrame:
+        return frame.hstack([first_rows(frame, [GROUP_KEY, TIME]).alias(_GROUP)]).filter(self._is_ranked).drop(_GROUP)
 
 
 def _is_ranked(aggregate: Aggregate, what: AggregationNode) -> pl.Expr:
     """Ties stay, and so do rows without a rank: a group has a result even if it has only those."""
     (lead, *_), is_top = (to_polars(each, what.of.schema) for each in aggregate.by), aggregate.kind == "top"
     if aggregate.n == 1:
-        is_ranked = lead == (lead.max() if is_top else lead.min()).over(GROUP_KEY, TIME)
+        is_ranked = lead == (lead.max() if is_top else lead.min()).over(_GROUP)
     else:
-        is_ranked = lead.rank("min", descending=is_top).over(GROUP_KEY, TIME) <= aggregate.n
+        is_ranked = lead.rank("min", descending=is_top).over(_GROUP) <= aggregate.n
     return is_ranked.fill_null(True)
 
 

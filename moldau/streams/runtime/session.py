@@ -40,6 +40,8 @@ from moldau.worker.tracing import HEADER, Tracer
 logger = logging.getLogger("moldau.streams")
 
 _READ_S = 0.02
+_QUIET_READ_S = 0.1  # a fetched record ends the wait; a rebalance or a global table does not
+_QUIET_SHARE, _QUIET_COMMIT_S = 0.2, 0.5  # without work, tasks are checked less often: after this share of the time
 ONCE_IDLE_S = 1.0  # records in internal topics arrive within this time
 _PIECE_RECORDS = 1 << 16  # fed at once; between pieces a commit may be due
 _TIGHT_RECORDS = 1 << 14  # per piece and per transaction while memory is tight
@@ -137,12 +139,14 @@ class WorkerSession:
             self.writer.open()
             self._global_tables.load(self._stopping)
             self.group.subscribe(engine)
-            due = time.monotonic()
+            due = quiet_until_s = time.monotonic()
             while not self._stopping.is_requested:
                 self.group.poll()
                 self._global_tables.read()
-                self._read()
-                if self.group.owns_partitions and (time.monotonic() >= due or engine.is_full or self._is_full()):
+                rest_s = 0.0 if self._fed or self.once else quiet_until_s - time.monotonic()
+                self._read(min(max(rest_s, _READ_S), _QUIET_READ_S))
+                is_due = time.monotonic() >= (due if self._fed or self.once else max(due, quiet_until_s))
+                if self.group.owns_partitions and (is_due or engine.is_full or self._is_full()):
                     is_busy = self.commit() or self._waiting or self._parts or self._reader.drained() < self.group.open
                     is_busy = is_busy or engine.has_more_work or self._barrier.positions
                     is_busy = is_busy or (self.once and not self._has_read_own_writes())
@@ -154,6 +158,8 @@ class WorkerSession:
                     self._snapshots.take(engine.states)
                     due = time.monotonic() + self._commit_interval_s
                     busy_s = max(due, self.activity.busy_s) if is_busy else self.activity.busy_s
+                    quiet_until_s = time.monotonic() + min(_QUIET_SHARE * (due - busy_s), _QUIET_COMMIT_S)
+                    quiet_until_s = quiet_until_s if is_busy else max(quiet_until_s, due)
                     self.activity = WorkerActivity(busy_s, due, len(self.group.open))
                     if self.once and self.ends_itself and due - busy_s > ONCE_IDLE_S:
                         self._stopping.request()
@@ -173,7 +179,7 @@ class WorkerSession:
         """Whether to commit early, because the changes of a transaction cannot spill."""
         return self._engine.memory.is_tight and 2 * (self._engine.fed.total() - self.fed.total()) >= _TIGHT_RECORDS
 
-    def _read(self) -> None:
+    def _read(self, timeout_s: float = _READ_S) -> None:
         if not self.group.open or not self.group.owns_partitions:
             time.sleep(_READ_S)
             return
@@ -184,7 +190,7 @@ class WorkerSession:
         if not self._parts:
             try:
                 most = _TIGHT_RECORDS if self._engine.memory.is_tight else _PIECE_RECORDS
-                parts = self._barrier.passed(self._reader.read(_READ_S))
+                parts = self._barrier.passed(self._reader.read(timeout_s))
                 self._parts.extend(piece for part in parts for piece in pieces(part, most))
             except OffsetOutOfRange as gone:
                 ((key, first),) = self._reader.offsets([gone.key], EARLIEST).items()

@@ -19,7 +19,7 @@ from hypothesis import strategies as st
 
 from moldau.streams import App, TestDriver, col, count, sum
 from moldau.streams.columnar.batch import ColumnBatch
-from moldau.streams.columnar.projection import JsonProjection, projection_of
+from moldau.streams.columnar.projection import JsonProjection, needed_fields, projection_of
 from moldau.streams.columnar.records import ValueSpans
 from moldau.streams.dsl.topology import Step
 from tests.support.scale import amount
@@ -275,3 +275,45 @@ def test_steps_on_columns_write_the_bytes_of_steps_on_objects(seed: int) -> None
             driver.run()
         outputs.append(driver.read("out"))
     assert outputs[0] == outputs[1]
+
+
+class Note(msgspec.Struct):
+    number: int
+    a_name_longer_than_a_pattern: str = "none"
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_numbers_and_utf8_of_any_length_are_what_msgspec_decodes(seed: int) -> None:
+    rng, found, taken = random.Random(seed), projection_of(root_with_sink(Note)), 0
+    assert found is not None
+    edges = b"\x7f\x80\x8f\x90\x9f\xa0\xbf\xc1\xc2\xdf\xe0\xed\xef\xf0\xf4\xf5"
+    for _ in range(600):
+        number = bytes(rng.choices(b"0123456789" * 9 + b"/:", k=rng.randint(1, 20)))
+        odd = rng.choice(
+            ["é€😀".encode(), bytes([rng.choice(edges[7:]), *rng.choices(edges[:7], k=rng.randint(1, 3))])]
+        )
+        line = b'{"number":%s,"a_name_longer_than_a_pattern":"%s"}' % (number, b"a" * rng.randrange(40) + odd)
+        if (columns := found._read(spans(line))) is not None:
+            assert Note(**{name: column[0] for name, column in columns.items()}) == msgspec.json.decode(line, type=Note)
+            taken += 1
+    assert taken > 150
+
+
+def root_with_sink(value: Any) -> Step:
+    source = App("test").stream("in", value=value)
+    source.to("out")
+    return source._step
+
+
+def test_a_processor_gets_the_values_that_were_not_decoded_before_the_repartition() -> None:
+    app, seen = App("test"), []
+    source = app.stream("in", value=Note)
+    source.filter(col("number") % 3 > 0).group_by(rest=col("number") % 2).process(
+        "see", lambda note, _: seen.append(note)
+    )
+    assert needed_fields(source._step) == ["number"]
+    driver, notes = TestDriver(app), [Note(number, f'"é{number}') for number in range(3000)]
+    for note in notes:
+        driver.put("in", note)
+    driver.run()
+    assert sorted(seen, key=lambda note: note.number) == [note for note in notes if note.number % 3]

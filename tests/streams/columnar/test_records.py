@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from collections.abc import Sequence
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -89,3 +90,25 @@ def test_broken_records_are_refused() -> None:
         else:
             assert content(_compiled(changed, kernels)) == expected
     assert refused > 20
+
+
+def test_lz4_batches_of_several_blocks_stay_intact_while_later_fetches_are_decoded() -> None:
+    rng = random.Random(3)
+    # Random bytes are stored without compression, and zeros exceed the expected ratio.
+    fetches = [
+        part(
+            [[Record(0, 0, None, value) for value in (rng.randbytes(400_000), bytes([fill]) * 3_000_000)]] * 2, 0, "lz4"
+        )
+        for fill in range(3)
+    ]
+    _compiled(fetches[0], kernels)  # its buffer is free again
+    pieces = [_compiled(each, kernels).slice(1, 4) for each in fetches]
+    assert list(map(content, pieces)) == [content(_one_by_one(each).slice(1, 4)) for each in fetches]
+
+
+def test_a_truncated_lz4_block_is_corrupt() -> None:
+    whole = part([[Record(0, 0, None, b"value" * 1000)]], 0, "lz4")
+    data = bytearray(whole.batches[0].data())
+    data[61 + 7] -= 1  # the size of the first block
+    with pytest.raises(CorruptData):
+        _compiled(whole._replace(batches=[RecordBatch(data)]), kernels)

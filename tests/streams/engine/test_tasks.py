@@ -10,7 +10,8 @@ import pytest
 from moldau.streams import App, TestDriver, count, tumbling
 from moldau.streams.columnar.records import from_lists
 from moldau.streams.engine.engine import StreamEngine
-from moldau.streams.engine.stream_time import UNKNOWN
+from moldau.streams.engine.repartition import idle_step_ms
+from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.errors import WriteFailed
 from moldau.streams.state.formats.internal_formats import SourceTimes
 
@@ -75,3 +76,9 @@ def test_what_the_cluster_refuses_is_no_fault_of_the_program() -> None:
     engine.open("words", 0, "", {})
     with pytest.raises(WriteFailed):
         engine.feed("words", 0, from_lists([None], [b"a"], [0], [0]))
+
+
+def test_an_idle_time_is_sent_less_often_the_longer_it_is_idle() -> None:
+    steps = [idle_step_ms(TimeProgress(0, quiet_ms, idle=True)) for quiet_ms in (5000, 31_000, 32_000, 10**9)]
+    assert steps == [1000, 1000, 2000, 8000]
+    assert idle_step_ms(TimeProgress(0, 10**9)) == 1000

@@ -17,6 +17,7 @@ import polars as pl
 
 from moldau.streams.aggregation.columns import (
     COLUMNAR_KINDS,
+    COUNT,
     PartialColumn,
     finished_column,
     merged_column,
@@ -25,6 +26,7 @@ from moldau.streams.aggregation.columns import (
 from moldau.streams.aggregation.elements import GROUP, SIGN, GroupedRows
 from moldau.streams.aggregation.summaries import create_summary, result_column, stored_values
 from moldau.streams.columnar.batch import KEY, ORIGIN, ROW, STREAM_TIME, TIME, ColumnBatch
+from moldau.streams.columnar.grouping import first_rows, groups_of, sorted_by
 from moldau.streams.columnar.polars_expressions import DTYPES, to_polars
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.topology import KEY_FIELD, WINDOW_END, WINDOW_START, AggregationNode
@@ -147,14 +149,17 @@ class Aggregator:
                 late, future = origins[~in_time & (times != FUTURE)], origins[times == FUTURE]
                 starts, frame = starts[in_time], frame.filter(pl.Series(in_time))
         frame = frame.hstack([pl.Series(WINDOW, starts)])
-        by: list[str | pl.Expr] = [*(column.name for column in groups), WINDOW]
+        by = [*(column.name for column in groups), WINDOW]
         if separate:
-            by.append(pl.col(ROW).alias(_SINGLE))
-        computed = [part.compute.alias(part.name) for part in self.parts]
+            frame = frame.hstack([frame[ROW].alias(_SINGLE)])
+            by.append(_SINGLE)
         if self._summaries:
             frame = _numbered(frame, by, places)
-            computed.append(pl.first(GROUP))
-        parts = frame.group_by(by, maintain_order=separate).agg(*computed, pl.len().alias(RECORDS), pl.first(ORIGIN))
+        parts = self._partial_by_kernel(frame, by)
+        if parts is None:
+            computed = [part.compute.alias(part.name) for part in self.parts]
+            computed += [*([pl.first(GROUP)] if self._summaries else ()), pl.len().alias(RECORDS), pl.first(ORIGIN)]
+            parts = frame.group_by(by, maintain_order=separate).agg(computed)
         if self._summaries:
             parts = self._summarized(parts, GroupedRows(frame, batch))
         if separate:
@@ -163,6 +168,43 @@ class Aggregator:
         if self.what.reduces:
             parts = self._reduced(parts, lambda rows: [batch.rows[index] for index in rows])
         return PartialAggregates(parts, late, future, without_key)
+
+    def _partial_by_kernel(self, frame: pl.DataFrame, by: Sequence[str]) -> pl.DataFrame | None:
+        """What polars' `group_by` gives in `partial`, if the keys and aggregates are simple."""
+        if not all(part.field is not None or part.merge == "summary" for part in self.parts):
+            return None
+        if (groups := groups_of([frame[name] for name in ([GROUP] if self._summaries else by)])) is None:
+            return None
+        counts, columns = groups.counts(), []
+        for part in self.parts:
+            if part.field is None:
+                columns.append(pl.Series(part.name, dtype=pl.Binary).clear(len(counts)))
+            elif (values := counts if part.field == COUNT else groups.reduced(frame[part.field], part.merge)) is None:
+                return None
+            else:
+                columns.append(pl.Series(part.name, values))
+        firsts = pl.Series(groups.firsts.astype(np.uint32))
+        columns += [firsts.alias(GROUP)] if self._summaries else []
+        keys, records = [frame[name].gather(firsts) for name in by], pl.Series(RECORDS, counts.astype(np.uint32))
+        return pl.DataFrame([*keys, *columns, records, frame[ORIGIN].gather(firsts)])
+
+    def _merged_by_kernel(self, parts: pl.DataFrame) -> pl.DataFrame | None:
+        """What polars' `group_by` gives in `merge`, if the keys and aggregates are simple."""
+        if self._summaries or any(self.schema[part.name] != pl.Int64 for part in self.parts):
+            return None
+        if (groups := groups_of([parts[name] for name in self.keys])) is None:
+            return None
+        operations = {part.name: part.merge for part in self.parts} | ({RECORDS: "sum"} if OFFSET in parts else {})
+        places = [PARTITION, OFFSET] if OFFSET in parts else []
+        if len(groups.firsts) == parts.height:
+            return parts[[*self.keys, *operations, *places]].rechunk()
+        firsts = parts[[*self.keys, *places]].rechunk()[groups.firsts]
+        columns = [firsts[name] for name in self.keys]
+        for name, operation in operations.items():
+            if (values := groups.reduced(parts[name], operation)) is None:
+                return None
+            columns.append(pl.Series(name, values))
+        return pl.DataFrame([*columns, *(firsts[name] for name in places)])
 
     def _summarized(self, parts: pl.DataFrame, rows: GroupedRows) -> pl.DataFrame:
         groups = parts.drop_in_place(GROUP).to_list()
@@ -189,10 +231,13 @@ class Aggregator:
         """One row per group and window of several frames of parts."""
         if len(frames) == 1:
             return frames[0]
+        parts = pl.concat(frames)
+        if (merged := self._merged_by_kernel(parts)) is not None:
+            return merged
         columns = list(map(merged_column, self.parts))
         if OFFSET in frames[0].columns:
             columns += [pl.sum(RECORDS), pl.first(PARTITION), pl.first(OFFSET)]
-        merged = pl.concat(frames).group_by(self.keys, maintain_order=self.what.reduces).agg(columns)
+        merged = parts.group_by(self.keys, maintain_order=self.what.reduces).agg(columns)
         if self.what.reduces:
             merged = self._reduced(merged, lambda values: self._format.decode(values))
         for name, summary in self._summaries.items():
@@ -211,9 +256,7 @@ class Aggregator:
                 window_end(what.group.fixed_window, pl.col(WINDOW), parts[WINDOW]).alias(WINDOW_END),
             ]
         results = [finished_column(name, each) for name, each in what.aggregates.items()]
-        finished = (parts.sort([WINDOW, *self.group]) if parts.height > 1 else parts).select(
-            *self.group, *ends, *results
-        )
+        finished = sorted_by(parts, [WINDOW, *self.group]).select(*self.group, *ends, *results)
         for name, summary in self._summaries.items():
             with stored_values(what.name):
                 values = list(map(summary.result, finished[name].to_list()))
@@ -229,10 +272,10 @@ class Aggregator:
         return parts.with_columns(pl.Series(part.name, folded, dtype=pl.Binary))
 
 
-def _numbered(frame: pl.DataFrame, by: Sequence[str | pl.Expr], places: RecordPlaces | None) -> pl.DataFrame:
+def _numbered(frame: pl.DataFrame, by: Sequence[str], places: RecordPlaces | None) -> pl.DataFrame:
     """With the columns that summaries need."""
     if OFFSET not in frame.columns:
         origins = frame[ORIGIN].to_numpy()
         partitions, offsets = (np.full(len(origins), -1),) * 2 if places is None else (each[origins] for each in places)
         frame = frame.hstack([pl.Series(PARTITION, partitions), pl.Series(OFFSET, offsets)])
-    return frame.with_row_index(GROUP).with_columns(pl.first(GROUP).over(by), pl.lit(1, pl.Int64).alias(SIGN))
+    return frame.hstack([first_rows(frame, by).alias(GROUP), pl.Series(SIGN, np.ones(frame.height, np.int64))])

@@ -182,8 +182,9 @@ class HoppingView(WindowView):
             yield self._as(start, list(loaded.values()))
 
     def _as(self, start: int, panes: list[pl.DataFrame]) -> pl.DataFrame:
-        rows = pl.concat([self._empty, *panes], rechunk=True)
-        return rows.replace_column(rows.get_column_index(WINDOW), pl.Series(WINDOW, np.full(rows.height, start)))
+        rows = pl.concat([self._empty, *panes])
+        windows = pl.Series(WINDOW, np.full(rows.height, start, np.int64))
+        return pl.DataFrame([windows if each.name == WINDOW else each.rechunk() for each in rows.get_columns()])
 
     def touched(self, keys: pl.DataFrame, starts: Sequence[int]) -> pl.DataFrame:
         group, frames = self._aggregator.group, [self._empty]

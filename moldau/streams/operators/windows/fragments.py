@@ -14,6 +14,7 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.batch import KEY, STREAM_TIME, TIME, ColumnBatch, evaluated
+from moldau.streams.columnar.grouping import Groups, first_rows, groups_of
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.dsl.topology import AggregationNode, TopologyNode
 from moldau.streams.dsl.windowing import SessionNode
@@ -44,11 +45,13 @@ class KeyOrder(NamedTuple):
 
 
 def key_order(keys: pl.DataFrame, times: Timestamps) -> KeyOrder:
-    first_rows = keys.with_row_index(ID).select(pl.first(ID).over(keys.columns)).to_series().to_numpy()
-    firsts = np.flatnonzero(first_rows == np.arange(len(first_rows)))
-    numbering = np.empty(len(first_rows), np.uint16 if len(firsts) <= 1 << 16 else np.int64)  # for a radix sort
-    numbering[firsts] = np.arange(len(firsts))
-    numbers, order = numbering[first_rows], np.argsort(times, kind="stable")
+    if (groups := groups_of(keys.get_columns())) is None:
+        rows = first_rows(keys, keys.columns).to_numpy()
+        is_first = rows == np.arange(len(rows))
+        groups = Groups(np.flatnonzero(is_first), (np.cumsum(is_first) - 1)[rows])
+    firsts = groups.firsts
+    numbers = groups.numbers.astype(np.uint16 if len(firsts) <= 1 << 16 else np.int64)  # for a radix sort
+    order = np.argsort(times, kind="stable")
     order = order[np.argsort(numbers[order], kind="stable")]
     return KeyOrder(firsts, order, numbers[order].astype(np.int64))
 

@@ -12,6 +12,7 @@ import numpy.typing as npt
 import polars as pl
 
 from moldau.streams.columnar.batch import ColumnBatch
+from moldau.streams.columnar.grouping import sorted_by
 from moldau.streams.columnar.serde import Broken, stored_row
 from moldau.streams.dsl.topology import AggregationNode, Grouping
 from moldau.streams.dsl.values.expressions import FieldExpr
@@ -57,14 +58,14 @@ class NumberedParts:
 
     def partial(self, batch: ColumnBatch) -> list[bytes]:
         """The parts of a batch whose frame has the column ID."""
-        return self._rows.encode(self._aggregator.partial(batch).frame.sort(ID))
+        return self._rows.encode(sorted_by(self._aggregator.partial(batch).frame, [ID]))
 
     def portable(self, batch: ColumnBatch) -> pl.DataFrame | None:
         """As `partial`, in columns that can travel with records. None if a sum is likely to overflow the state."""
         parts = self._aggregator.partial(batch).frame
         if self._aggregator.has_huge_sum(parts):
             return None
-        return parts.sort(ID).select(pl.col(name).alias(other) for name, other in self._portable.items())
+        return sorted_by(parts, [ID]).select(pl.col(name).alias(other) for name, other in self._portable.items())
 
     def merge_portable(self, frame: pl.DataFrame) -> list[bytes]:
         """The merged parts of a frame with ID and the columns from `portable`."""
@@ -103,7 +104,7 @@ class NumberedParts:
         return self._rows.encode(self._merged(pl.concat(pieces)[order], owners[order]))
 
     def _merged(self, parts: pl.DataFrame, numbers: Numbers) -> pl.DataFrame:
-        return self._aggregator.merge([self._empty, self._numbered(parts, numbers)]).sort(ID)
+        return sorted_by(self._aggregator.merge([self._empty, self._numbered(parts, numbers)]), [ID])
 
     def _numbered(self, parts: pl.DataFrame, numbers: Numbers) -> pl.DataFrame:
         return pl.DataFrame([pl.Series(ID, numbers), pl.Series(WINDOW, np.zeros_like(numbers)), *parts])

@@ -14,7 +14,7 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.keys import group_keys, partitions_of
-from moldau.streams.state.formats.shuffle_format import frame_from_bytes, frame_to_bytes
+from moldau.streams.state.formats.shuffle_format import frame_from_bytes, frame_to_bytes, row_bytes
 
 CHUNK_KEY = b"chunk"
 ROWS_MIN = 64  # for each target partition
@@ -26,11 +26,13 @@ _decode = msgspec.msgpack.Decoder(tuple[int, bytes]).decode
 
 def by_partition(parts: pl.DataFrame, group: Sequence[str], partitions: int) -> Iterator[tuple[int, pl.DataFrame]]:
     """Slices for chunks. Partition -1 has the parts with an empty key, which are left to the producer's partitioner."""
-    keys = group_keys(parts.select(group))
-    targets = np.where((keys.bin.size() == 0).to_numpy(), -1, partitions_of(keys, partitions))
+    targets = np.zeros(parts.height, np.int64)
+    if partitions > 1:
+        keys = group_keys(parts.select(group))
+        targets = np.where((keys.bin.size() == 0).to_numpy(), -1, partitions_of(keys, partitions))
     counts = np.bincount(targets + 1)
     ordered = parts if counts.max() == parts.height else parts[np.argsort(targets.astype(np.int32), kind="stable")]
-    rows = max(1, _CHUNK_BYTES * parts.height // max(1, int(parts.estimated_size())))
+    rows = max(1, _CHUNK_BYTES // row_bytes(parts))
     for target, (end, count) in enumerate(zip(np.cumsum(counts).tolist(), counts.tolist(), strict=True), -1):
         for start in range(end - count, end, rows):
             yield target, ordered[start : min(start + rows, end)]

@@ -14,6 +14,7 @@ import msgspec
 import polars as pl
 
 CHECKPOINT_KEY = b"checkpoint"
+_VIEW_BYTES = 16
 
 
 class ShuffleChunk(msgspec.Struct, array_like=True, tag=1):
@@ -45,8 +46,13 @@ decode_checkpoint = msgspec.msgpack.Decoder(OperatorCheckpoint).decode
 
 
 def frame_to_bytes(frame: pl.DataFrame) -> bytes:
-    # The oldest level has no views, which could drag in the buffers of the frame that this one was sliced from.
-    return frame.write_ipc_stream(None, compat_level=pl.CompatLevel.oldest()).getvalue()
+    return frame.write_ipc_stream(None).getvalue()
+
+
+def row_bytes(frame: pl.DataFrame) -> int:
+    """What a row takes in `frame_to_bytes`, estimated. The frame is not empty."""
+    views = sum(dtype in (pl.String, pl.Binary) for dtype in frame.dtypes)  # polars does not count them
+    return int(frame.estimated_size()) // frame.height + _VIEW_BYTES * views + 1
 
 
 def frame_from_bytes(data: bytes) -> pl.DataFrame:
