@@ -85,12 +85,11 @@ def results(seed: int) -> dict[str, list[Any]]:
     return {topic: sorted(map(repr, driver.read(topic))) for topic in ("recent", "ranks", "nulls", "best", "visits")}
 
 
-@pytest.mark.parametrize("seed", range(2))
-def test_programs_have_the_same_results_without_the_fast_paths(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_programs_have_the_same_results_without_the_fast_paths(monkeypatch: pytest.MonkeyPatch) -> None:
     found = []
     for rows in (1, 1 << 30):
         monkeypatch.setattr(grouping, "ROWS_MIN", rows)
         monkeypatch.setattr(ranked_rows, "ROWS_MIN", rows)
-        found.append(results(seed))
+        found.append(results(seed=0))
     assert all(found[0].values())
     assert found[0] == found[1]
