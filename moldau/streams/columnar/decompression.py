@@ -81,7 +81,7 @@ class _Output:
             room = self._array.data[self.size : self.size + _BLOCK_BYTES]
             try:
                 self.size += cramjam.lz4.decompress_block_into(frame[begin:at], room, _BLOCK_BYTES)
-            except cramjam.DecompressionError:
+            except (cramjam.DecompressionError, TypeError):  # cramjam 2.9.0 takes no size
                 break
         self.size = start
         return False
