@@ -202,6 +202,8 @@ class ClusterHerder:
         own = status.moldau
         if stored.must_restart(number, own.restart_offset, has_failed=status.state is TaskState.FAILED):
             return TaskView(TaskState.RESTARTING, status.worker_id)
+        if status.state is TaskState.RESTARTING:  # it is starting
+            return TaskView(TaskState.UNASSIGNED, status.worker_id)
         local = self.member.tasks.running.get(task_id) if owner == self._membership.name else None
         if local is not None and local.state is status.state:
             return task_view(local, status.worker_id)  # its counters are newer

@@ -197,7 +197,7 @@ class Leader:
             return now is not None and now.commit_offset == stored.commit_offset and not now.is_fenced
 
         if connection is not None and is_pending(context.configs.read_to_end()):
-            fence_tasks(name, context.settings, connection)
+            fence_tasks(name, context.settings, connection, context.configs.state.fencing_counts.get(name, 0))
         self._write(lambda state: [fencing_record(name, stored.task_count)] if is_pending(state) else [])
 
     def _fence_deleted(self, name: str) -> None:
@@ -206,7 +206,7 @@ class Leader:
         self._await_release(name, 1 << 63)
         is_file = context.statuses.state.file_owner(name, self._membership.members) is not None
         if name not in context.configs.read_to_end().connectors and not is_file:
-            fence_tasks(name, context.settings, context.connection)
+            fence_tasks(name, context.settings, context.connection, context.configs.state.fencing_counts.get(name, 0))
         self._write(lambda state: [] if name in state.connectors else [fencing_record(name, 0)])
 
     def _await_release(self, name: str, commit_offset: int) -> None:

@@ -9,19 +9,21 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from typing import NamedTuple
 
 from moldau.client.admin.transactions import fence, transactions
 from moldau.client.config import Connection
 from moldau.client.diagnostics.permission_check import TRANSACTIONAL_ID, RequiredAcl, missing_permissions
-from moldau.client.errors import NotFound
+from moldau.client.errors import NotFound, UnsupportedApi
+from moldau.client.producer.bulk_producer import BulkProducer
 from moldau.connect.connector import SourceConnector
 from moldau.connect.runtime.config import ConnectorConfig
-from moldau.connect.runtime.source_task import transactional_id
+from moldau.connect.runtime.source_task import TRANSACTION_TIMEOUT_MS, transactional_id
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.runtime.worker_settings import WorkerSettings
+from moldau.core.base.errors import ErrorCode, KafkaError
 
 logger = logging.getLogger("moldau.connect")
 
@@ -78,15 +80,31 @@ def producer_connection(config: ConnectorConfig, connection: Connection) -> Conn
     return replace(connection, bootstrap=settings.get("bootstrap.servers", connection.bootstrap), settings=settings)
 
 
-def fence_tasks(name: str, worker: WorkerSettings, connection: Connection) -> None:
+def fence_tasks(name: str, worker: WorkerSettings, connection: Connection, count: int) -> None:
     """Fence every task that a source ever had, and abort their open transactions. Raises Unreachable, KafkaError.
 
     The brokers know their ids, so this also works for a worker that was killed and restarted with fewer tasks.
+    Brokers before Kafka 3.0 cannot list them: there the first `count` tasks are fenced.
     """
     if worker.exactly_once != "enabled":
         return
     own = re.compile(re.escape(transactional_id(worker, name).removesuffix("0")) + r"\d+")
-    for each in transactions(connection):
+    try:
+        listed = transactions(connection)
+    except UnsupportedApi:
+        for index in range(count):
+            _take_id(connection, transactional_id(worker, name, index))
+        return
+    for each in listed:
         if own.fullmatch(each.transactional_id):
             with suppress(NotFound):  # it has just expired
                 fence(connection, each.transactional_id)
+
+
+def _take_id(connection: Connection, name: str) -> None:
+    with closing(BulkProducer(connection, name, TRANSACTION_TIMEOUT_MS)) as producer:
+        try:
+            producer.open()
+        except KafkaError as error:
+            if error.code != ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED:  # then no task has used it
+                raise

@@ -99,7 +99,7 @@ def _change_source(
         producer_settings["transactional.id"] = transactional_id(settings, config.name)
     own = producer_connection(config, connection)
     if divides(config):
-        fence_tasks(config.name, settings, own)
+        fence_tasks(config.name, settings, own, config.common.tasks_max)
     producer = own.producer(producer_settings)
     if transactional:
         producer.init_transactions(_REQUEST_TIMEOUT_S)

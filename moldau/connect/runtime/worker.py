@@ -29,7 +29,7 @@ from moldau.connect.runtime.views import (
     task_view,
 )
 from moldau.connect.runtime.worker_settings import WorkerSettings
-from moldau.core.base.errors import MoldauError
+from moldau.connect.settings import BadSettings
 
 __all__ = ["ConnectWorker", "ConnectorExists", "UnknownConnector", "WorkerConnector"]
 
@@ -130,12 +130,12 @@ class ConnectWorker:
     def _restore(self, name: str, given: Mapping[str, str], state: TaskState) -> None:
         try:
             config = validate_config(given, self.settings)
-        except MoldauError as error:
-            logger.warning("%s cannot start: %s", name, error)
+        except (Exception, SystemExit) as error:  # noqa: BLE001 - a connector may raise anything
+            redactor = self.settings.redactor(given, self.connection.settings)
+            why = str(error) if isinstance(error, BadSettings) else redactor(summary(error))
+            logger.warning("%s cannot start: %s", name, why)
             kind = connector_class(given.get("connector.class", ""), self.settings)
-            self._invalid[name] = ConnectorView(
-                name, given, kind, state, trace=str(error), failure=type(error).__name__
-            )
+            self._invalid[name] = ConnectorView(name, given, kind, state, trace=why, failure=type(error).__name__)
         else:
             self._run(WorkerConnector(config, state, is_kept=True))
 
@@ -283,7 +283,12 @@ class ConnectWorker:
             if running.division is None and divides(config):
                 found = division or divide(config, self.settings, self.connection)
                 if not task.stopping.is_requested:
-                    fence_tasks(config.name, self.settings, producer_connection(config, self.connection))
+                    fence_tasks(
+                        config.name,
+                        self.settings,
+                        producer_connection(config, self.connection),
+                        config.common.tasks_max,
+                    )
                     self._start_others(running, task, found)
 
         task = self._control.create(running.config.name, running.config.given, index, prepare)

@@ -44,7 +44,7 @@ def test_through_topics_and_out_again(tmp_path: Path, capsys: pytest.CaptureFixt
 def test_every_wrong_setting_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["connect", "run", *files(tmp_path, transforms="x", fil="y")]) == Exit.USAGE
     said = capsys.readouterr().err
-    assert "connector lines: transforms: Moldau does not support this Kafka Connect setting" in said
+    assert "connector lines: transforms.x.type: " in said
     assert "connector lines: fil: Lines has no such setting; did you mean file?" in said
 
 

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from confluent_kafka import KafkaException
 
+from moldau.client.errors import UnsupportedApi
+from moldau.connect.runtime import division
 from moldau.connect.runtime.tasks import TaskState
 from tests.connect.runtime.test_rest import serving
 from tests.support.apps.connect_rig import ConnectRig, until
@@ -29,9 +32,14 @@ def test_work_is_divided_again_when_it_changes(rig: ConnectRig, tmp_path: Path) 
 
 
 @pytest.mark.slow
-def test_a_restart_with_fewer_tasks_fences_the_others(rig: ConnectRig, tmp_path: Path) -> None:
+@pytest.mark.parametrize("lists_transactions", [True, False])
+def test_a_restart_with_fewer_tasks_fences_the_others(
+    rig: ConnectRig, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lists_transactions: bool
+) -> None:
+    if not lists_transactions:
+        monkeypatch.setattr(division, "transactions", Mock(side_effect=UnsupportedApi("ListTransactions")))
     files = Files(tmp_path / "files")
-    files.grow("ab", 2)
+    files.grow("a", 2)
     zombie, other = (
         rig.connection.producer({"transactional.id": name}) for name in ("connect-files-7", "connect-files-7-0")
     )
@@ -40,7 +48,7 @@ def test_a_restart_with_fewer_tasks_fences_the_others(rig: ConnectRig, tmp_path:
         producer.begin_transaction()
     zombie.produce("lines", b"zombie")
     zombie.flush()
-    assert rig.once(files.config("lines", 1)).failure is None
+    assert rig.once(files.config("lines", 1 if lists_transactions else 8)).failure is None
     with pytest.raises(KafkaException, match=r"(?i)fenced"):
         zombie.commit_transaction(30)
     assert sorted(rig.values()) == files.expected()

@@ -52,6 +52,11 @@ def kafka_connect(directory: Path, bootstrap: str, settings: Mapping[str, str]) 
         process.wait()
 
 
+def put(kafka: ConnectApi, config: dict[str, str]) -> None:
+    """Kafka Connect rejects requests during a rebalance."""
+    eventually("it is stored", lambda: kafka("PUT", f"/connectors/{config['name']}/config", config)[0] in (200, 201))
+
+
 def test_from_kafka_connect_and_back(tmp_path: Path) -> None:
     log, copy, ours = tmp_path / "in", tmp_path / "copy", tmp_path / "ours"
     lines = [f"line {number:02}" for number in range(30)]
@@ -73,10 +78,7 @@ def test_from_kafka_connect_and_back(tmp_path: Path) -> None:
         append(0)
         with kafka_connect(tmp_path, broker.bootstrap, SETTINGS) as kafka:
             for config in (source("in", "lines"), sink, source("paused"), source("stopped")):
-                eventually(
-                    "it is created",
-                    lambda: kafka("POST", "/connectors", {"name": config["name"], "config": config})[0] == 201,
-                )  # noqa: B023
+                put(kafka, config)
             eventually("the lines are copied", lambda: copied() == lines[:10])
             kafka("PUT", "/connectors/paused/pause")
             eventually("it is stopped", lambda: kafka("PUT", "/connectors/stopped/stop")[0] == 204)
@@ -107,7 +109,7 @@ def test_from_kafka_connect_and_back(tmp_path: Path) -> None:
             kafka.await_states("in", "RUNNING", "RUNNING")
             kafka.await_states("new", "PAUSED", "PAUSED")
             kafka.await_states("stopped", "STOPPED")
-            eventually("it is changed", lambda: kafka("PUT", "/connectors/out/config", sink)[0] == 200)
+            put(kafka, sink)
             kafka("PUT", "/connectors/out/resume")
             eventually("the sink continues", lambda: copied() == lines[:10] + lines[20:])
         assert committed_values(Connection.build(broker.bootstrap, ""), "lines") == [line.encode() for line in lines]

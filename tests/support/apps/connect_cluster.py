@@ -43,7 +43,8 @@ class ConnectApi:
                 return response.status, json.loads(response.read() or "null")
         except urllib.error.HTTPError as error:
             with error:
-                return error.code, json.loads(error.read() or "null")
+                text = error.read()  # a Kafka Connect that is starting responds with HTML
+                return error.code, json.loads(text) if text.startswith(b"{") else text
         except OSError:
             return 0, None
 
