@@ -78,7 +78,6 @@ class ConfigState:
         self.connectors: dict[str, StoredConnector] = {}
         self.fencing_counts: dict[str, int] = {}  # tasks that may have a producer, also of deleted connectors
         self.assignment: dict[TaskId, str] = {}
-        self.assignment_offset = -1
         self.levels: dict[str, tuple[int, str]] = {}  # offset and level, by logger
         self._targets: dict[str, TaskState] = {}  # a target state may come before its connector
         self._uncommitted: dict[str, dict[int, Mapping[str, str | None]]] = {}
@@ -120,7 +119,6 @@ class ConfigState:
         elif key == ASSIGNMENT_KEY:
             members = msgspec.convert(value["members"], dict[str, list[TaskId]])
             self.assignment = {task: member for member, tasks in members.items() for task in tasks}
-            self.assignment_offset = offset
 
     def _set_target(self, name: str, value: dict[str, Any] | None) -> None:
         if value is None:

@@ -17,7 +17,8 @@ from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.base.errors import ConfigError
 
 _TRACE_MAX = 16_000  # characters; its end names the error
-_GENERATIONS = 1 << 31
+# Kafka Connect does not report a failure over a status of a later generation. Ours name their writer instead.
+_GENERATION = 0
 
 
 class ClusterContext:
@@ -58,9 +59,8 @@ class ClusterContext:
 
     def status(self, state: TaskState, trace: str, details: StatusDetails) -> Status:
         """A status of this worker."""
-        generation = max(0, self.configs.state.assignment_offset) % _GENERATIONS
         text = trace[-_TRACE_MAX:].encode(errors="replace").decode()
-        return Status(state, text or None, self.worker_id, generation, None, details)
+        return Status(state, text or None, self.worker_id, _GENERATION, None, details)
 
     def has_old_tasks(self, name: str, commit_offset: int) -> bool:
         """Whether a live worker still runs a task of the connector from before that commit."""

@@ -107,7 +107,9 @@ def test_from_kafka_connect_and_back(tmp_path: Path) -> None:
         with kafka_connect(tmp_path, broker.bootstrap, SETTINGS) as kafka:
             assert sorted(kafka("GET", "/connectors")[1]) == ["in", "new", "out", "stopped"]
             kafka.await_states("in", "RUNNING", "RUNNING")
-            kafka.await_states("new", "PAUSED", "PAUSED")
+            eventually("it is paused", lambda: kafka.states("new")[:1] == ["PAUSED"])
+            kafka("PUT", "/connectors/new/resume")  # only a running connector configures its tasks
+            kafka.await_states("new", "RUNNING", "RUNNING")
             kafka.await_states("stopped", "STOPPED")
             put(kafka, sink)
             kafka("PUT", "/connectors/out/resume")
