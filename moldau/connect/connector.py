@@ -70,6 +70,7 @@ class SourceConnector(Connector, ABC):
     prefers_bulk = False  # use the bulk producer, which is faster but restarts the source after any error
     fixed_schemas = False  # set by the worker: a registry checks schemas, so they must not depend on the values
     record_bytes: int | None = None  # set by the worker: room for a key and a value in `split_topic`, if it is small
+    node: str | None = None  # set by the worker: the setting `node`, for sources that add it to their records
     share: Mapping[str, str] = {}  # set by the worker: this task's element of what `divide` returned
     divide_interval_s: float | None = None  # how often the worker calls `divide` again; None: never
     # Set by the worker if no transform is configured: the key and value converters. A source that can write their

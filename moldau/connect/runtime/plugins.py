@@ -63,6 +63,28 @@ BUILT_IN: tuple[Plugin, ...] = (
         "moldau.connect.cdc.mysql.source:MariaDbSource",
         ("io.debezium.connector.mariadb.MariaDbConnector", "MariaDb"),
     ),
+    Plugin(
+        "FileStreamSink",
+        "moldau.connect.files.sink:FileSink",
+        ("org.apache.kafka.connect.file.FileStreamSinkConnector", "FileStreamSinkConnector"),
+    ),
+    Plugin("JournaldSource", "moldau.connect.journald.source:JournaldSource"),
+    Plugin("SyslogSource", "moldau.connect.listeners.syslog:SyslogSource"),
+    Plugin("HttpSource", "moldau.connect.listeners.http:HttpSource"),
+    Plugin("OtlpSource", "moldau.connect.listeners.otlp:OtlpSource"),
+    Plugin("ForwardSource", "moldau.connect.listeners.forward:ForwardSource"),
+    Plugin("HttpSink", "moldau.connect.web.http_sink:HttpSink"),
+    Plugin("OtlpSink", "moldau.connect.web.otlp_sink:OtlpSink"),
+    Plugin(
+        "ElasticsearchSink",
+        "moldau.connect.web.elasticsearch:ElasticsearchSink",
+        (
+            "io.confluent.connect.elasticsearch.ElasticsearchSinkConnector",
+            "ElasticsearchSinkConnector",
+            "OpenSearchSink",
+        ),
+    ),
+    Plugin("S3Sink", "moldau.connect.s3.sink:S3Sink", ("io.confluent.connect.s3.S3SinkConnector", "S3SinkConnector")),
 )
 
 
