@@ -16,10 +16,10 @@ import msgspec
 
 from moldau.connect.cdc.connector import DEBEZIUM_VERSION
 from moldau.connect.cdc.events import Field, TableEvents
-from moldau.connect.cdc.postgresql.column_types import ColumnType
 from moldau.connect.cdc.postgresql.connections import RawRow
 from moldau.connect.cdc.postgresql.pgoutput import TUPLE_GLOBALS, UNCHANGED, tuple_statements
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
+from moldau.connect.cdc.postgresql.values.column_types import ColumnType
 from moldau.connect.converters.json_converter import JsonConverter
 from moldau.connect.records import Schema, SourceRecord
 

@@ -13,12 +13,12 @@ from psycopg import sql
 
 from moldau.connect.cdc.events import Column, Row, TableEvents
 from moldau.connect.cdc.postgresql.catalog import TableFacts, Type, read_type
-from moldau.connect.cdc.postgresql.column_types import ColumnType, ColumnTypes, default_value
 from moldau.connect.cdc.postgresql.connections import Connection, RawRow, raw_rows
 from moldau.connect.cdc.postgresql.json_encoder import DECLINED, SourceEncoder, TableEncoder, ending, json_converters
 from moldau.connect.cdc.postgresql.pgoutput import UNCHANGED, Relation, tuple_reader
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
 from moldau.connect.cdc.postgresql.source_info import SOURCE, Provenance, source_info
+from moldau.connect.cdc.postgresql.values.column_types import ColumnType, ColumnTypes, default_value
 from moldau.connect.cdc.schemas import optional
 from moldau.connect.cdc.transactions import TransactionMetadata
 from moldau.connect.records import EncodedRecords, Schema, SourceRecord

@@ -14,9 +14,9 @@ import msgspec
 from msgspec import structs
 
 from moldau.connect.cdc import schemas
-from moldau.connect.cdc.postgresql import geometry, literals, temporal
 from moldau.connect.cdc.postgresql.catalog import Type
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
+from moldau.connect.cdc.postgresql.values import geometry, literals, temporal
 from moldau.connect.records import Schema
 
 Parser = Callable[[bytes], Any]  # raises ValueError or ArithmeticError for a value that the schema cannot hold

@@ -1,0 +1,1 @@
+"""The values of PostgreSQL's column types: their schemas in records, and the parsers of their text."""
