@@ -8,7 +8,7 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-from moldau.connect.runtime import worker
+from moldau.connect.runtime import task_control
 from moldau.connect.runtime.sink_task import commit
 from moldau.connect.runtime.tasks import TaskState
 from moldau.worker.tracing import Tracer
@@ -90,7 +90,7 @@ def test_a_trace_leads_from_the_source_to_the_sink(rig: ConnectRig, monkeypatch:
     exporter = InMemorySpanExporter()
     provider = TracerProvider()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
-    monkeypatch.setattr(worker, "tracer_from_environment", lambda service: Tracer(provider))
+    monkeypatch.setattr(task_control, "tracer_from_environment", lambda service: Tracer(provider))
     rig.grow(2)
     with rig.worker() as running:
         running.create(rig.source())
