@@ -20,6 +20,7 @@ from typing import Any
 import psycopg
 
 from tests.support.brokers.ports import free_port
+from tests.support.brokers.process import children_of
 from tests.support.requirements import unavailable
 
 _SETTINGS = """
@@ -37,15 +38,6 @@ def _programs() -> Path:
     if initdb is None:
         unavailable("PostgreSQL's server")
     return Path(initdb).resolve().parent
-
-
-def _children(parent: int) -> list[int]:
-    found = []
-    for status in Path("/proc").glob("[0-9]*/status"):
-        with contextlib.suppress(OSError):
-            if f"\nPPid:\t{parent}\n" in status.read_text():
-                found.append(int(status.parent.name))
-    return found
 
 
 class PostgreSQL:
@@ -81,7 +73,7 @@ class PostgreSQL:
         pid = self._process.pid
         self._process.send_signal(signal.SIGSTOP)  # so that it starts no process that the list would miss
         os.waitid(os.P_PID, pid, os.WSTOPPED | os.WNOWAIT)
-        children = [os.pidfd_open(child) for child in _children(pid)]
+        children = [os.pidfd_open(child) for child in children_of(pid)]
         for child in children:
             with contextlib.suppress(ProcessLookupError):
                 signal.pidfd_send_signal(child, signal.SIGKILL)

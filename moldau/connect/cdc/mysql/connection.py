@@ -17,6 +17,7 @@ from moldau.core.base.errors import ConfigError
 
 _ACCESS_DENIED = (1045, 1698)
 _TLS_MISSING = 2026
+_WITHOUT_DECODERS: dict[Any, Any] = dict(encoders)
 # The server must wait for a reader that is paused or whose broker is slow.
 _SESSION = (
     "SET time_zone = '+00:00', sql_mode = '', net_write_timeout = 86400, wait_timeout = 86400,"
@@ -35,23 +36,24 @@ def quoted(*names: str) -> str:
 class Connection:
     """Values come as the server's text, or as bytes if they are binary. Raises ConfigError and MySQLError."""
 
-    def __init__(self, settings: BinlogSettings, **options: Any) -> None:
+    driver: Any
+
+    def __init__(self, settings: BinlogSettings) -> None:
         address = f"{settings.hostname}:{settings.port}"
         tls = _tls_options(settings)
         no_tls = ConfigError(f"{address} does not offer TLS; enable it there, or change database.ssl.mode")
         try:
-            self.driver: Any = pymysql.connect(
+            self.driver = pymysql.connect(
                 host=settings.hostname,
                 port=settings.port,
                 user=settings.user,
                 password=settings.password.value.encode() if settings.password else b"",
                 charset="utf8mb4",
-                conv=dict(encoders),
+                conv=_WITHOUT_DECODERS,
                 autocommit=True,
                 connect_timeout=settings.connect_timeout_ms / 1000,
                 read_timeout=settings.query_timeout_ms / 1000 or None,
                 **tls,
-                **options,
             )
         except pymysql.MySQLError as error:
             if code_of(error) in _ACCESS_DENIED:
@@ -60,7 +62,7 @@ class Connection:
                 raise no_tls from None
             raise
         try:
-            if "ssl" in tls and not isinstance(self.driver._sock, ssl.SSLSocket):  # older drivers go on without it
+            if "ssl" in tls and not self._is_encrypted():  # older drivers go on without TLS
                 raise no_tls
             for statement in re.findall(r"(?:[^;]|;;)+", settings.initial_statements):
                 if statement.strip():
@@ -69,6 +71,9 @@ class Connection:
         except BaseException:
             self.close()
             raise
+
+    def _is_encrypted(self) -> bool:
+        return isinstance(self.driver._sock, ssl.SSLSocket)
 
     def rows(self, statement: str) -> list[tuple[Any, ...]]:
         with self.driver.cursor() as cursor:

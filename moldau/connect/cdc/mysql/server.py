@@ -46,8 +46,8 @@ class Server:
         self.has_gtids = self.is_mariadb or self._variables.get("gtid_mode") == "ON"
         self.folds_names = self._variables["lower_case_table_names"] == "1"
 
-    def connect(self, **options: object) -> Connection:
-        connection = Connection(self._settings, **options)
+    def connect(self) -> Connection:
+        connection = Connection(self._settings)
         self._connections = [*(each for each in self._connections if each.driver.open), connection]
         return connection
 

@@ -286,7 +286,7 @@ class Stream:
         return [schema_change(settings, source, text, kind, table, after)]
 
     def _source(self, transaction: Transaction, event: Event, table: TableId) -> dict[str, Any]:
-        logged = {"gtid": transaction.gtid, "thread": transaction.thread, "query": transaction.query}
+        logged: dict[str, Any] = {"gtid": transaction.gtid, "thread": transaction.thread, "query": transaction.query}
         time_us, file = _time_us(transaction, event), self._binlog.file
         return source_block(self._settings, table, time_us, file, event.start, server_id=event.server_id, **logged)
 
@@ -356,7 +356,7 @@ class Stream:
         captured, is_read = mapped.captured, mapped.is_read
         events, values = captured.events, captured.values
         source = self._source(transaction, event, captured.table.id)
-        nothing = [None] * len(images)
+        nothing: list[Any] = [None] * len(images)
         pairs = {"c": (nothing, images), "d": (images, nothing), "u": (images[::2], images[1::2])}[op]
         for row, pair in enumerate(zip(*pairs, strict=True)):
             before, after = pair if is_read is None else (each if each and is_read(each) else None for each in pair)

@@ -78,7 +78,7 @@ def comparable(debezium: Debezium, prefix: str, topic: str, count: int) -> list[
         texts = [(each or b"null").decode().replace(prefix, "PREFIX") for each in (message.key(), message.value())]
         key, value = map(json.loads, texts)
         headers = {name: each.replace(prefix.encode(), b"PREFIX") for name, each in message.headers() or ()}
-        del headers["__debezium.context.runId"]
+        headers.pop("__debezium.context.runId", None)
         if value is not None:
             payload, times = value["payload"], dict.fromkeys(("ts_ms", "ts_us", "ts_ns"))
             payload |= times
