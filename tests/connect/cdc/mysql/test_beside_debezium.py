@@ -64,6 +64,7 @@ def run_once(directory: Path, bootstrap: str, connectors: list[dict[str, Any]]) 
     (directory / "connectors.json").write_text(json.dumps(connectors))
     converter = "org.apache.kafka.connect.json.JsonConverter"
     worker = f"listeners=http://127.0.0.1:{free_port()}\nkey.converter={converter}\nvalue.converter={converter}\n"
+    worker += "value.converter.replace.null.with.default=true\n"  # Kafka Connect's default
     (directory / "worker.properties").write_text(worker)
     files = [str(directory / "connectors.json"), str(directory / "worker.properties")]
     command = [sys.executable, "-m", "moldau", "connect", "run", *files, "-b", bootstrap, "--once"]
