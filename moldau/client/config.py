@@ -109,6 +109,11 @@ class Connection:
             settings = {**_QUIET, **settings}
         return cls(servers, settings, timeout_s)
 
+    def with_settings(self, overrides: Mapping[str, str]) -> Connection:
+        """With other client settings, which may name other servers."""
+        servers = overrides.get("bootstrap.servers", self.bootstrap)
+        return Connection(servers, {**self.settings, **overrides}, self.timeout_s)
+
     def check(self) -> None:
         """Check that a bootstrap server accepts a connection and, if they are configured, TLS and the login.
 

@@ -14,6 +14,7 @@ PACKAGES = (
     "moldau.testing",
     "moldau.connect",
     "moldau.connect.testing",
+    "moldau.connect.transforms",
     "moldau.streams",
     "moldau.eventstore",
 )

@@ -98,6 +98,9 @@ class SourceSettings(_CommonSettings):
         doc="Whether a transaction has the batches of an interval, or a single one.",
     )
     interval_ms = Setting("transaction.boundary.interval.ms", int, 100, least=1, doc="The length of the interval.")
+    node = Setting(
+        "node", str, None, doc="The name of this machine, if the connector runs on many: each has its own offsets."
+    )
     topic_creation: Mapping[str, str] = {}  # the settings topic.creation.*, without that prefix
 
 
@@ -140,6 +143,12 @@ class ConnectorConfig:
     @property
     def is_source(self) -> bool:
         return issubclass(self.kind, SourceConnector)
+
+    @property
+    def instance(self) -> str:
+        """The name in a source's transactional id and offsets, which differs between the nodes that run it."""
+        node = self.common.node if isinstance(self.common, SourceSettings) else None
+        return self.name if node is None else f"{self.name}@{node}"
 
     @property
     def tasks(self) -> int:
@@ -188,8 +197,9 @@ def _validated(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorCon
     client = "producer.override." if is_source else "consumer.override."
     prefixes = ("key.converter.", "value.converter.", *_CLIENTS, *registry.PREFIXES, *(["topic.creation."] * is_source))
     known = declared(group)
-    common = {name: value for name, value in resolved.items() if name in known}
-    own = {name: value for name, value in resolved.items() if name not in known and not name.startswith(prefixes)}
+    taken = known.keys() - ({"node"} & declared(kind).keys())  # a user's connector may have had that name first
+    common = {name: value for name, value in resolved.items() if name in taken}
+    own = {name: value for name, value in resolved.items() if name not in taken and not name.startswith(prefixes)}
     problems: dict[str, str] = {}
     settings = None
     try:
@@ -211,6 +221,7 @@ def _validated(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorCon
             topic_creation.check(settings.topic_creation)
         except BadSettings as bad:
             problems |= bad.problems
+        problems |= _check_node(settings.node, kind)
     problems |= _check_support(resolved, is_source)
     made: dict[str, Converter] = {}
     for side in ("key", "value"):
@@ -286,6 +297,16 @@ def _check_support(settings: Mapping[str, str], is_source: bool) -> dict[str, st
     if is_source and "consumer.override.bootstrap.servers" in settings:
         problems["consumer.override.bootstrap.servers"] = "a source reads its offsets from the worker's cluster"
     return problems
+
+
+def _check_node(node: str | None, kind: type[Connector]) -> dict[str, str]:
+    if node is None:
+        return {}
+    if not re.fullmatch(r"[\w.:-]{1,253}", node):
+        return {"node": f"Invalid value {node!r}: must be a host name, or another name without spaces"}
+    if issubclass(kind, SourceConnector) and kind.divide is not SourceConnector.divide:
+        return {"node": "this source divides its work among tasks, so each node would read all of it; use tasks.max"}
+    return {}
 
 
 def _check_combination(settings: SourceSettings | SinkSettings, worker: WorkerSettings) -> dict[str, str]:

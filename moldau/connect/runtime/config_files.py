@@ -113,9 +113,18 @@ def _toml(name: str, content: bytes) -> Iterator[dict[str, str]]:
     if not isinstance(connectors, dict) or not all(isinstance(each, dict) for each in connectors.values()):
         raise ConfigError(f"{name}: connectors: each one is a table, such as [connectors.logs]")
     if found or not connectors:
-        yield texts(dict(_flat(found)), name)
+        yield from_table(found, name)
     for own, settings in connectors.items():
-        yield {"name": own, **texts(dict(_flat(settings)), f"{name}: {own}")}
+        yield {"name": own, **from_table(settings, f"{name}: {own}")}
+
+
+def from_table(table: Mapping[str, Any], where: str) -> dict[str, str]:
+    """The settings in a TOML table. Raises ConfigError.
+
+    A key cannot be both a value and a table, so the tables under `transforms` are also that list, in their order.
+    """
+    lists = {key: ",".join(table[key]) for key in ("transforms", "predicates") if isinstance(table.get(key), dict)}
+    return lists | texts(dict(_flat(table)), where)
 
 
 def _flat(table: Mapping[str, Any], start: str = "") -> Iterator[tuple[str, Any]]:

@@ -10,7 +10,6 @@ import logging
 import re
 from collections.abc import Mapping
 from contextlib import closing, suppress
-from dataclasses import replace
 from typing import NamedTuple
 
 from moldau.client.admin.transactions import fence, transactions
@@ -76,8 +75,7 @@ def _permitted_tasks(config: ConnectorConfig, worker: WorkerSettings, connection
 
 def producer_connection(config: ConnectorConfig, connection: Connection) -> Connection:
     """The worker's connection with the connector's overrides."""
-    settings = {**connection.settings, **config.client}
-    return replace(connection, bootstrap=settings.get("bootstrap.servers", connection.bootstrap), settings=settings)
+    return connection.with_settings(config.client)
 
 
 def fence_tasks(name: str, worker: WorkerSettings, connection: Connection, count: int) -> None:

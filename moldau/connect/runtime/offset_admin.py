@@ -91,12 +91,12 @@ def _change_source(
     connection: Connection,
     changes: list[ConnectorOffsetChange] | None,
 ) -> None:
-    topic = offsets_topic(connection, settings, config.name)
+    topic = offsets_topic(connection, settings, config.instance)
     ensure_offsets_topic(Admin(connection), topic, settings.offsets_partitions, settings.offsets_replicas)
     producer_settings: dict[str, Any] = {"partitioner": "murmur2_random", "enable.idempotence": True, "acks": "all"}
     transactional = settings.exactly_once == "enabled"
     if transactional:  # fences a task that is still running somewhere
-        producer_settings["transactional.id"] = transactional_id(settings, config.name)
+        producer_settings["transactional.id"] = transactional_id(settings, config.instance)
     own = producer_connection(config, connection)
     if divides(config):
         fence_tasks(config.name, settings, own, config.common.tasks_max)
@@ -104,7 +104,7 @@ def _change_source(
     if transactional:
         producer.init_transactions(_REQUEST_TIMEOUT_S)
         producer.begin_transaction()
-    stored = SourceOffsetStore(config.name)
+    stored = SourceOffsetStore(config.instance)
     stored.load(connection, topic)
     if changes is None:
         changes = [(dict(partition), None) for partition, _ in stored.positions]

@@ -298,7 +298,10 @@ class RestApi:
         is_sink = (
             connector.type == "sink" if connector.kind else bool(connector.given.keys() & {"topics", "topics.regex"})
         )
-        offsets = list_offsets(connector.name, settings, self._worker.connection, is_source=not is_sink)
+        name = connector.name
+        if "node" in connector.given and not is_sink:
+            name = validate_config(connector.given, settings).instance
+        offsets = list_offsets(name, settings, self._worker.connection, is_source=not is_sink)
         return {"offsets": shown_offsets(offsets)}
 
     def _patch_offsets(self, request: RestRequest) -> Any:

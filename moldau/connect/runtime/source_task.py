@@ -13,7 +13,6 @@ import math
 import time
 from collections import deque
 from collections.abc import Iterable, Sequence
-from dataclasses import replace
 from itertools import repeat
 from operator import length_hint
 from typing import Any
@@ -33,8 +32,8 @@ from moldau.connect.runtime.offsets_topic import offsets_topic
 from moldau.connect.runtime.registry_outage import RegistryOutage
 from moldau.connect.runtime.source_conversion import SourceConversion
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, TaskFenced, TaskState, WorkerTask
-from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.runtime.topic_creation import TopicCreation
+from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.serialization.errors import RegistryUnavailable
 from moldau.worker.failures import caused_by, reported_error
 from moldau.worker.tracing import HEADER, Tracer
@@ -78,14 +77,14 @@ class SourceTask:
         self._tracer = tracer
         self._outage = RegistryOutage(task, worker)
         self._conversion = SourceConversion(config, task)
-        self._new_topics = TopicCreation(self._settings.topic_creation, connection)
+        self._new_topics = TopicCreation(self._settings.topic_creation, connection.with_settings(config.admin_client))
         self._longest_s = longest_s
         # Data that cannot be compressed grows a little.
         self._batch_bytes = None if batch_bytes is None else max(1, batch_bytes - batch_bytes // 100 - _HEADER_BYTES)
         self.began_s = math.inf  # when work began, after the possibly slow start
         self._transactional = worker.exactly_once == "enabled"
-        self._transactional_id = transactional_id(worker, config.name, task.index)
-        self._stored = SourceOffsetStore(config.name)
+        self._transactional_id = transactional_id(worker, config.instance, task.index)
+        self._stored = SourceOffsetStore(config.instance)
         self._new: dict[bytes, tuple[Partition, Position | None, bytes | None]] = {}  # by the key of their record
         self._place: tuple[Partition, Position | None] = {}, None  # of the batch that is being produced
         self._records = 0  # since the last commit
@@ -104,6 +103,8 @@ class SourceTask:
         source.counts = self._task.counts
         source.gauges = self._task.gauges
         source.once = self._task.once
+        if self._settings.node is not None:
+            source.node = self._settings.node
         source.share = self._task.share
         source.converters = self._conversion.direct_converters
         source.fixed_schemas = self._config.key_converter.fixed_schemas or self._config.value_converter.fixed_schemas
@@ -127,7 +128,7 @@ class SourceTask:
         return TaskFenced(f"another worker has started {self._config.name}, or a transaction took too long: {why}")
 
     def _open(self) -> None:
-        topic = self._offsets_topic = offsets_topic(self._connection, self._worker, self._config.name)
+        topic = self._offsets_topic = offsets_topic(self._connection, self._worker, self._config.instance)
         replicas = self._worker.offsets_replicas
         own_id = self._transactional_id if self._transactional else None
         require_source_rights(self._connection, self._config, topic, own_id)
@@ -136,8 +137,7 @@ class SourceTask:
         settings = {**self._connection.settings, **self._config.client}
         if self._batch_bytes is not None:  # librdkafka does not split a batch that the broker rejects
             settings["batch.size"] = str(min(int(settings.get("batch.size", self._batch_bytes)), self._batch_bytes))
-        servers = settings.get("bootstrap.servers", self._connection.bootstrap)
-        self._connect(replace(self._connection, bootstrap=servers, settings=settings))
+        self._connect(self._connection.with_settings(settings))
         self._stored.load(self._connection, topic)
 
     def _connect(self, connection: Connection) -> None:
