@@ -135,7 +135,7 @@ def reader(schema: Schema, column: TypeEngine[Any], family: str, *, captured: bo
 
     None if they have such a form. Readers return values of other types than their schema's unchanged.
     """
-    kind, name = kind_of(column), schema.name
+    kind, name = kind_of(column), schema.name or ""
     if schema.type == "array" and schema.items is not None:
         if isinstance(column, sa.ARRAY):
             item = reader(schema.items, column.item_type, family, captured=captured)

@@ -187,8 +187,8 @@ def test_events_are_copied_in_bulk(postgresql: Target, monkeypatch: pytest.Monke
     given = [event("c", key, note="a") for key in range(1, 151)] + [
         event("u", key, **UNCHANGED) for key in range(1, 151)
     ]
-    assert apply(postgresql, numbered(*given, *key_change(1, 200, 7, note="a"))[:-1]) == []
-    assert postgresql.sql("SELECT note, count(*) FROM t GROUP BY note") == [("a", 149)]
+    assert apply(postgresql, numbered(*given, *key_change(1, 200, 7, note="b"))) == []
+    assert postgresql.sql("SELECT note, count(*) FROM t GROUP BY 1 ORDER BY 1") == [("a", 149), ("b", 1)]
 
 
 @pytest.mark.parametrize(
