@@ -95,6 +95,8 @@ class MySQLWrites(Database):
                 for name, definition in self._written.items():  # its lock now keeps the table as it is
                     if definition is not None and self._definition(name) != definition:
                         raise TableChanged(f"the table {name} was altered meanwhile")
+        except sa.exc.InterfaceError as error:  # from the rollback on a closed connection, without any message
+            raise ConnectionError("the connection to MySQL was lost during a transaction") from error
         finally:
             with suppress(pymysql.Error):
                 driver.cursor().execute("SET wait_timeout = DEFAULT")

@@ -6,7 +6,7 @@ import base64
 import hashlib
 import uuid
 from collections.abc import Mapping, Sequence
-from enum import Enum
+from enum import IntEnum
 from typing import Any
 
 import msgspec
@@ -24,9 +24,9 @@ _METADATA_SCHEMAS = (
 )
 
 
-class EventKind(Enum):
-    CHANGE = "change"  # an envelope with a row's change, or a truncate
-    METADATA = "metadata"  # a heartbeat, schema change, transaction boundary or logical message
+class EventKind(IntEnum):  # an Enum is hashed in Python, which is slow for each record
+    CHANGE = 1  # an envelope with a row's change, or a truncate
+    METADATA = 2  # a heartbeat, schema change, transaction boundary or logical message
 
 
 def may_be_events(fields: Sequence[str]) -> bool:

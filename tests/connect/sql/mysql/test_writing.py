@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from moldau.connect import BadRecords, TopicPartition
+from moldau.connect.sql.mysql import writing
 from moldau.connect.sql.sink.connector import SqlSink, UnusableTable
 from tests.connect.sql.conftest import Target
 from tests.connect.sql.sink.test_connector import MAKE, UPSERT, records, run
@@ -114,3 +115,24 @@ def test_a_deadlock_is_retried(mariadb: Target) -> None:
     sink.stop()
     assert sink.counts["retried_batches"] == 1
     assert mariadb.sql("SELECT id FROM t WHERE n = 7") == [(1,), (100,)]
+
+
+def test_the_transaction_of_a_frozen_task_ends(mariadb: Target, monkeypatch: pytest.MonkeyPatch) -> None:
+    mariadb.sql("CREATE TABLE t (n int)")
+    frozen, successor = (SqlSink("c", {"connection.url": mariadb.url}) for _ in range(2))
+    frozen.start()
+    successor.start()
+    given, write = records((None, {"n": 1})), frozen._write
+
+    def freeze(batch: Any) -> None:
+        write(batch)
+        monkeypatch.undo()
+        successor.put(given)  # it waits for the lock on the offset
+
+    frozen._write = freeze  # type: ignore[method-assign]
+    monkeypatch.setattr(writing, "_FROZEN_S", 1)
+    with pytest.raises(ConnectionError, match="was lost"):
+        frozen.put(given)
+    frozen.stop()
+    successor.stop()
+    assert mariadb.sql("SELECT n FROM t") == [(1,)]
