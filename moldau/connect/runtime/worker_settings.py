@@ -58,7 +58,7 @@ class WorkerSettings:
     status_partitions = Setting("status.storage.partitions", int, 5, least=-1, doc="Its partitions, if it is created.")
     status_replicas = Setting("status.storage.replication.factor", int, -1, least=-1, doc=_REPLICAS_DOC)
     session_ms = Setting(
-        "session.timeout.ms", int, 10_000, least=1000, most=3_600_000, doc="After this silence a worker's tasks move."
+        "session.timeout.ms", int, 8000, least=1000, most=3_600_000, doc="After this silence a worker's tasks move."
     )
     heartbeat_ms = Setting("heartbeat.interval.ms", int, 1000, least=1, doc="The time between a worker's heartbeats.")
     rebalance_ms = Setting(
