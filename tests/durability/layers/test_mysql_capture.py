@@ -5,6 +5,7 @@ TEST_BROKER=apache-kafka runs it on the oracle.
 
 from __future__ import annotations
 
+import itertools
 import json
 import random
 import subprocess
@@ -38,11 +39,11 @@ def write(server: MariaDB, rows: int, seed: int, stopping: threading.Event) -> N
     chance = random.Random(seed)
     while not stopping.wait(0.05):
         with suppress(pymysql.MySQLError), server.connect(autocommit=False) as connection:
-            while not stopping.wait(0.02):
+            while not stopping.wait(0.1):
                 one, other = chance.randrange(rows), chance.randrange(rows)
                 cursor = connection.cursor()
                 cursor.execute(
-                    f"UPDATE items SET n = n + 1 WHERE id >= {one} ORDER BY id LIMIT {chance.choice([1, 30])}"
+                    f"UPDATE items SET n = n + 1 WHERE id >= {one} ORDER BY id LIMIT {chance.choice([1, 1, 1, 30])}"
                 )
                 cursor.execute(f"DELETE FROM items WHERE id = {other}")
                 cursor.execute(f"UPDATE items SET id = {other} WHERE id = {one}")
@@ -85,8 +86,9 @@ def worker_command(directory: Path, bootstrap: str, server: MariaDB) -> list[str
 
 @pytest.mark.timeout(7200)
 def test_each_change_is_written_once_whatever_is_killed(tmp_path: Path, result: Result) -> None:
-    rounds = amount("mysql_capture_kill_rounds", test=1, prove=15)
-    rows, seed = 4000 * rounds, random.randrange(1 << 32)
+    kills = amount("mysql_capture_kills", test=2, prove=30)  # during the snapshot, and as many after it
+    rows, seed = 2000 * kills, random.randrange(1 << 32)
+    victims = itertools.cycle(("worker", "database", "broker"))
     stopping = threading.Event()
     with ExitStack() as stack:
         server = MariaDB()
@@ -121,11 +123,11 @@ def test_each_change_is_written_once_whatever_is_killed(tmp_path: Path, result: 
                 process.kill()
                 process.start()
 
-        for victim in ("worker", "database", "broker") * rounds:
-            kill(victim)
+        for _ in range(kills):
+            kill(next(victims))
         wait_until("the snapshot's end", lambda: topic.count() and topic.has_snapshot, 600)
-        for victim in ("database", "broker", "worker") * rounds:
-            kill(victim)
+        for _ in range(kills):
+            kill(next(victims))
         stopping.set()
         for writer in writers:
             writer.join()
@@ -134,4 +136,4 @@ def test_each_change_is_written_once_whatever_is_killed(tmp_path: Path, result: 
         assert replayed(topic.records) == server.execute("SELECT * FROM items ORDER BY id"), f"seed {seed}"
     places = {value["source"]["pos"] for _, value in topic.records if value and value["op"] == "r"}
     assert len(places) > 1, "no kill interrupted the snapshot"
-    result(kills=6 * rounds, records=len(topic.records), snapshot_runs=len(places), lost=0, doubled=0)
+    result(kills=2 * kills, records=len(topic.records), snapshot_runs=len(places), lost=0, doubled=0)

@@ -81,7 +81,11 @@ def _opaque(column_type: int, content: bytes) -> str:
     packed = int.from_bytes(content, "little", signed=True)
     whole, micros = divmod(abs(packed), 1 << 24)
     if column_type == _TIME:
-        return f'"{"-" * (packed < 0)}{clock_text(cells.clock_micros(whole) + micros).removesuffix(".000000")}"'
+        return f'"{"-" * (packed < 0)}{_clock(cells.clock_micros(whole) + micros)}"'
     year, month, day, clock = cells.moment(whole, micros)
-    time = "" if column_type == _DATE else " " + clock_text(clock).removesuffix(".000000")
+    time = "" if column_type == _DATE else " " + _clock(clock)
     return f'"{year:04}-{month:02}-{day:02}{time}"'
+
+
+def _clock(micros: int) -> str:
+    return clock_text(micros).rstrip("0").removesuffix(".")
