@@ -98,6 +98,10 @@ def test_from_kafka_connect_and_back(tmp_path: Path) -> None:
             eventually("the sink continues", lambda: written(ours) == lines[10:20])
 
             moldau("PUT", "/connectors/out/stop")
+            # Moldau's file source keeps its offsets under partitions of its own, which Kafka's does not read.
+            moldau("PUT", "/connectors/in/stop")
+            offset = {"partition": {"filename": str(log)}, "offset": {"position": log.stat().st_size}}
+            assert moldau("PATCH", "/connectors/in/offsets", {"offsets": [offset]})[0] == 200
             moldau("DELETE", "/connectors/paused")
             moldau("POST", "/connectors", {"config": source("new"), "initial_state": "PAUSED"})
             moldau.await_states("new", "PAUSED", "PAUSED")
@@ -106,6 +110,8 @@ def test_from_kafka_connect_and_back(tmp_path: Path) -> None:
         append(20)
         with kafka_connect(tmp_path, broker.bootstrap, SETTINGS) as kafka:
             assert sorted(kafka("GET", "/connectors")[1]) == ["in", "new", "out", "stopped"]
+            kafka.await_states("in", "STOPPED")
+            kafka("PUT", "/connectors/in/resume")
             kafka.await_states("in", "RUNNING", "RUNNING")
             eventually("it is paused", lambda: kafka.states("new")[:1] == ["PAUSED"])
             kafka("PUT", "/connectors/new/resume")  # only a running connector configures its tasks
