@@ -12,6 +12,7 @@
 
 from __future__ import annotations
 
+from moldau.connect.batching import BatchingSink, TargetUnavailable
 from moldau.connect.connector import BadRecords, Connector, SinkConnector, SourceConnector
 from moldau.connect.records import (
     Offsets,
@@ -29,6 +30,7 @@ from moldau.connect.settings import BadSettings, Secret, Setting
 __all__ = [
     "BadRecords",
     "BadSettings",
+    "BatchingSink",
     "Connector",
     "Offsets",
     "Partition",
@@ -42,5 +44,6 @@ __all__ = [
     "SourceBatch",
     "SourceConnector",
     "SourceRecord",
+    "TargetUnavailable",
     "TopicPartition",
 ]

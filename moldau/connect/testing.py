@@ -29,6 +29,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import msgspec
 
+from moldau.connect.batching import BatchingSink
 from moldau.connect.connector import BadRecords, Connector, SinkConnector, SourceConnector
 from moldau.connect.records import Position, Positions, SinkRecord, SourceRecord, TopicPartition
 from moldau.connect.settings import BadSettings, declared
@@ -84,6 +85,8 @@ class MemoryGroup:
                 self._put(sink, rest[start : start + batch])
                 for each in rest[start : start + batch]:
                     positions[TopicPartition(each.topic, each.partition)] = each.offset + 1
+            if isinstance(sink, BatchingSink):
+                sink.draining = True
             durable = sink.flush(dict(positions))
             if any(offset > positions[place] for place, offset in durable.items()):
                 raise AssertionError(f"flush returned {durable}, which is more than was put: {positions}")
@@ -94,10 +97,17 @@ class MemoryGroup:
 
     def _put(self, sink: SinkConnector, records: Sequence[SinkRecord]) -> None:
         try:
-            sink.begin_put(records)()
+            self._put_all(sink, records)
         except BadRecords as bad:
             self.refused += [records[index] for index in bad.reasons]
-            sink.begin_put([record for index, record in enumerate(records) if index not in bad.reasons])()
+            self._put_all(sink, [record for index, record in enumerate(records) if index not in bad.reasons])
+        if isinstance(sink, BatchingSink):
+            sink.tick()
+
+    def _put_all(self, sink: SinkConnector, records: Sequence[SinkRecord]) -> None:
+        if isinstance(sink, BatchingSink):
+            sink.reject = lambda index, _why: self.refused.append(records[index])
+        sink.begin_put(records)()
 
 
 class _Contract(ABC):

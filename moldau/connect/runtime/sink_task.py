@@ -1,7 +1,8 @@
 """The sink task: passes records to the sink, then commits their offsets in the consumer group `connect-NAME`.
 
 A sink that stores offsets with its data supplies them on assignment. For other sinks, uncommitted records are
-redelivered after a failure.
+redelivered after a failure. While the target or the schema registry is unavailable, the task polls paused partitions to
+stay in its group.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import logging
 import math
 import re
 import time
+from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
@@ -21,13 +23,15 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.diagnostics.authorization_errors import GROUP, authorization_error
 from moldau.client.errors import NotFound
+from moldau.connect.batching import BatchingSink, Reject, TargetUnavailable
 from moldau.connect.connector import BadRecords, SinkConnector
-from moldau.connect.records import SinkRecord, TopicPartition
+from moldau.connect.records import Offsets, SinkRecord, TopicPartition
 from moldau.connect.runtime.acls import require_sink_rights
 from moldau.connect.runtime.config import MAX_POLL_RECORDS, ConnectorConfig, SinkSettings
 from moldau.connect.runtime.dead_letter_queue import DeadLetterQueue, Failure, FailureStage
 from moldau.connect.runtime.registry_outage import RegistryOutage
 from moldau.connect.runtime.sink_conversion import SinkConversion
+from moldau.connect.runtime.target_outage import TargetOutage
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, TaskState, WorkerTask
 from moldau.connect.runtime.topic_ids import SinkTopicIds
 from moldau.connect.runtime.worker_settings import WorkerSettings
@@ -75,12 +79,12 @@ def commit(consumer: Consumer, offsets: list[KafkaPartition], sleep: Callable[[f
             sleep(0.2)
 
 
-class _InFlightBatch(NamedTuple):
-    """Records in flight to the sink, and the function that waits for the result."""
+class _Batch(NamedTuple):
+    """Records for the sink, their messages, and the offsets after them."""
 
     records: Sequence[SinkRecord]
     sources: Sequence[Message]
-    finish: Callable[[], None]
+    after: Offsets
 
 
 class SinkTask:
@@ -109,8 +113,11 @@ class SinkTask:
         self._connection = replace(connection, settings={**connection.settings, **client})
         self._dead = DeadLetterQueue(config, self._settings, connection, task)
         self._written: dict[TopicPartition, int] = {}  # offsets after the records that the sink has accepted
-        self._in_flight: _InFlightBatch | None = None  # the batch in flight
-        self._in_flight_offsets: dict[TopicPartition, int] = {}  # the offsets after that batch
+        self._in_flight: tuple[_Batch, Callable[[], None]] | None = None  # with the function that waits for the result
+        self._unsent: deque[_Batch] = deque()  # only while the target is unavailable
+        self._unopened: list[TopicPartition] = []  # assigned, but `open` found the target unavailable
+        self._target = TargetOutage(task, _ONCE_SILENCE_S)
+        self._commit_due_s = 0.0
         self._committed: dict[TopicPartition, int] = {}
         self._records = 0  # since the last commit
         self._at_end: set[TopicPartition] = set()
@@ -123,7 +130,7 @@ class SinkTask:
         self._outage = RegistryOutage(task, worker)
         self._held: list[Message] = []  # read, but not converted because the schema registry is unavailable
         self._held_until_s = 0.0
-        self._held_partitions: set[TopicPartition] = set()  # paused for that reason
+        self._paused: set[TopicPartition] = set()
         self._assignments = 0  # how many it has had
         self._failure: BaseException | None = None  # from a rebalance callback, which must not raise
         self._sink: SinkConnector
@@ -143,7 +150,8 @@ class SinkTask:
         try:
             topics, dead_letters = self._settings.topics, self._settings.dead_letters
             require_sink_rights(self._connection, self._config, group_of(self._config.name), topics, dead_letters)
-            sink.start()
+            if not self._start():
+                return
             chain = self._config.make_chain(self._task.counts)
             self._conversion = SinkConversion(
                 self._config, chain, takes_rows=sink.takes_rows, tolerates=sink.skips_bad_records
@@ -174,6 +182,24 @@ class SinkTask:
             self._dead.close()
             sink.stop()
 
+    def _start(self) -> bool:
+        """Returns False if a stop is requested before the target is available."""
+        while True:
+            try:
+                self._sink.start()
+            except TargetUnavailable as error:
+                self._task.working()
+                self._target.failed(error)
+            else:
+                self._target.end()
+                return True
+            while self._target.left_s or self._task.is_paused:
+                if self._task.stopping.is_requested:
+                    return False
+                if self._task.is_paused:
+                    self._task.working(TaskState.PAUSED)
+                time.sleep(min(self._target.left_s or _POLL_S, _POLL_S))
+
     def _work(self) -> None:
         if self._task.once and not self._has_topics():
             return
@@ -185,7 +211,10 @@ class SinkTask:
             self._read_and_write()
         finally:
             self._await_in_flight()  # also where reading fails: the records before that are good
-        self._commit()
+        if not self._commit(draining=True):
+            logger.warning(
+                "%s stops while its target is unavailable; unwritten records stay in the topic", self._task.name
+            )
 
     def _has_topics(self) -> bool:
         """Without a topic there is no assignment, and --once would wait forever. Raises NotFound, Unreachable."""
@@ -208,47 +237,80 @@ class SinkTask:
         return True
 
     def _read_and_write(self) -> None:
-        due = time.monotonic() + self._commit_s
+        self._commit_due_s = time.monotonic() + self._commit_s
         read_s = time.monotonic()
         while not self._task.stopping.is_requested:
             if self._task.is_paused is not (self._task.state is TaskState.PAUSED):
                 self._pause_or_resume()
-            messages = self._read()
-            if messages or self._held_partitions:
+            is_paused = self._task.state is TaskState.PAUSED
+            if self._target.is_brief and not is_paused:
+                time.sleep(min(self._target.left_s, _POLL_S))
+                messages = []
+            else:
+                self._pause_while_waiting()
+                messages = self._read()
+            if messages or self._held:
                 self._put_or_hold(messages)
-            if messages or self._held or self._task.is_paused:
+            if not is_paused and not self._target.left_s:
+                self._do_what_is_due()
+            if messages or self._held or self._target.is_on or is_paused:
                 read_s = time.monotonic()
             elif self._task.once and time.monotonic() - read_s > _ONCE_SILENCE_S:
                 raise ConnectorTaskFailed(
                     f"{self._config.name} got no records for {_ONCE_SILENCE_S:.0f} s, although it is not at the end of "
                     "its topics; check them with `moldau cluster health`"
                 )
-            if time.monotonic() >= due:
-                self._commit()
-                due = time.monotonic() + self._commit_s
-            if self._task.once and self._assignments and self._at_end >= self._assigned and not self._held:
+            if self._is_at_end() and not self._target.is_on and self._commit(draining=True) and not self._unsent:
                 break
 
+    def _is_at_end(self) -> bool:
+        return self._task.once and self._assignments > 0 and self._at_end >= self._assigned and not self._held
+
+    def _do_what_is_due(self) -> None:
+        """Repeat what failed, give the sink its tick, and commit. An outage ends when all of that succeeds."""
+        failures, is_retry = self._target.failures, self._target.is_on
+        if self._unopened:
+            self._open()
+        while self._unsent and self._target.failures == failures:
+            self._send(self._unsent.popleft())
+            self._await_in_flight()
+        if isinstance(self._sink, BatchingSink) and self._target.failures == failures:
+            self._await_in_flight()
+            try:
+                if self._sink.tick():
+                    self._commit_due_s = 0.0
+            except TargetUnavailable as error:
+                self._target.failed(error)
+        is_ending = is_retry and self._is_at_end()
+        if (is_ending or time.monotonic() >= self._commit_due_s) and self._commit(draining=is_ending):
+            self._commit_due_s = time.monotonic() + self._commit_s
+        if self._target.failures == failures:
+            self._target.end()
+
+    def _pause_while_waiting(self) -> None:
+        """Fetch nothing that would only pile up in memory."""
+        waits = self._task.state is TaskState.PAUSED or self._held or self._target.is_on
+        if waits and not self._assigned <= self._paused:
+            self._consumer.pause([KafkaPartition(*place) for place in self._assigned])
+            self._paused |= self._assigned
+        elif self._paused and not waits:
+            self._consumer.resume([KafkaPartition(*place) for place in self._paused])
+            self._paused.clear()
+
     def _put_or_hold(self, messages: list[Message]) -> None:
-        """While the schema registry is unavailable, the task polls paused partitions to stay in its group."""
-        if self._held_partitions:
+        """Hold the messages while the schema registry is unavailable."""
+        if self._held:
             self._held += messages
             if self._task.state is TaskState.PAUSED or time.monotonic() < self._held_until_s:
                 return
             messages, self._held = self._held, []
         try:
-            if messages:
-                self._check_topic_ids()
-                self._put(messages)
+            self._check_topic_ids()
+            self._put(messages)
         except RegistryUnavailable as error:
             self._held, self._held_until_s = messages, time.monotonic() + self._outage.failed(error)
-            self._held_partitions |= self._assigned
-            self._consumer.pause([KafkaPartition(*place) for place in self._assigned])
             return
-        if self._held_partitions:
-            self._consumer.resume([KafkaPartition(*place) for place in self._held_partitions])
-            self._held_partitions.clear()
-            self._outage.end()
+        self._outage.end()
 
     def _check_topic_ids(self) -> None:
         try:
@@ -305,49 +367,79 @@ class SinkTask:
         except ConnectorTaskFailed:
             self._write_before_failure(records, sources)
             raise
-        if records:
-            self._send(records, sources)
-        self._in_flight_offsets = after
+        if self._target.is_on:
+            self._unsent.append(_Batch(records, sources, after))
+        else:
+            self._send(_Batch(records, sources, after))
 
     def _write_before_failure(self, records: Sequence[SinkRecord], sources: Sequence[Message]) -> None:
         """Write the records before a bad one, so that the target does not depend on where the batch began.
 
         A sink without offsets of its own would get them again at each restart.
         """
-        if records and self._sink.stores_offsets:
-            self._send(records, sources)
+        if records and self._sink.stores_offsets and not self._unsent:
+            self._send(_Batch(records, sources, {}))
             self._await_in_flight()
 
-    def _send(self, records: Sequence[SinkRecord], sources: Sequence[Message]) -> None:
+    def _send(self, batch: _Batch) -> None:
         """Pass records to the sink. `_await_in_flight` waits for the result, so that the next ones are fetched
         meanwhile.
         """
+        if not batch.records:
+            self._written |= batch.after
+            return
         self._dead.flush()  # first: the sink may store offsets beyond the skipped records
+        if isinstance(self._sink, BatchingSink):
+            self._sink.reject = self._rejecter(batch.sources)
         try:
             if self._tracer is None:
-                finish = self._sink.begin_put(records)
+                finish = self._sink.begin_put(batch.records)
                 require_sync(finish, "the function that begin_put returns")
-                self._in_flight = _InFlightBatch(records, sources, finish)
+                self._in_flight = batch, finish
             else:
-                self._trace(self._tracer, records)
-                self._in_flight = _InFlightBatch(records, sources, lambda: None)
+                self._trace(self._tracer, batch.records)
+                self._in_flight = batch, lambda: None
         except BadRecords as bad:
-            self._send_without(bad, records, sources)
+            self._send_without(bad, batch)
+        except TargetUnavailable as error:
+            self._send_later(error, batch)
 
     def _await_in_flight(self) -> None:
-        beyond, self._in_flight_offsets = self._in_flight_offsets, {}
         while self._in_flight is not None:
-            (records, sources, finish), self._in_flight = self._in_flight, None
+            (batch, finish), self._in_flight = self._in_flight, None
             try:
                 finish()
             except BadRecords as bad:
-                self._send_without(bad, records, sources)
+                self._send_without(bad, batch)
+            except TargetUnavailable as error:
+                self._send_later(error, batch)
             else:
-                self._records += len(records)
-        self._written |= beyond
+                self._records += len(batch.records)
+                self._written |= batch.after
 
-    def _send_without(self, bad: BadRecords, records: Sequence[SinkRecord], sources: Sequence[Message]) -> None:
+    def _send_later(self, error: TargetUnavailable, batch: _Batch) -> None:
+        self._unsent.appendleft(batch)
+        self._target.failed(error)
+
+    def _rejecter(self, sources: Sequence[Message]) -> Reject:
+        """The messages of a batch stay in memory for as long as the sink keeps this function."""
+        taken: set[int] = set()  # a message that became several records is one dead letter
+
+        def reject(index: int, why: str) -> None:
+            message, why = sources[index], self._task.redactor.without_known(why)
+            self._records -= 1
+            if id(message) not in taken:
+                taken.add(id(message))
+                failure = Failure(FailureStage.TASK_PUT, BadRecords({index: why}), f"the target rejects it: {why}")
+                self._dead.take(message, failure)
+                if self._sink.stores_offsets:
+                    self._dead.flush()
+
+        return reject
+
+    def _send_without(self, bad: BadRecords, batch: _Batch) -> None:
         """Skip the messages of the bad records, with all other records that transforms made of them."""
+        records, sources, after = batch
         if not bad.reasons:
             raise ConnectorTaskFailed(f"{self._config.name} rejects records without saying which") from bad
         reasons: dict[int, tuple[Message, str]] = {}  # by the message's identity
@@ -359,8 +451,7 @@ class SinkTask:
         for message, why in reasons.values():
             self._dead.take(message, Failure(FailureStage.TASK_PUT, bad, f"the target rejects it: {why}"))
         rest = [index for index, message in enumerate(sources) if id(message) not in reasons]
-        if rest:
-            self._send([records[index] for index in rest], [sources[index] for index in rest])
+        self._send(_Batch([records[index] for index in rest], [sources[index] for index in rest], after))
 
     def _trace(self, tracer: Tracer, records: Sequence[SinkRecord]) -> None:
         parents = (value for record in records for name, value in record.headers if name == HEADER)
@@ -372,13 +463,19 @@ class SinkTask:
             raise
         span.end()
 
-    def _commit(self) -> None:
-        """Flush the sink and commit the offsets that it returns."""
+    def _commit(self, *, draining: bool) -> bool:
+        """Flush the sink and commit the offsets that it returns. Returns False if the target is unavailable."""
         self._await_in_flight()
         new = {place: offset for place, offset in self._written.items() if self._committed.get(place) != offset}
         if not new:
-            return
-        durable = self._sink.flush(dict(self._written))
+            return True
+        if isinstance(self._sink, BatchingSink):
+            self._sink.draining = draining
+        try:
+            durable = self._sink.flush(dict(self._written))
+        except TargetUnavailable as error:
+            self._target.failed(error)
+            return False
         beyond = [place for place, offset in durable.items() if offset > self._written.get(place, -1)]
         if beyond:
             raise ConnectorTaskFailed(
@@ -391,23 +488,37 @@ class SinkTask:
         if offsets:
             commit(self._consumer, offsets)
         self._committed.update(durable)
-        self._task.stored(self._records)
-        self._records = 0
+        self._task.stored(max(self._records, 0))
+        self._records = min(self._records, 0)  # rejected after an earlier commit counted them
+        return True
 
     def _pause_or_resume(self) -> None:
         """A paused task stays in its group."""
-        partitions = [KafkaPartition(*place) for place in self._assigned]
         if self._task.is_paused:
-            self._commit()
-            self._consumer.pause(partitions)
+            self._commit(draining=True)
             self._task.working(TaskState.PAUSED)
         else:
-            self._consumer.resume(partitions)
             self._task.working()
+
+    def _open(self) -> None:
+        """Tell the sink its new partitions, and read them from the offsets that it returns."""
+        places, own = self._unopened, {}
+        try:
+            own = dict(self._sink.open(places)) if places else {}
+            self._unopened = []
+        except TargetUnavailable as error:
+            self._target.failed(error)
+        self._consumer.assign([KafkaPartition(*place, own.get(place, OFFSET_INVALID)) for place in places])
+        self._assigned = set(places)
+        self._paused -= self._assigned
+        self._consumer.resume([KafkaPartition(*place) for place in places])  # a pause outlasts an assignment
+        self._pause_while_waiting()
+        # After a crash the group's offsets may be before the sink's own, and would show lag until the next record.
+        self._written |= {place: own[place] for place in places if place in own}
 
     # Rebalance callbacks, which run inside poll and consume.
 
-    def _assign(self, consumer: Consumer, partitions: list[KafkaPartition]) -> None:
+    def _assign(self, _consumer: Consumer, partitions: list[KafkaPartition]) -> None:
         try:
             self._await_in_flight()
             places = [TopicPartition(each.topic, each.partition) for each in partitions]
@@ -416,13 +527,8 @@ class SinkTask:
             if self._task.once and places:
                 ends = self._cluster.offsets(places, latest=True)
                 self._ends = {TopicPartition(*place): offset for place, offset in ends.items()}
-            own = self._sink.open(places) if places else {}
-            consumer.assign([KafkaPartition(*place, own.get(place, OFFSET_INVALID)) for place in places])
-            if self._task.state is TaskState.PAUSED:
-                consumer.pause(partitions)
-            # After a crash the group's offsets may be before the sink's own, and would show lag until the next record.
-            self._written |= {place: own[place] for place in places if place in own}
-            self._assigned = set(places)
+            self._unopened = places
+            self._open()
             self._assignments += 1
             self._at_end.clear()
         except Exception as error:  # noqa: BLE001 - raised again outside of the callback
@@ -431,7 +537,7 @@ class SinkTask:
     def _revoke(self, consumer: Consumer, partitions: list[KafkaPartition]) -> None:
         try:
             if self._failure is None:
-                self._commit()
+                self._commit(draining=True)
             self._leave(partitions)
         except Exception as error:  # noqa: BLE001 - raised again outside of the callback
             self._failure = error
@@ -450,10 +556,12 @@ class SinkTask:
         places = [TopicPartition(each.topic, each.partition) for each in partitions]
         self._assigned -= set(places)
         self._held = [message for message in self._held if _place(message) in self._assigned]
+        self._unsent.clear()  # a rebalance takes all partitions, and the next owner reads these records again
+        unopened, self._unopened = self._unopened, []
         for place in places:
             self._written.pop(place, None)
             self._committed.pop(place, None)
-        if places:
+        if places and not unopened:
             self._sink.close(places)
 
 
