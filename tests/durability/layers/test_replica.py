@@ -56,6 +56,9 @@ NAMES, VALUES = ", ".join(COLUMNS), ", ".join(value for _, value in COLUMNS.valu
 # Stored out of line, so that the log has no value for it unless it changes.
 LARGE = "CASE WHEN n % 10 = 0 THEN repeat(md5(n::text), 100) END"
 ROWS = f"SELECT id, md5(ROW({NAMES}, large)::text) FROM things"
+# The last record of a partition may be a tombstone, which the sink for events drops.
+LAGGING = """SELECT partition FROM moldau_connect_offsets GROUP BY partition
+HAVING coalesce(max(next_offset) FILTER (WHERE connector = 'events'), 0) < max(next_offset) - 1"""
 
 
 def query(server: PostgreSQL, statement: str) -> list[tuple[Any, ...]]:
@@ -181,6 +184,7 @@ def test_the_replica_ends_equal_whatever_is_killed(tmp_path: Path, result: Resul
             writer.join()
         expected = set(query(source, ROWS))
         wait_for("the replica equals its source", lambda: set(query(replica, ROWS)) == expected)
+        wait_for("all events are stored", lambda: not query(replica, LAGGING))
         repeated = "SELECT op, source->'lsn' FROM events WHERE op <> 'r' GROUP BY 1, 2 HAVING count(*) > 1"
         assert query(replica, repeated) == [], f"seed {seed}"
         kills = Counter(in_snapshot)
