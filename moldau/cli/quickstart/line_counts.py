@@ -15,9 +15,9 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from moldau.connect.files.parsing.severity import severity_of
-from moldau.connect.files.parsing.timestamps import TimestampParser
 from moldau.connect.files.positions import FilePosition
+from moldau.connect.parsing.severity import severity_of
+from moldau.connect.parsing.timestamps import TimestampParser
 
 # Minutes kept for each source. Older ones stay in the totals.
 MOST_MINUTES = 240

@@ -14,7 +14,7 @@ from rich.table import Table
 from rich.text import Text
 
 from moldau.cli.common.output import shorten_path
-from moldau.connect.files.parsing.severity import CRITICAL, DEBUG, ERROR, INFO, PLAIN, SEVERITIES, WARNING
+from moldau.connect.parsing.severity import CRITICAL, DEBUG, ERROR, INFO, PLAIN, SEVERITIES, WARNING
 
 _STYLES = {CRITICAL: "bold red", ERROR: "red", WARNING: "yellow", INFO: "", DEBUG: "dim", PLAIN: "dim"}
 # Screen lines that are not table rows.

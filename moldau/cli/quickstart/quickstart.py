@@ -20,7 +20,7 @@ from moldau.cli.common.invocation import activation_command, command_prefix
 from moldau.cli.common.options import output_option
 from moldau.cli.common.output import emit_object, message, shorten_path, table
 from moldau.cli.common.signals import deferred_interrupts, interrupted_by_signals
-from moldau.connect.files.parsing.severity import SEVERITIES
+from moldau.connect.parsing.severity import SEVERITIES
 
 if TYPE_CHECKING:
     from moldau.cli.quickstart.broker_process import QuickstartBroker

@@ -21,7 +21,6 @@ import zlib
 from collections import deque
 from collections.abc import Sequence
 from typing import Any
-from zoneinfo import ZoneInfo
 
 from moldau.connect.connector import SourceConnector
 from moldau.connect.files import oversized
@@ -29,10 +28,9 @@ from moldau.connect.files.file_system import OsLogFiles
 from moldau.connect.files.follower import MAX_OPEN_FILES, FileFollower
 from moldau.connect.files.globs import alternatives, is_pattern, rejoin_braces
 from moldau.connect.files.multiline import MultilineAssembler, lines_of
-from moldau.connect.files.parsing import parsers
-from moldau.connect.files.parsing.parsed_line import LineParser, ParsedLine, value_of
-from moldau.connect.files.parsing.timestamps import TimestampParser
 from moldau.connect.files.positions import CHECKSUM_BYTES, FilePosition, LineBlock
+from moldau.connect.parsing.settings import ParserSettings
+from moldau.connect.parsing.values import ValueParser
 from moldau.connect.records import TOPIC_NAME, Positions, SameKeyRecords, SourceBatch, SourceRecord
 from moldau.connect.settings import BadSettings, Setting
 from moldau.core.base.file_descriptors import soft_limit
@@ -44,19 +42,12 @@ _LOOK_S = 0.05
 _LOOK_SHARE = 20  # scanning takes at most one part in this many of the time
 
 
-class FileSource(SourceConnector):
+class FileSource(ParserSettings, SourceConnector):
     """The lines of text files, with the file's path as the key."""
 
     file = Setting("file", list[str], doc="Files, folders and patterns such as /var/log/**/*.log, separated by commas.")
     topic = Setting("topic", str, doc="The topic that gets the lines.")
     batch_size = Setting("batch.size", int, 2000, least=1, doc="The maximum number of records in a batch.")
-    parser = Setting(
-        "parser", str, None, allowed=parsers.NAMES, doc="The format of the lines. Without it they are text."
-    )
-    pattern = Setting("parser.regex", str, None, doc="For parser=regex: (?P<name>...) gives the field `name`.")
-    timezone = Setting(
-        "timezone", str, None, doc="For times without a zone, such as Europe/Prague. By default local time."
-    )
     encoding = Setting("encoding", str, "UTF-8", doc="The encoding of files without a byte order mark.")
     begins = Setting("multiline.start", str, None, doc="A regular expression that matches a record's first line.")
     wait_ms = Setting("multiline.wait.ms", int, 1000, least=0, doc="How long a record waits for its next line.")
@@ -83,22 +74,15 @@ class FileSource(SourceConnector):
 
     def check(self) -> None:
         """Validate the topic, regular expressions, time zone, encoding and patterns."""
-        problems = {}
+        problems = self.parser_problems()
         if not TOPIC_NAME.fullmatch(self.topic):
             problems["topic"] = (
                 f"{self.topic!r} is not a valid topic name: use up to 249 letters, digits, '.', '_' and '-'"
             )
-        for setting in (type(self).begins, type(self).pattern):
-            try:
-                re.compile(self.settings[setting.name] or "")
-            except re.error as error:
-                problems[setting.name] = f"invalid regular expression: {error}"
-        if (self.parser == "regex") != (self.pattern is not None):
-            problems["parser.regex"] = "parser.regex and parser=regex must be set together"
         try:
-            _zone(self.timezone)
-        except (KeyError, ValueError, OSError):
-            problems["timezone"] = f"unknown time zone {self.timezone!r}; an example is Europe/Prague"
+            re.compile(self.begins or "")
+        except re.error as error:
+            problems["multiline.start"] = f"invalid regular expression: {error}"
         try:
             _encoding(self.encoding)
         except (LookupError, ValueError):
@@ -149,11 +133,7 @@ class FileSource(SourceConnector):
         self._look_s = 0.0  # the earliest time for the next scan
         self._scan_s = 0.0  # the CPU time of the last scan
         self._events = None if self.begins is None else MultilineAssembler(re.compile(self.begins), self.wait_ms)
-        self._parse: LineParser | None = None
-        if self.parser is not None:
-            self._parse = parsers.LineParsers(TimestampParser(_zone(self.timezone), _now_ms)).get(
-                self.parser, self.pattern
-            )
+        self._parse = None if self.parser is None else self.value_parser(self.counts)
 
     def poll(self, wait_s: float) -> SourceBatch | None:
         """A batch from one file. May exceed `wait_s` while a multiline record is incomplete."""
@@ -227,26 +207,19 @@ class FileSource(SourceConnector):
             return self.most_bytes
         return min(self.most_bytes, self.record_bytes - oversized.size_of(key))
 
-    def _values(self, parse: LineParser, file: str, texts: Sequence[str], now_ms: int) -> list[dict[str, Any]]:
+    def _values(self, parse: ValueParser, file: str, texts: Sequence[str], now_ms: int) -> list[dict[str, Any]]:
         values = []
         most = self._most_value_bytes(file)
         short = most // 1024  # no line this short grows too large, even if nested JSON is flattened
-        for text in texts:
-            first, _, more = text.partition("\n")
-            found = parse(first)
-            if found is None:
-                self.counts["unparsed_lines"] += 1
-                found = ParsedLine(None, None, text, {})
-            elif more:
-                found = found._replace(message=f"{found.message}\n{more}")
-            value = value_of(found, file, now_ms)
+        for text, value in zip(texts, parse.values(texts, {"file": file}, now_ms), strict=True):
             if len(text) <= short or oversized.size_of(value) <= most:
                 values.append(value)
                 continue
             self._note_oversized(file)
-            value = value_of(ParsedLine(found.timestamp, value["severity"], "", {}), file, now_ms)
-            room = most - oversized.size_of(value)
-            values += [{**value, "message": part} for part in oversized.pieces(text, room)]
+            kept = ("timestamp", "severity", "message", "file", "timestamp_missing")
+            bare = {name: value[name] for name in kept if name in value} | {"message": ""}
+            room = most - oversized.size_of(bare)
+            values += [{**bare, "message": part} for part in oversized.pieces(text, room)]
         return values
 
     def _fitting(self, file: str, text: str, most: int) -> list[str]:
@@ -298,10 +271,6 @@ def _from_kafka_connect_offset(path: str, end: int) -> dict[str, FilePosition]:
 
 def _now_ms() -> int:
     return time.time_ns() // 1_000_000
-
-
-def _zone(name: str | None) -> ZoneInfo | None:
-    return None if name is None else ZoneInfo(name)
 
 
 def _encoding(name: str) -> str:

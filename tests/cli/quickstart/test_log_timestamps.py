@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from moldau.cli.quickstart.line_counts import LineCounts
-from moldau.connect.files.parsing.severity import CRITICAL, DEBUG, ERROR, INFO, PLAIN, SEVERITIES, WARNING, severity_of
+from moldau.connect.parsing.severity import CRITICAL, DEBUG, ERROR, INFO, PLAIN, SEVERITIES, WARNING, severity_of
 
 MINUTE_MS = 60_000
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from datetime import UTC
 
-from moldau.connect.files.parsing.timestamps import TimestampParser
-from moldau.connect.files.parsing.web_logs import WebLogParser
+from moldau.connect.parsing.timestamps import TimestampParser
+from moldau.connect.parsing.web_logs import WebLogParser
 
 
 def test_a_log_of_the_other_server_is_none() -> None:

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from moldau.connect.files.parsing.timestamps import TimestampParser
+from moldau.connect.parsing.timestamps import TimestampParser
 
 
 def ms(text: str) -> int:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.connect.files.parsing.severity import (
+from moldau.connect.parsing.severity import (
     severity_of,
     severity_of_level,
     severity_of_priority,

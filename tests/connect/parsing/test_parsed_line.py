@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from moldau.connect.files.parsing.parsed_line import ParsedLine, value_of
+from moldau.connect.parsing.parsed_line import ParsedLine, value_of
 
 
 def test_the_common_fields_come_first_and_keep_their_names() -> None:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from datetime import UTC
 
-from moldau.connect.files.parsing.syslog import SyslogParser
-from moldau.connect.files.parsing.timestamps import TimestampParser
+from moldau.connect.parsing.syslog import SyslogParser
+from moldau.connect.parsing.timestamps import TimestampParser
 
 
 def test_a_line_without_a_program() -> None:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from moldau.connect.files.parsing.parsed_line import ParsedLine
-from moldau.connect.files.parsing.severity import severity_of_priority
-from moldau.connect.files.parsing.timestamps import NAMED_ZONES, TimestampParser
+from moldau.connect.parsing.parsed_line import ParsedLine
+from moldau.connect.parsing.severity import severity_of_priority
+from moldau.connect.parsing.timestamps import NAMED_ZONES, TimestampParser
 
 _ELEMENT = r'\[(?:[^"\]]|"(?:[^"\\]|\\.)*")*\]'
 _RFC_5424 = re.compile(

@@ -13,11 +13,11 @@ from typing import Any
 
 import msgspec
 
-from moldau.connect.files.parsing.parsed_line import LineParser, ParsedLine
-from moldau.connect.files.parsing.severity import severity_of_level, without_colours
-from moldau.connect.files.parsing.syslog import SyslogParser
-from moldau.connect.files.parsing.timestamps import CTIME, ISO, TimestampParser
-from moldau.connect.files.parsing.web_logs import WebLogParser
+from moldau.connect.parsing.parsed_line import LineParser, ParsedLine
+from moldau.connect.parsing.severity import severity_of_level, without_colours
+from moldau.connect.parsing.syslog import SyslogParser
+from moldau.connect.parsing.timestamps import CTIME, ISO, TimestampParser
+from moldau.connect.parsing.web_logs import WebLogParser
 
 _TIMES = ("timestamp", "@timestamp", "time", "ts", "t", "datetime", "date", "asctime")
 _LEVELS = ("severity", "level", "lvl", "levelname", "loglevel", "log.level", "log_level", "priority")

@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from moldau.connect.files.parsing.parsed_line import value_of
-from moldau.connect.files.parsing.parsers import NAMES, LineParsers
-from moldau.connect.files.parsing.timestamps import TimestampParser
+from moldau.connect.parsing.parsed_line import value_of
+from moldau.connect.parsing.parsers import NAMES, LineParsers
+from moldau.connect.parsing.timestamps import TimestampParser
 
 NOW = round(datetime(2026, 11, 24, 15, tzinfo=UTC).timestamp() * 1000)
 AT = round(datetime(2026, 11, 24, 14, 49, 1, tzinfo=UTC).timestamp() * 1000)

@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from moldau.connect.files.parsing.parsed_line import ParsedLine
-from moldau.connect.files.parsing.severity import severity_of_level, severity_of_status
-from moldau.connect.files.parsing.timestamps import TimestampParser
+from moldau.connect.parsing.parsed_line import ParsedLine
+from moldau.connect.parsing.severity import severity_of_level, severity_of_status
+from moldau.connect.parsing.timestamps import TimestampParser
 
 # [^ ] and [^"] are several times as fast as \S and sets of two characters.
 _QUOTED = r'"([^"]*(?:(?<=\\)"[^"]*)*)"'

@@ -1,0 +1,44 @@
+"""A parser's result for a line, and the record value that is built from it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple
+
+from moldau.connect.parsing.severity import stated_severity
+
+COMMON = frozenset(("timestamp", "severity", "message", "timestamp_missing"))
+
+
+class ParsedLine(NamedTuple):
+    """A line's time in ms (None: it has none), severity (None: it does not say), text, and other fields."""
+
+    timestamp: int | None
+    severity: str | None
+    message: str
+    fields: dict[str, Any]
+
+
+LineParser = Callable[[str], ParsedLine | None]  # None: the line is of another format
+
+
+def value_of(
+    parsed: ParsedLine, own: Mapping[str, Any], read_ms: int, time_ms: int | None = None, severity: str | None = None
+) -> dict[str, Any]:
+    """The common fields, the caller's `own`, then the parser's, which get a "_" suffix if their name is taken.
+
+    `time_ms` and `severity` are those of the line's envelope, such as a syslog header. The line's own come first.
+    """
+    timestamp, stated, message, fields = parsed
+    if not (COMMON.isdisjoint(fields) and fields.keys().isdisjoint(own)):
+        fields = {f"{name}_" if name in COMMON or name in own else name: value for name, value in fields.items()}
+    value = {
+        "timestamp": time_ms if timestamp is None else timestamp,
+        "severity": stated or severity or stated_severity(message.encode(errors="replace")),
+        "message": message,
+        **own,
+        **fields,
+    }
+    if timestamp is None and time_ms is None:
+        value["timestamp"], value["timestamp_missing"] = read_ms, True
+    return value
