@@ -16,6 +16,7 @@ from pathlib import Path
 from confluent_kafka import KafkaException
 
 from bench import jit, report
+from bench.capture import capture_rows
 from bench.cluster import cluster_rows, started_clusters, started_kafka_controlled
 from bench.connect import connect_rows
 from bench.eventstore import eventstore_rows
@@ -30,6 +31,7 @@ from bench.sides import ClientFailed, Side
 from bench.stream_peers import PeerRow, stream_peer_rows
 from bench.streams import streams_rows
 from bench.transactional import transactional_rows
+from bench.transforms import transform_rows
 from tests.support import peer
 from tests.support.brokers.process import StartFailed
 
@@ -48,6 +50,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         *streams_rows(),
         *stream_peer_rows(),
         *connect_rows(),
+        *transform_rows(),
+        *capture_rows(),
         PlatformStart(),
     ]
     by_start = {

@@ -69,6 +69,8 @@ class OpenBatch:
         """Take records until the batch is full or they end. Returns the size of the largest one."""
         varints, join, parts, room = _VARINTS, b"".join, self.parts, BATCH_BYTES - self.size
         before, largest, timed = len(parts), 0, 0
+        headers: Sequence[tuple[str, bytes | None]] = ()  # the last record's: a source often gives all the same
+        written_headers = _ZERO
         # The deltas come first, so that no record is taken without one.
         for delta, record in zip(map(OFFSET_DELTAS.__getitem__, range(self.count, RECORDS_MAX)), records, strict=False):
             key, value, start = record.key, record.value, _PLAIN_START
@@ -76,6 +78,9 @@ class OpenBatch:
                 start = _ZERO + varints[timestamp - self.timestamp]
                 self.max_timestamp = max(self.max_timestamp, timestamp)
                 timed += 1
+            if record.headers is not headers:
+                headers = record.headers
+                written_headers = _headers(headers)
             body = join(
                 (
                     start,
@@ -83,7 +88,7 @@ class OpenBatch:
                     _NULL if key is None else varints[len(key)] + key,
                     _NULL if value is None else varints[len(value)],
                     value or b"",
-                    _headers(record.headers) if record.headers else _ZERO,
+                    written_headers,
                 )
             )
             size = len(body)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
 
 from moldau.client.config import Connection
 from moldau.client.diagnostics.authorization_errors import GROUP, TOPIC, TRANSACTIONAL_ID
@@ -34,7 +33,7 @@ def require_source_rights(
         writing.append(RequiredAcl("write", TOPIC, topic, is_vital=is_known))
     if any(name.startswith(_LOGIN) for name in config.client):
         require_permissions(connection, reading)
-        require_permissions(_own_connection(connection, config), writing)
+        require_permissions(connection.with_settings(config.client), writing)
     else:
         require_permissions(connection, reading + writing)
 
@@ -45,12 +44,7 @@ def require_sink_rights(
     """Raises KafkaException. The connector's login reads, and the worker's login writes dead letters."""
     rights = [RequiredAcl("read", GROUP, config.client.get("group.id", group))]
     require_permissions(
-        _own_connection(connection, config), rights + [RequiredAcl("read", TOPIC, topic) for topic in topics]
+        connection.with_settings(config.client), rights + [RequiredAcl("read", TOPIC, topic) for topic in topics]
     )
     if dead_letters:
         require_permissions(connection, [RequiredAcl("write,create", TOPIC, dead_letters, is_vital=False)])
-
-
-def _own_connection(connection: Connection, config: ConnectorConfig) -> Connection:
-    settings = {**connection.settings, **config.client}
-    return replace(connection, bootstrap=settings.get("bootstrap.servers", connection.bootstrap), settings=settings)

@@ -7,9 +7,7 @@ headers give their origin and the error.
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import replace
 from enum import Enum
 from typing import Any, NamedTuple
 
@@ -107,8 +105,8 @@ class DeadLetterQueue:
                 self._producer.poll(0.1)
 
     def _open(self, topic: str) -> Producer:
-        writer = _overridden(self._connection, self._config.dead_letter_client)
-        admin = _overridden(self._connection, self._config.admin_client)
+        writer = self._connection.with_settings(self._config.dead_letter_client)
+        admin = self._connection.with_settings(self._config.admin_client)
         if self._config.dead_letter_client or self._config.admin_client:  # they may log in as different users
             require_permissions(writer, [RequiredAcl("write", TOPIC, topic)])
         else:
@@ -144,8 +142,3 @@ class DeadLetterQueue:
             }
             headers += [(f"__connect.errors.{name}", str(value).encode()) for name, value in context.items()]
         return headers
-
-
-def _overridden(connection: Connection, overrides: Mapping[str, str]) -> Connection:
-    servers = overrides.get("bootstrap.servers", connection.bootstrap)
-    return replace(connection, bootstrap=servers, settings={**connection.settings, **overrides})

@@ -67,7 +67,8 @@ class SourceOffsetStore:
             deadline = time.monotonic() + _LONGEST_WAIT_S
             while reader.forget_finished(ends):
                 if time.monotonic() > deadline:
-                    raise Unreachable(f"{topic} cannot be read to its end: {reader.problem or 'a transaction is open'}")
+                    why = reader.problem or "a transaction is open; if it stays so, see `moldau txn list --hanging`"
+                    raise Unreachable(f"{topic} cannot be read to its end: {why}")
                 for part in reader.read(1.0):
                     for record in part.records():
                         place, time_ms = last.get(record.key, (part.partition, 0))
