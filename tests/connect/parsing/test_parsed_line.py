@@ -6,7 +6,7 @@ from moldau.connect.parsing.parsed_line import ParsedLine, value_of
 
 
 def test_the_common_fields_come_first_and_keep_their_names() -> None:
-    value = value_of(ParsedLine(5, None, "ERROR: it failed", {"file": "app.py", "n": 1}), "/log", 9)
+    value = value_of(ParsedLine(5, None, "ERROR: it failed", {"file": "app.py", "n": 1}), {"file": "/log"}, 9)
     assert list(value.items()) == [
         ("timestamp", 5),
         ("severity", "error"),
@@ -18,4 +18,4 @@ def test_the_common_fields_come_first_and_keep_their_names() -> None:
 
 
 def test_a_line_without_a_time_has_that_of_its_reading() -> None:
-    assert value_of(ParsedLine(None, "info", "", {}), "/log", 9)["timestamp"] == 9
+    assert value_of(ParsedLine(None, "info", "", {}), {"file": "/log"}, 9)["timestamp"] == 9

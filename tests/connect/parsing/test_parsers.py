@@ -19,7 +19,7 @@ AT = round(datetime(2026, 11, 24, 14, 49, 1, tzinfo=UTC).timestamp() * 1000)
 
 def parsed(name: str, line: str, pattern: str | None = None) -> dict[str, Any] | None:
     found = LineParsers(TimestampParser(UTC, lambda: NOW)).get(name, pattern)(line)
-    return None if found is None else value_of(found, "/log", NOW)
+    return None if found is None else value_of(found, {"file": "/log"}, NOW)
 
 
 COMMON = {"timestamp": AT, "file": "/log"}
