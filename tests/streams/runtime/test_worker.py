@@ -55,8 +55,8 @@ class View(msgspec.Struct):
 
 def program() -> App:
     app = App("test")
-    words = app.stream("words", value=str)
-    # With this grace no pause of the machine closes a window, so that no result is revised.
+    # Without idleness no pause of the machine closes a window, so that no result is revised.
+    words = app.stream("words", value=str, idle=None)
     windows = words.group_by("value").window(tumbling(timedelta(milliseconds=100)), grace=timedelta(hours=1))
     windows.aggregate("counts", n=count()).to("counts")
     return app
