@@ -5,10 +5,10 @@ Thread-safe. Each request uses a new connection.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 
 import msgspec
 
@@ -110,6 +110,7 @@ class ConnectClient:
         self._headers = {"Accept": "application/json", "User-Agent": "moldau"}
         self._headers |= authorization_header(base, user, password, token)
         self._is_login_withheld = False
+        self.on_warning: Callable[[str], None] = lambda _: None  # gets the text of a response's Warning header
 
     @classmethod
     def for_user(cls, url: str, settings: Mapping[str, str], timeout_s: float = 10.0) -> ConnectClient:
@@ -204,10 +205,12 @@ class ConnectClient:
         if content is not None:
             headers["Content-Type"] = "application/json"
         try:
-            status, said, _ = self._http.request(method, self._path + path, content, headers)
+            status, said, received = self._http.request(method, self._path + path, content, headers)
         except HttpFailure as error:
             step = "; set ssl.ca.location to the CA certificate to trust" if error.is_untrusted else ""
             raise ConnectUnreachable(f"cannot reach Connect at {self.url}: {error}{step}") from None
+        if warning := received.get("Warning", "").partition('"')[2].partition('"')[0]:
+            self.on_warning(unquote(warning))
         if status == 401 and self._is_login_withheld:
             raise ConnectRejected(
                 status,

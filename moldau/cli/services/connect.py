@@ -166,7 +166,8 @@ def _connector_file(
         "bootstrap.servers": ",".join(sorted(each.strip() for each in connection.bootstrap.split(","))),
     }
     chosen = os.path.expanduser(settings.connectors_file)
-    file = ConnectorFile(Path(chosen).absolute() if chosen else default_path(worker, os.environ), worker)
+    path = Path(chosen).absolute() if chosen else default_path(worker, os.environ)
+    file = ConnectorFile(path, worker, is_optional=not chosen)
     try:
         file.load()
     except StorageUnavailable as error:

@@ -52,8 +52,10 @@ def connect_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
         validate_text_params(click.get_current_context())
         login = client_settings(profile_for(url, profile), command_config, settings)
+        client = ConnectClient.for_user(url or DEFAULT_URL, login, timeout_s)
+        client.on_warning = lambda text: message(f"warning: {text}")
         try:
-            return command(*args, client=ConnectClient.for_user(url or DEFAULT_URL, login, timeout_s), **kwargs)
+            return command(*args, client=client, **kwargs)
         except ConnectUnreachable as error:
             hint = "`moldau connect run` starts a worker; --connect URL selects another address"
             raise CliError(str(error), hint=hint, code=Exit.TIMEOUT) from None

@@ -4,12 +4,16 @@
 
 A change writes a new file, syncs it and renames it, before it takes effect. Only the owner may read the file, because
 settings can be literal secrets. A worker locks PATH.lock while it uses the file.
+
+The default file is optional, because many workers run on a read-only file system: a change that cannot be written takes
+effect with a warning, and is written together with the next change that can.
 """
 
 from __future__ import annotations
 
 import fcntl
 import hashlib
+import logging
 import os
 from collections.abc import Mapping
 from contextlib import suppress
@@ -25,6 +29,8 @@ SETTING = "moldau.connectors.file"
 NO_FILE = "none"
 
 _ADVICE = f"set {SETTING} in the worker's file to another path, or to {NO_FILE} to keep connectors only until it stops"
+
+logger = logging.getLogger("moldau.connect")
 
 
 class KeptConnector(msgspec.Struct, frozen=True):
@@ -49,9 +55,12 @@ def default_path(worker: Mapping[str, str], environment: Mapping[str, str]) -> P
 class ConnectorFile:
     """Nothing is created before the first change. Not thread-safe."""
 
-    def __init__(self, path: Path, worker: Mapping[str, str]) -> None:
+    def __init__(self, path: Path, worker: Mapping[str, str], *, is_optional: bool = False) -> None:
         self.path = path
         self.connectors: dict[str, KeptConnector] = {}
+        self._is_optional = is_optional
+        self._unwritten: dict[str, KeptConnector | None] = {}
+        self._problem = ""
         self._worker = dict(worker)
         self._lock: int | None = None
 
@@ -77,19 +86,39 @@ class ConnectorFile:
         return found
 
     def set(self, name: str, connector: KeptConnector | None) -> None:
-        """Store a connector; None removes it. Raises StorageUnavailable."""
+        """Store a connector; None removes it. Raises StorageUnavailable, unless the file is optional."""
+        changes = {**self._unwritten, name: connector}
+        try:
+            self._write(changes)
+        except StorageUnavailable as error:
+            if not self._is_optional:
+                raise StorageUnavailable(f"nothing was changed, because {error}") from None
+            if connector is None and name not in self.connectors:  # the file never had it
+                del changes[name]
+            self._problem, self._unwritten = str(error), changes
+            if name in changes:
+                logger.warning("%s: %s", name, self.warning(name))
+        else:
+            self._unwritten = {}
+
+    def warning(self, name: str) -> str:
+        """Why a restart would undo the last change of a connector; empty if it would not. Thread-safe."""
+        if name not in self._unwritten:
+            return ""
+        what = "the last change of this connector" if name in self.connectors else "this connector"
+        return f"{what} will not survive a restart of the worker, because {self._problem}"
+
+    def _write(self, changes: Mapping[str, KeptConnector | None]) -> None:
         try:
             if self._lock is None:
                 self.path.parent.mkdir(0o700, parents=True, exist_ok=True)
                 self._acquire()
                 if self.path.exists():  # a worker with the same file has come and gone
                     self.connectors = self._read(self.path).connectors
-            connectors = {each: kept for each, kept in {**self.connectors, name: connector}.items() if kept is not None}
+            connectors = {each: kept for each, kept in {**self.connectors, **changes}.items() if kept is not None}
             self._replace(msgspec.json.format(msgspec.json.encode(_Content(1, self._worker, connectors))) + b"\n")
         except OSError as error:
-            raise StorageUnavailable(
-                f"nothing was changed, because {self.path} cannot be written: {error.strerror}; {_ADVICE}"
-            ) from None
+            raise StorageUnavailable(f"{self.path} cannot be written: {error.strerror}; {_ADVICE}") from None
         self.connectors = connectors
 
     def close(self) -> None:

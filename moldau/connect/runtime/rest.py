@@ -19,6 +19,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from hmac import compare_digest
 from typing import Any
+from urllib.parse import quote
 
 from moldau import __version__
 from moldau.client.admin.admin_client import Admin
@@ -56,6 +57,8 @@ from moldau.security.acl import AclOperation
 from moldau.worker import log_levels
 from moldau.worker.access import any_user, anyone, metrics_route, on_cluster, require_cluster
 from moldau.worker.rest import RestError, RestHandler, RestRequest, RestResponse, RestRoute, route
+
+_PLAIN = " /:;,'"  # needs no escape in a header's quoted string
 
 
 class RestApi:
@@ -196,6 +199,8 @@ class RestApi:
     def _status(self, connector: ConnectorView, request: RestRequest) -> dict[str, Any]:
         tasks = [{"id": index, **self._state(connector, task, request)} for index, task in enumerate(connector.tasks)]
         own = self._state(connector, connector, request)
+        if (warning := self._worker.storage_warning(connector.name)) and may_see_details(request.caller):
+            own.setdefault("trace", warning)
         return {"name": connector.name, "connector": own, "tasks": tasks, "type": connector.type}
 
     def _state(self, connector: ConnectorView, part: ConnectorView | TaskView, request: RestRequest) -> dict[str, Any]:
@@ -218,7 +223,13 @@ class RestApi:
     def _stored(self, given: Mapping[str, str], request: RestRequest, *, is_new: bool) -> RestResponse:
         name = self._worker.settings.resolve({"name": given["name"]})["name"]
         info = self._info(self._get(request._replace(path={"name": name})), request)
-        return RestResponse(info, 201, headers={"Location": _location(name)}) if is_new else RestResponse(info)
+        location = {"Location": _location(name)} if is_new else {}
+        return RestResponse(info, 201 if is_new else 200, headers=location | self._warning(name))
+
+    def _warning(self, name: str) -> dict[str, str]:
+        """A header, because Java's clients reject a body with a field that they do not know."""
+        warning = self._worker.storage_warning(name)
+        return {"Warning": f'299 - "{quote(warning, safe=_PLAIN)}"'} if warning else {}
 
     def _put_config(self, request: RestRequest) -> RestResponse:
         return self._change(request, _object(request))
@@ -251,12 +262,12 @@ class RestApi:
     def _delete(self, request: RestRequest) -> RestResponse:
         name = request.path["name"]
         self._herder(name).delete(name)
-        return RestResponse(status=204)
+        return RestResponse(status=204, headers=self._warning(name))
 
     def _set_state(self, request: RestRequest, state: TaskState, status: int) -> RestResponse:
         name = request.path["name"]
         self._herder(name).set_state(name, state)
-        return RestResponse(status=status)
+        return RestResponse(status=status, headers=self._warning(name))
 
     def _restart(self, request: RestRequest) -> RestResponse:
         tasks = request.query.get("includeTasks", "false").lower() == "true"
@@ -365,6 +376,4 @@ def _object(request: RestRequest) -> dict[str, Any]:
 
 
 def _location(name: str) -> str:
-    from urllib.parse import quote
-
     return f"/connectors/{quote(name, safe='')}"

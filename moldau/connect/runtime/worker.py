@@ -100,6 +100,10 @@ class ConnectWorker:
         running, invalid = self._connectors.get(name), self._invalid.get(name)
         return running.view() if running is not None else None if invalid is None else _shown_invalid(invalid)
 
+    def storage_warning(self, name: str) -> str:
+        """Why a restart would undo the last change of a connector from the REST API; empty if it would not."""
+        return "" if self._file is None else self._file.warning(name)
+
     def local_tasks(self) -> list[tuple[str, WorkerTask]]:
         return [(name, task) for name, running in self.connectors.items() for task in running.tasks]
 
@@ -172,7 +176,7 @@ class ConnectWorker:
         """Raises UnknownConnector, StorageUnavailable."""
         with self._changing:
             running = None if name in self._invalid else self.get(name)
-            if self._file is not None and name in self._file.connectors:
+            if self._file is not None and (name in self._file.connectors or self._file.warning(name)):
                 self._file.set(name, None)
             self._stop([] if running is None else [running])
             self._connectors.pop(name, None)

@@ -19,8 +19,8 @@ from tests.support.apps.connect_rig import QUICK, ConnectRig
 
 
 @contextmanager
-def started(rig: ConnectRig, path: Path, *files: Mapping[str, str]) -> Iterator[Api]:
-    file = ConnectorFile(path, {})
+def started(rig: ConnectRig, path: Path, *files: Mapping[str, str], is_optional: bool = False) -> Iterator[Api]:
+    file = ConnectorFile(path, {}, is_optional=is_optional)
     file.load()
     with closing(ConnectWorker(WorkerSettings(QUICK), rig.connection, file=file)) as worker:
         for each in files:
@@ -79,6 +79,21 @@ def test_a_change_that_cannot_be_kept_is_rejected(rig: ConnectRig) -> None:
         status, body = create(api, rig.source())
         assert (status, "moldau.connectors.file" in body["message"]) == (503, True)
         assert states(api) == {}
+
+
+def test_the_default_file_is_optional(rig: ConnectRig, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    obstacle = tmp_path / "state"  # a file, because permissions do not stop root
+    obstacle.touch()
+    with started(rig, obstacle / "connectors.json", is_optional=True) as api:
+        assert [create(api, rig.source(name=name))[0] for name in "ab"] == [201, 201]
+        trace = api("GET", "/connectors/a/status")[1]["connector"]["trace"]
+        assert "will not survive a restart" in trace and "moldau.connectors.file" in trace and trace in caplog.text
+        assert api("DELETE", "/connectors/b")[0] == 204
+        obstacle.unlink()
+        create(api, rig.source(name="c"))
+        assert "trace" not in api("GET", "/connectors/a/status")[1]["connector"]
+    with started(rig, obstacle / "connectors.json") as api:
+        assert states(api) == {"a": "STOPPED", "c": "STOPPED"}
 
 
 def test_a_file_has_one_worker_and_is_never_overwritten_unread(tmp_path: Path) -> None:
