@@ -1,0 +1,95 @@
+"""Avro container files, with the schemas and values that AvroConverter writes."""
+
+from __future__ import annotations
+
+import bz2
+import hashlib
+import zlib
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import cramjam
+
+from moldau.connect.converters.base import UnsupportedSchema
+from moldau.connect.converters.inference import infer_schema
+from moldau.connect.converters.registry.avro import AvroConverter
+from moldau.connect.records import Schema
+from moldau.connect.s3.formats import Chunk, FileFormat, Mixed
+from moldau.connect.s3.settings import S3Settings
+from moldau.serialization.schemas.avro import AvroSchema
+
+_BLOCK_BYTES = 1 << 20
+_SCHEMAS_MAX = 1000
+_CODECS: dict[str, Callable[[bytes], bytes]] = {
+    "null": lambda block: block,
+    "deflate": lambda block: zlib.compress(block, wbits=-15),
+    "bzip2": bz2.compress,
+    "snappy": lambda block: bytes(cramjam.snappy.compress_raw(block)) + zlib.crc32(block).to_bytes(4, "big"),
+}
+
+
+class Avro(FileFormat):
+    """A shape is the text of a schema. A chunk is the number of its values in four bytes, and the values."""
+
+    extension = ".avro"
+
+    def __init__(self, settings: S3Settings) -> None:
+        self._codec = settings.avro_codec
+        self._converter = AvroConverter(
+            {
+                "schema.registry.url": "http://unused.invalid",  # required, but only its mapping of types is used
+                "connect.meta.data": str(settings.avro_meta_data),
+                "enhanced.avro.schema.support": str(settings.avro_enhanced),
+            }
+        )
+        self._writers: dict[str, tuple[str, Callable[[Any], bytes]]] = {}
+
+    def chunk(self, values: Sequence[Any], schema: Schema | None) -> Chunk:
+        if schema is None:
+            schema = infer_schema(values[0])
+            if any(infer_schema(each) != schema for each in values):
+                raise Mixed
+        key = repr(schema)
+        if key not in self._writers:
+            if len(self._writers) >= _SCHEMAS_MAX:
+                self._writers.clear()
+            self._writers[key] = self._writer(schema)
+        text, write = self._writers[key]
+        return Chunk(text, len(values).to_bytes(4, "big") + b"".join(map(write, values)))
+
+    def _writer(self, schema: Schema) -> tuple[str, Callable[[Any], bytes]]:
+        try:
+            text, convert = self._converter.schema_text(schema, None), self._converter.mapper(schema)
+        except UnsupportedSchema as error:
+            raise ValueError(f"Avro cannot hold it: {error}") from None
+        parsed = AvroSchema(text)
+        write = parsed.typed_writer()
+        if parsed.type.kind == "bytes":  # it writes them without their length, as a topic has them
+            return text, lambda value: _sized(write(convert(value)))
+        return text, lambda value: write(convert(value))
+
+    def file(self, shape: str, chunks: Sequence[bytes]) -> bytes:
+        marker = hashlib.sha256(b"".join(chunks[:1])).digest()[:16]
+        meta = ("avro.schema", shape, "avro.codec", self._codec)
+        parts = [b"Obj\x01", _long(2), *(_sized(each.encode()) for each in meta), _long(0), marker]
+        count, block = 0, bytearray()
+        for left, chunk in zip(reversed(range(len(chunks))), chunks, strict=True):
+            count += int.from_bytes(chunk[:4], "big")
+            block += chunk[4:]
+            if len(block) >= _BLOCK_BYTES or not left:
+                parts += [_long(count), _sized(_CODECS[self._codec](bytes(block))), marker]
+                count, block = 0, bytearray()
+        return b"".join(parts)
+
+
+def _sized(content: bytes) -> bytes:
+    return _long(len(content)) + content
+
+
+def _long(number: int) -> bytes:
+    """Avro's form of a number that is not negative."""
+    rest, content = number << 1, bytearray()
+    while rest > 0x7F:
+        content.append(rest & 0x7F | 0x80)
+        rest >>= 7
+    return bytes([*content, rest])

@@ -1,0 +1,174 @@
+"""The requests that the sink sends to a bucket. Only this module knows obstore. It retries nothing."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from datetime import timedelta
+from typing import Any, NamedTuple
+from urllib.parse import quote, urlsplit
+
+from obstore import exceptions
+from obstore.store import ObjectStore, S3Store
+
+from moldau.connect.s3.errors import Conflict, StoreRejected, StoreUnavailable
+from moldau.connect.s3.settings import S3Settings
+from moldau.core.base.errors import MoldauError
+
+_CODE = re.compile(r"<Code>(\w+)</Code>(?:\s*<Message>([^<]*))?")
+_STATUS = re.compile(r"status code: (\d{3})")
+# Errors with a status of 400 to 499 that pass by themselves.
+_TRANSIENT_STATUSES = ("408", "409", "429", "499")
+_TRANSIENT_CODES = ("RequestTimeout", "ExpiredToken", "TokenRefreshRequired", "IncompleteBody", "BadDigest")
+_CONNECT_S = 10
+
+
+class Version(NamedTuple):
+    content: bytes
+    etag: str | None
+
+
+class Bucket:
+    """Methods raise StoreUnavailable and StoreRejected. `writes` is the client for PUT and COPY, if it differs."""
+
+    def __init__(self, store: ObjectStore, name: str, writes: ObjectStore | None = None) -> None:
+        self._store = store
+        self._writes = writes or store
+        self._name = name
+
+    def get(self, key: str) -> Version | None:
+        with self._request("read", key, may_be_missing=True):
+            result = self._store.get(key)
+            etag = result.meta["e_tag"]
+            return Version(bytes(result.bytes()), etag)
+        return None
+
+    def size(self, key: str) -> int | None:
+        with self._request("look up", key, may_be_missing=True):
+            return self._store.head(key)["size"]
+        return None
+
+    def keys(self, directory: str) -> list[str]:
+        with self._request("list", directory):
+            return [each["path"] for page in self._store.list(directory) for each in page]
+        return []
+
+    def put(self, key: str, content: bytes, tags: Mapping[str, str] | None = None) -> None:
+        # One request takes 5 GB, and a crash leaves no parts behind.
+        with self._request("write", key):
+            self._writes.put(key, content, tags=dict(tags or {}), use_multipart=False)
+
+    def replace(self, key: str, content: bytes, before: Version | None) -> None:
+        """Write only if the object is still `before`. Raises Conflict."""
+        with self._request("write", key):
+            self._writes.put(key, content, mode="create" if before is None else {"e_tag": before.etag})
+
+    def copy(self, source: str, key: str) -> bool:
+        """Returns whether `source` exists."""
+        with self._request("write", key, may_be_missing=True):
+            self._writes.copy(source, key)
+            return True
+        return False
+
+    def delete(self, key: str) -> None:
+        with self._request("delete", key, may_be_missing=True):
+            self._store.delete(key)
+
+    @contextmanager
+    def _request(self, verb: str, key: str, *, may_be_missing: bool = False) -> Iterator[None]:
+        try:
+            yield
+        except (exceptions.BaseError, OSError) as error:
+            is_missing = isinstance(error, FileNotFoundError | exceptions.NotFoundError)
+            if not (is_missing and may_be_missing) or "NoSuchBucket" in str(error):
+                raise _translated(error, f"cannot {verb} s3://{self._name}/{key}") from None
+
+
+def _translated(error: Exception, what: str) -> MoldauError:
+    text = str(error).partition("\n\nDebug source")[0]
+    found, status = _CODE.search(text), _STATUS.search(text)
+    code = found[1] if found else ""
+    why = f"{code}: {found[2]}" if found and found[2] else " ".join(text.split())
+    why = re.sub(r" in [\d.]+[µnm]?s\b", "", why)  # the same error has the same text
+    if code == "NoSuchBucket":
+        return StoreRejected(f"{what}: the bucket does not exist; create it, or correct s3.bucket.name")
+    if isinstance(error, exceptions.AlreadyExistsError | exceptions.PreconditionError):
+        return Conflict(f"{what}: it was changed at the same time")
+    if isinstance(error, exceptions.PermissionDeniedError | exceptions.UnauthenticatedError):
+        return StoreRejected(
+            f"{what}: {why}; check the credentials, and that they allow s3:GetObject, s3:PutObject, s3:DeleteObject "
+            "and s3:ListBucket for topics.dir and commits.dir"
+        )
+    if code == "NotImplemented":
+        return StoreRejected(f"{what}: {why}; if the store has no conditional writes, set s3.conditional.writes=false")
+    if "redirect" in text.lower() or code == "AuthorizationHeaderMalformed":
+        return StoreRejected(f"{what}: {why}; check s3.region")
+    if status and status[1][0] == "4" and status[1] not in _TRANSIENT_STATUSES and code not in _TRANSIENT_CODES:
+        return StoreRejected(f"{what}: {why}")
+    return StoreUnavailable(f"{what}: {why}")
+
+
+def open_bucket(settings: S3Settings) -> Bucket:
+    """Sends no request. Raises StoreRejected."""
+    try:
+        writes = _store(settings, {"x-amz-acl": settings.acl}) if settings.acl else None
+        return Bucket(_store(settings, {}), settings.bucket, writes)
+    except (exceptions.BaseError, ValueError) as error:
+        raise StoreRejected(f"cannot create the S3 client: {str(error).splitlines()[0]}") from None
+
+
+def _store(settings: S3Settings, headers: dict[str, str]) -> S3Store:
+    config: Any = {"virtual_hosted_style_request": not settings.path_style, "disable_bulk_delete": True}
+    client: Any = {"timeout": timedelta(milliseconds=settings.timeout_ms)}
+    client["connect_timeout"] = timedelta(seconds=_CONNECT_S)
+    if settings.region:
+        config["region"] = settings.region
+    if settings.url:
+        url = urlsplit(settings.url.rstrip("/"))
+        if not settings.path_style:
+            url = url._replace(netloc=f"{settings.bucket}.{url.netloc}")
+        config["endpoint"] = url.geturl()
+        if "AWS_ENDPOINT_URL_S3" in os.environ:  # it would take precedence
+            config["aws_endpoint_url_s3"] = url.geturl()
+        client["allow_http"] = url.scheme == "http"
+    if settings.customer_key:
+        config |= {"server_side_encryption": "sse-c", "sse_customer_key_base64": settings.customer_key.value}
+    elif settings.kms_key:
+        config |= {"server_side_encryption": settings.encryption or "aws:kms", "sse_kms_key_id": settings.kms_key}
+    elif settings.encryption:
+        config["server_side_encryption"] = settings.encryption
+    if settings.proxy_url:
+        client["proxy_url"] = _proxy(settings, settings.proxy_url)
+    if headers:
+        client["default_headers"] = headers
+    return S3Store(
+        settings.bucket,
+        config=config,
+        client_options=client,
+        retry_config={"max_retries": 0},
+        credential_provider=_static_credentials(settings),
+    )
+
+
+def _static_credentials(settings: S3Settings) -> Any:
+    """A provider replaces the client's whole chain, so nothing comes from the environment or instance metadata."""
+    if settings.secret_key is None:
+        return None
+    credential = {
+        "access_key_id": settings.access_key,
+        "secret_access_key": settings.secret_key.value,
+        "token": settings.session_token and settings.session_token.value,
+        "expires_at": None,
+    }
+    return lambda: credential
+
+
+def _proxy(settings: S3Settings, address: str) -> str:
+    if settings.proxy_user is None:
+        return address
+    url = urlsplit(address)
+    password = settings.proxy_password.value if settings.proxy_password else ""
+    login = f"{quote(settings.proxy_user, safe='')}:{quote(password, safe='')}"
+    return url._replace(netloc=f"{login}@{url.netloc.rpartition('@')[2]}").geturl()

@@ -1,0 +1,121 @@
+"""The open files of a topic partition. They are all closed together, so that one offset describes a commit."""
+
+from __future__ import annotations
+
+import base64
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from operator import attrgetter
+from typing import Any, NamedTuple
+
+from moldau.connect.records import Schema, SinkRecord
+from moldau.connect.s3.commits import File
+from moldau.connect.s3.formats import Chunk, FileFormat, Mixed
+
+# What a value that cannot be written raises. Python's own limit ends a value that is nested too deeply.
+UNWRITABLE = (ValueError, TypeError, ArithmeticError, RecursionError)
+
+_CHUNK_BYTES = 64  # the memory of a chunk besides its content
+_CANDIDATES = 16  # how many of a directory's files are tried for a piece
+_INFIXES = {"values": "", "keys": ".keys", "headers": ".headers"}
+_TEXT = Schema("string", optional=True)
+_HEADERS = Schema("array", items=Schema("struct", fields={"key": Schema("string"), "value": _TEXT, "base64": _TEXT}))
+
+
+class Piece(NamedTuple):
+    """Records for the same file."""
+
+    directory: tuple[str, str]
+    stem: str  # of a file that begins with them
+    chunks: dict[str, Chunk]  # by part: values, keys, headers
+    first: int
+    last: int
+    records: int
+
+
+def chunks_of(records: Sequence[SinkRecord], formats: Mapping[str, FileFormat]) -> dict[str, Chunk]:
+    """Raises one of UNWRITABLE. Tombstones have no file of values."""
+    values = [record.value for record in records]
+    chunks = {}
+    if None not in values:
+        chunks["values"] = formats["values"].chunk(values, _schema(records, "value_schema"))
+    elif values.count(None) < len(values):
+        raise Mixed
+    if "keys" in formats:
+        chunks["keys"] = formats["keys"].chunk([record.key for record in records], _schema(records, "key_schema"))
+    if "headers" in formats:
+        headers = [[_header(*each) for each in record.headers] for record in records]
+        chunks["headers"] = formats["headers"].chunk(headers, _HEADERS)
+    return chunks
+
+
+def _schema(records: Sequence[SinkRecord], attribute: str) -> Schema | None:
+    schemas: list[Schema | None] = list(map(attrgetter(attribute), records))
+    if schemas.count(schemas[0]) < len(schemas):
+        raise Mixed
+    return schemas[0]
+
+
+def _header(name: str, content: bytes | None) -> dict[str, str | None]:
+    try:
+        return {"key": name, "value": None if content is None else content.decode()}
+    except UnicodeDecodeError:
+        return {"key": name, "value": None, "base64": base64.b64encode(content or b"").decode()}
+
+
+@dataclass
+class _OpenFile:
+    stem: str
+    shapes: dict[str, Any]
+    chunks: dict[str, list[bytes]]
+    first: int
+    last: int = 0
+    records: int = 0
+
+
+class PartitionBuffer:
+    """The records since the last commit. `due_s` is when they must be committed, in seconds since 1970."""
+
+    def __init__(self, formats: Mapping[str, FileFormat]) -> None:
+        self._formats = formats
+        self._files: dict[tuple[str, str], list[_OpenFile]] = {}
+        self.open_files = 0
+        self.size = 0
+        self.records = 0
+        self.first_ms = 0  # the time of the first record
+        self.due_s = math.inf
+
+    def add(self, piece: Piece) -> None:
+        file = self._file_for(piece)
+        for part, chunk in piece.chunks.items():
+            file.chunks[part].append(chunk.content)
+            self.size += len(chunk.content) + _CHUNK_BYTES
+        file.last = piece.last
+        file.records += piece.records
+        self.records += piece.records
+
+    def _file_for(self, piece: Piece) -> _OpenFile:
+        files = self._files.setdefault(piece.directory, [])
+        shapes = {part: chunk.shape for part, chunk in piece.chunks.items()}
+        for file in files[-_CANDIDATES:]:
+            if file.shapes.keys() == shapes.keys():
+                try:
+                    file.shapes = {x: self._formats[x].joined(file.shapes[x], shape) for x, shape in shapes.items()}
+                except Mixed:
+                    continue
+                return file
+        files.append(_OpenFile(piece.stem, shapes, {part: [] for part in shapes}, piece.first))
+        self.open_files += 1
+        return files[-1]
+
+    def files(self, tags: Mapping[str, str] | None) -> list[File]:
+        return [self._closed(file, tags) for files in self._files.values() for file in files]
+
+    def _closed(self, file: _OpenFile, tags: Mapping[str, str] | None) -> File:
+        contents = {
+            _INFIXES[part] + self._formats[part].extension: self._formats[part].file(shape, file.chunks[part])
+            for part, shape in file.shapes.items()
+        }
+        own = {"startOffset": str(file.first), "endOffset": str(file.last), "recordCount": str(file.records)}
+        return File(file.stem, contents, {} if tags is None else {**tags, **own})

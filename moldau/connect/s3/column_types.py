@@ -1,0 +1,156 @@
+"""The types of Parquet columns for values without a schema. A type is chosen only if it keeps every value."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import date, datetime, time
+from decimal import Decimal
+from itertools import accumulate, chain
+from typing import Any, NamedTuple
+
+import msgspec
+import pyarrow as pa
+
+from moldau.connect.s3.formats import Mixed, plain_json
+
+_COLUMNS_MAX = 1000  # of a file, unless a single record has more
+_DEPTH_MAX = 20
+_EXACT_IN_DOUBLE = 1 << 53
+
+_ARROW = {
+    "null": pa.null(),
+    "boolean": pa.bool_(),
+    "int": pa.int64(),
+    "long": pa.int64(),  # with values that a double would round
+    "double": pa.float64(),
+    "string": pa.string(),
+    "bytes": pa.binary(),
+    "timestamp": pa.timestamp("us", "UTC"),
+    "date": pa.date32(),
+    "time": pa.time64("us"),
+}
+_NAMES = {
+    type(None): "null",
+    bool: "boolean",
+    float: "double",
+    str: "string",
+    bytes: "bytes",
+    datetime: "timestamp",
+    date: "date",
+    time: "time",
+}
+_WIDER = {frozenset({"int", "long"}): "long", frozenset({"int", "double"}): "double"}
+
+
+class ColumnType(NamedTuple):
+    """`name` is a key of `_ARROW`, json, struct or list. A list has the one field `item`."""
+
+    name: str
+    fields: dict[str, ColumnType] = {}
+    columns: int = 1
+
+
+NULL, JSON = ColumnType("null"), ColumnType("json")
+
+
+def inferred(values: Sequence[Any], depth: int = 0) -> ColumnType:
+    """Raises Mixed, but not for a single value: what has no type is JSON text. Raises TypeError and ValueError."""
+    found = NULL
+    classes = set(map(type, values))
+    for kind in classes:
+        own = values if len(classes) == 1 else [each for each in values if type(each) is kind]
+        try:
+            one = _of_class(kind, own, depth)
+        except Mixed:
+            if len(values) > 1:
+                raise
+            one = JSON
+        if one is JSON:
+            plain_json(own)  # fails now, when the record can still be rejected
+        found = joined(found, one)
+    return found
+
+
+def _of_class(kind: type, values: Sequence[Any], depth: int) -> ColumnType:
+    if kind is int:
+        largest = max(max(values), -min(values) - 1)
+        return JSON if largest >> 63 else ColumnType("int" if largest < _EXACT_IN_DOUBLE else "long")
+    if kind in (Decimal, msgspec.Raw):
+        return ColumnType("double") if all(map(_is_double, values)) else _json_alone(values)
+    if kind is str:
+        "".join(values).encode()  # raises for a lone surrogate
+    if kind in (datetime, time) and any((each.tzinfo is None) is (kind is datetime) for each in values):
+        return _json_alone(values)
+    if kind in _NAMES:
+        return ColumnType(_NAMES[kind])
+    if depth >= _DEPTH_MAX or kind not in (dict, list, tuple):
+        return JSON
+    if kind is not dict:
+        return _nested("list", {"item": inferred(list(chain.from_iterable(values)), depth + 1)})
+    names = dict.fromkeys(chain.from_iterable(values))
+    if set(map(type, names)) - {str} or (len(names) > _COLUMNS_MAX and (depth or len(values) > 1)):
+        raise Mixed
+    "".join(names).encode()
+    return _nested("struct", {name: inferred([each.get(name) for each in values], depth + 1) for name in names})
+
+
+def _json_alone(values: Sequence[Any]) -> ColumnType:
+    """Others among several values may have a better type."""
+    if len(values) > 1:
+        raise Mixed
+    return JSON
+
+
+def _is_double(number: Decimal | msgspec.Raw) -> bool:
+    """Whether a double prints as the same number, as for 12.50."""
+    try:
+        exact = number if isinstance(number, Decimal) else Decimal(bytes(number).decode())
+        return Decimal(repr(float(exact))) == exact
+    except (ArithmeticError, ValueError):
+        return False
+
+
+def _nested(name: str, fields: dict[str, ColumnType]) -> ColumnType:
+    return ColumnType(name, fields, max(1, sum(each.columns for each in fields.values())))
+
+
+def joined(first: ColumnType, second: ColumnType) -> ColumnType:
+    """The type for the values of both. Raises Mixed."""
+    if first == second or second.name == "null":
+        return first
+    if first.name == "null":
+        return second
+    if first.name != second.name:
+        if wider := _WIDER.get(frozenset({first.name, second.name})):
+            return ColumnType(wider)
+        raise Mixed
+    fields = first.fields | {name: joined(first.fields.get(name, NULL), each) for name, each in second.fields.items()}
+    found = _nested(first.name, fields)
+    if found.columns > max(_COLUMNS_MAX, first.columns):
+        raise Mixed
+    return found
+
+
+def array(values: Sequence[Any], kind: ColumnType) -> pa.Array:
+    if kind.name == "double" and {Decimal, msgspec.Raw} & set(map(type, values)):
+        values = [
+            each if each is None else float(bytes(each) if type(each) is msgspec.Raw else each) for each in values
+        ]
+    if kind.name in _ARROW:
+        return pa.array(values, _ARROW[kind.name])
+    if not kind.fields:  # Parquet has no struct without fields either
+        texts = pa.array([None if each is None else plain_json(each).decode() for each in values], pa.string())
+        return pa.ExtensionArray.from_storage(pa.json_(), texts) if hasattr(pa, "json_") else texts
+    nulls = pa.array([each is None for each in values], pa.bool_())
+    if kind.name == "list":
+        lists = [each or () for each in values]
+        offsets = pa.array([0, *accumulate(map(len, lists))], pa.int32())
+        return pa.ListArray.from_arrays(
+            offsets, array(list(chain.from_iterable(lists)), kind.fields["item"]), mask=nulls
+        )
+    return pa.StructArray.from_arrays(field_arrays(values, kind), list(kind.fields), mask=nulls)
+
+
+def field_arrays(values: Sequence[Any], kind: ColumnType) -> list[pa.Array]:
+    rows = [each or {} for each in values]
+    return [array([row.get(name) for row in rows], each) for name, each in kind.fields.items()]

@@ -1,0 +1,203 @@
+"""Stores the files of a topic partition together with its offset, so that each record is in exactly one file.
+
+    DIRECTORY/commit                the commit record, in JSON
+    DIRECTORY/staged/EPOCH-UNIQUE   a file that readers do not see yet
+
+A commit has three steps, each of which can be repeated:
+
+1. Upload the files under `staged/`.
+2. Replace the commit record, on the condition that it is unchanged. It has the new offset and the files' final keys.
+3. Copy each file to its key, and delete the staged one.
+
+A task that gets the partition first increments the epoch in the record, so step 2 of its predecessor fails from then
+on. It repeats step 3 for the files in the record. Other staged files of earlier epochs can no longer be committed, and
+it deletes them. Nothing depends on a record getting the same directory or file when it is read again.
+"""
+
+from __future__ import annotations
+
+import itertools
+import logging
+import uuid
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from moldau.connect.s3.errors import Conflict, StoreRejected, StoreUnavailable
+from moldau.connect.s3.workers import Workers
+from moldau.core.base.errors import MoldauError
+
+if TYPE_CHECKING:
+    from moldau.connect.s3.bucket import Bucket
+
+logger = logging.getLogger("moldau.connect")
+
+RECORD = "commit"
+_VERSION = 1
+
+
+class Fenced(MoldauError):
+    """Another task has claimed the partition."""
+
+
+class File(NamedTuple):
+    """The objects of the same records: values, keys and headers. The key of each is `stem` and its extension."""
+
+    stem: str
+    contents: Mapping[str, bytes]  # by extension
+    tags: Mapping[str, str]
+
+
+class StagedObject(msgspec.Struct, frozen=True):
+    name: str  # under staged/
+    key: str
+    size: int
+
+
+class CommitRecord(msgspec.Struct, frozen=True):
+    version: int
+    epoch: int = 0
+    token: str = ""  # unique, so that a writer recognizes its write, and no ETag occurs twice
+    topic_id: str | None = None
+    generation: int = 0  # how often the topic was created again
+    offset: int | None = None  # the next to read; None: the consumer group's
+    altered: bool = False  # a user chose the offset, so it is valid for any topic id
+    objects: tuple[StagedObject, ...] = ()
+
+
+@dataclass
+class Commit:
+    """Files, the offset after their records, and the progress of storing them."""
+
+    files: Sequence[File]
+    offset: int
+    record: CommitRecord | None = None  # set after step 1
+    is_recorded: bool = False
+
+
+class PartitionCommits:
+    """Methods raise StoreUnavailable, after which the same call can be repeated, and StoreRejected."""
+
+    def __init__(self, bucket: Bucket, directory: str, workers: Workers, *, conditional: bool) -> None:
+        self._bucket = bucket
+        self._key = f"{directory}/{RECORD}"
+        self._staging = f"{directory}/staged"
+        self._workers = workers
+        self._conditional = conditional
+        self.record = CommitRecord(_VERSION)
+
+    def claim(self, topic_id: str | None) -> None:
+        """Fence other tasks, and complete their last commit."""
+        found = self._bucket.get(self._key)
+        self.record = record = CommitRecord(_VERSION) if found is None else self._decoded(found.content)
+        if topic_id and record.topic_id not in (None, topic_id):
+            logger.warning("the topic of %s was created again; the new one's files get other names", self._key)
+            record = replace(record, generation=record.generation + 1, offset=record.offset if record.altered else 0)
+        if topic_id:
+            record = replace(record, topic_id=topic_id, altered=False)
+        self._write(replace(record, epoch=record.epoch + 1, token=uuid.uuid4().hex))
+        staged = {key.rpartition("/")[2] for key in self._bucket.keys(self._staging)}
+        self._workers.map(self._publish, [each for each in record.objects if each.name in staged])
+        # This task may have been frozen since its write: files of later epochs are not its to delete.
+        abandoned = [name for name in sorted(staged) if _epoch(name) < self.record.epoch]
+        self._workers.map(self._bucket.delete, [f"{self._staging}/{name}" for name in abandoned])
+
+    def alter(self, offset: int | None) -> None:
+        """Set the offset of a claimed partition."""
+        self._write(replace(self.record, token=uuid.uuid4().hex, offset=offset, altered=True, objects=()))
+
+    def store(self, commit: Commit) -> None:
+        """Raises Fenced."""
+        if commit.record is None:
+            objects = self._stage(commit.files)
+            commit.record = replace(self.record, token=uuid.uuid4().hex, offset=commit.offset, objects=objects)
+        if not commit.is_recorded:
+            try:
+                self._write(commit.record)
+            except Fenced:
+                self._discard(commit.record.objects)
+                raise
+            commit.is_recorded = True
+        self._workers.map(self._publish, commit.record.objects)
+
+    def _stage(self, files: Sequence[File]) -> tuple[StagedObject, ...]:
+        # One message may have become records for several files in the same directory.
+        by_stem: dict[str, list[File]] = {}
+        for file in files:
+            by_stem.setdefault(file.stem, []).append(file)
+        return tuple(itertools.chain.from_iterable(self._workers.map(self._stage_namesakes, list(by_stem.values()))))
+
+    def _stage_namesakes(self, files: Sequence[File]) -> list[StagedObject]:
+        """An existing object is never overwritten: the file gets a suffix, unless that object is identical."""
+        generation = f"-g{self.record.generation}" if self.record.generation else ""
+        suffixes = (f"{generation}-{number}" if number else generation for number in itertools.count())
+        staged = []
+        for file in files:
+            for suffix in suffixes:
+                contents = {file.stem + suffix + extension: each for extension, each in file.contents.items()}
+                sizes = {key: self._bucket.size(key) for key in contents}
+                if all(size is None for size in sizes.values()):
+                    staged += [self._upload(key, content, file.tags) for key, content in contents.items()]
+                    break
+                if all(sizes[key] == len(each) and self._content(key) == each for key, each in contents.items()):
+                    break
+        return staged
+
+    def _upload(self, key: str, content: bytes, tags: Mapping[str, str]) -> StagedObject:
+        # The same name in each attempt, so that a retry leaves nothing behind.
+        name = f"{self.record.epoch}-{uuid.uuid5(uuid.UUID(self.record.token), key).hex}"
+        self._bucket.put(f"{self._staging}/{name}", content, tags)
+        return StagedObject(name, key, len(content))
+
+    def _write(self, record: CommitRecord) -> None:
+        """The read finds a write whose response was lost. It also fences where the store ignores conditions."""
+        found = self._bucket.get(self._key)
+        token = "" if found is None else self._decoded(found.content).token
+        if token == self.record.token:
+            if self._conditional:
+                self._bucket.replace(self._key, msgspec.json.encode(record), found)
+            else:
+                self._bucket.put(self._key, msgspec.json.encode(record))
+        elif token != record.token:
+            if record.epoch > self.record.epoch:
+                raise Conflict(f"{self._key} was changed at the same time")
+            raise Fenced(f"another task has claimed {self._key}; its uncommitted records are read again")
+        self.record = record
+
+    def _publish(self, staged: StagedObject) -> None:
+        source = f"{self._staging}/{staged.name}"
+        was_copied = self._bucket.copy(source, staged.key)
+        # S3 may report a failed copy in the body of a response with the status 200.
+        size = self._bucket.size(staged.key)
+        if was_copied and size != staged.size:
+            raise StoreUnavailable(f"the copy to {staged.key} is incomplete")
+        if size is None:
+            logger.warning("%s was deleted or moved by another program, or %s was", staged.key, source)
+        self._bucket.delete(source)
+
+    def _discard(self, objects: Sequence[StagedObject]) -> None:
+        """Delete a fenced task's files, unless its commit did succeed and the successor still has to copy them."""
+        content = self._content(self._key)
+        committed = set(self._decoded(content).objects) if content else set()
+        self._workers.map(self._bucket.delete, [f"{self._staging}/{x.name}" for x in objects if x not in committed])
+
+    def _content(self, key: str) -> bytes | None:
+        found = self._bucket.get(key)
+        return None if found is None else found.content
+
+    def _decoded(self, content: bytes) -> CommitRecord:
+        try:
+            record = msgspec.json.decode(content, type=CommitRecord)
+        except msgspec.DecodeError as error:
+            raise StoreRejected(f"{self._key} is not a commit record ({error}); choose another commits.dir") from None
+        if record.version != _VERSION:
+            raise StoreRejected(f"{self._key} was written by a newer version of Moldau; upgrade this worker")
+        return record
+
+
+def _epoch(name: str) -> float:
+    epoch = name.partition("-")[0]
+    return int(epoch) if epoch.isdecimal() else float("inf")

@@ -1,0 +1,162 @@
+"""Parquet files. Columns follow the Connect schema, or else the values. A file has one set of column types."""
+
+from __future__ import annotations
+
+import pickle
+from collections.abc import Iterator, Sequence
+from typing import Any, NamedTuple
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from moldau.connect.converters.logical_types import PRECISION
+from moldau.connect.converters.registry.value_mapper import Mapper, ValueMapper
+from moldau.connect.records import Schema
+from moldau.connect.s3 import column_types
+from moldau.connect.s3.column_types import ColumnType
+from moldau.connect.s3.formats import Chunk, FileFormat, Mixed
+from moldau.connect.s3.settings import S3Settings
+
+_VALUE = "value"  # the column of values that are not objects
+_SCHEMAS_MAX = 1000
+# Values are Python objects only for this many bytes of chunks at a time.
+_SLICE_BYTES = 1 << 20
+_SLICE_CELLS = 1 << 20
+_ROW_GROUP_BYTES = 32 << 20
+
+_SCALARS = {
+    "int8": pa.int8(),
+    "int16": pa.int16(),
+    "int32": pa.int32(),
+    "int64": pa.int64(),
+    "float": pa.float32(),
+    "double": pa.float64(),
+    "boolean": pa.bool_(),
+    "string": pa.string(),
+    "bytes": pa.binary(),
+    "date": pa.date32(),
+}
+_INFIXES = {"none": "", "gzip": ".gz", "brotli": ".br"}
+
+
+class _Declared(NamedTuple):
+    schema: Schema  # held, so that its id is not reused
+    type: pa.DataType
+    convert: Mapper
+
+
+class Parquet(FileFormat):
+    """A shape is an Arrow type or a `ColumnType`. A chunk is a pickled list, which never leaves this process."""
+
+    def __init__(self, settings: S3Settings) -> None:
+        self._codec = settings.parquet_codec.replace("uncompressed", "none")
+        self.extension = _INFIXES.get(self._codec, f".{self._codec}") + ".parquet"
+        self._declared: dict[int, _Declared] = {}
+
+    def chunk(self, values: Sequence[Any], schema: Schema | None) -> Chunk:
+        if schema is not None:
+            try:
+                declared = self._declaration(schema)
+                rows = list(map(declared.convert, values))
+                pa.array(rows, declared.type)
+                return Chunk(declared.type, pickle.dumps(rows))
+            except (ValueError, TypeError, ArithmeticError, pa.ArrowException):
+                # A value that its type cannot hold, such as the timestamp "infinity", is written like one without.
+                if len(values) > 1:
+                    raise Mixed from None
+        return Chunk(column_types.inferred(values), pickle.dumps(values))
+
+    def _declaration(self, schema: Schema) -> _Declared:
+        if id(schema) not in self._declared:
+            if len(self._declared) >= _SCHEMAS_MAX:
+                self._declared.clear()
+            convert = _Values(scrubs=None, replaces_nulls=False).mapper(schema)
+            self._declared[id(schema)] = _Declared(schema, _arrow_type(schema), convert)
+        return self._declared[id(schema)]
+
+    def joined(self, first: Any, second: Any) -> Any:
+        if isinstance(first, ColumnType) and isinstance(second, ColumnType):
+            return column_types.joined(first, second)
+        if type(first) is not type(second) or first != second:
+            raise Mixed
+        return first
+
+    def file(self, shape: Any, chunks: Sequence[bytes]) -> bytes:
+        output = pa.BufferOutputStream()
+        with pq.ParquetWriter(output, _table([], shape).schema, compression=self._codec, store_schema=False) as writer:
+            tables, size = [], 0
+            for values in _slices(chunks, _SLICE_CELLS // shape.columns if isinstance(shape, ColumnType) else None):
+                tables.append(_table(values, shape))
+                size += tables[-1].nbytes
+                if size >= _ROW_GROUP_BYTES:
+                    writer.write_table(pa.concat_tables(tables))
+                    tables, size = [], 0
+            if tables:
+                writer.write_table(pa.concat_tables(tables))
+        content: bytes = output.getvalue().to_pybytes()
+        return content
+
+
+def _slices(chunks: Sequence[bytes], rows_max: int | None) -> Iterator[list[Any]]:
+    values: list[Any] = []
+    size = 0
+    for chunk in chunks:
+        values += pickle.loads(chunk)
+        size += len(chunk)
+        if size >= _SLICE_BYTES or (rows_max is not None and len(values) >= rows_max):
+            yield values
+            values, size = [], 0
+    if values:
+        yield values
+
+
+def _table(values: list[Any], shape: Any) -> pa.Table:
+    if not isinstance(shape, ColumnType):
+        column = pa.array(values, shape)
+        if pa.types.is_struct(shape):
+            return pa.table(column.flatten(), names=[field.name for field in shape])
+        return pa.table({_VALUE: column})
+    if shape.name == "struct" and shape.fields:
+        return pa.table(column_types.field_arrays(values, shape), names=list(shape.fields))
+    return pa.table({_VALUE: column_types.array(values, shape)})
+
+
+class _Values(ValueMapper):
+    def union(self, schema: Schema) -> None:
+        del schema
+
+    def map_of(self, schema: Schema, pairs: list[tuple[Any, Any]]) -> Any:
+        del schema
+        return pairs
+
+
+def _arrow_type(schema: Schema | None) -> pa.DataType:
+    """Raises ValueError."""
+    if schema is None:
+        return pa.string()
+    match schema.type:
+        case "struct":
+            if not schema.fields:
+                raise ValueError("Parquet has no struct without fields")
+            return pa.struct([(name, _arrow_type(each)) for name, each in schema.fields.items()])
+        case "array":
+            return pa.list_(_arrow_type(schema.items))
+        case "map":
+            return pa.map_(_arrow_type(schema.keys), _arrow_type(schema.items))
+        case "timestamp":
+            return pa.timestamp("us" if schema.micros else "ms", "UTC")
+        case "time":
+            return pa.time64("us") if schema.micros else pa.time32("ms")
+        case "decimal":
+            return _decimal_type(schema)
+    return _SCALARS[schema.type]
+
+
+def _decimal_type(schema: Schema) -> pa.DataType:
+    if schema.scale is None:
+        return pa.string()
+    precision = int(schema.parameters.get(PRECISION, 38))
+    if not 0 <= schema.scale <= precision:
+        raise ValueError("Parquet has no decimal with this scale")
+    # Query engines read wider decimals as doubles, so the few values that need more digits become JSON text.
+    return pa.decimal128(max(min(precision, 38), schema.scale), schema.scale)

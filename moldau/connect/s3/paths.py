@@ -1,0 +1,231 @@
+"""The keys of objects, as Confluent's partitioners choose them: TOPICS_DIR/TOPIC/PARTITION/TOPIC+NUMBER+OFFSET."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Callable, Sequence
+from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
+from functools import lru_cache
+from typing import Any
+from urllib.parse import quote
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+from moldau.connect.records import SinkRecord, TopicPartition
+from moldau.connect.s3.settings import S3Settings
+from moldau.connect.settings import BadSettings
+
+NULL = "__HIVE_DEFAULT_PARTITION__"  # query engines read it as NULL
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_MS = timedelta(milliseconds=1)
+_HOUR_MS = 3_600_000
+_DAY_MS = 24 * _HOUR_MS
+_VALUE_MAX = 160  # stores on a file system limit a directory's name to 255 bytes
+_STEM_MAX = 980  # S3 limits a key to 1,024 bytes
+_FIRST_MS, _LAST_MS = -62_135_424_000_000, 253_402_128_000_000  # the years 1 to 9999, in any zone
+
+_TOKEN = re.compile(r"(([a-zA-Z])\2*)|'((?:[^']|'')*)'|([^a-zA-Z']+)|'")
+_NUMBERS: dict[str, Callable[[datetime], int]] = {
+    "y": lambda at: at.year,
+    "Y": lambda at: at.year,
+    "x": lambda at: at.isocalendar().year,
+    "w": lambda at: at.isocalendar().week,
+    "e": lambda at: at.isoweekday(),
+    "M": lambda at: at.month,
+    "d": lambda at: at.day,
+    "D": lambda at: at.timetuple().tm_yday,
+    "H": lambda at: at.hour,
+    "k": lambda at: at.hour or 24,
+    "K": lambda at: at.hour % 12,
+    "h": lambda at: at.hour % 12 or 12,
+    "m": lambda at: at.minute,
+    "s": lambda at: at.second,
+}
+_MONTHS = "January February March April May June July August September October November December".split()  # noqa: SIM905
+_WEEKDAYS = ("Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday")
+
+
+def escaped(text: str, longest: int = _VALUE_MAX) -> str:
+    """Percent-encoded, as Hive, Spark and DuckDB read it. Long text is cut, and ends with a hash of all of it."""
+    content = text.encode(errors="surrogatepass")
+    safe = quote(content, safe="") if text.strip(".") else text.replace(".", "%2E")
+    if len(safe) <= longest:
+        return safe
+    start = text[: longest - 17]
+    while len(safe := quote(start, safe="", errors="replace")) > longest - 17:
+        start = start[:-1]
+    return f"{safe}~{hashlib.sha256(content).hexdigest()[:16]}"
+
+
+def joined(*parts: str) -> str:
+    """A key without empty directories."""
+    return "/".join(filter(None, "/".join(parts).split("/")))
+
+
+class Paths:
+    """Methods raise ValueError for a record that has no directory."""
+
+    def __init__(self, settings: S3Settings) -> None:
+        """Raises BadSettings."""
+        self._settings = settings
+        self._kind = settings.partitioner.removesuffix("Partitioner")
+        self._delimiter = settings.directory_delimiter
+        self._fields = [(name, escaped(name)) for name in settings.partition_fields]
+        self._zone = _zone(settings.timezone_name)
+        if self._kind == "Field" and not self._fields:
+            raise BadSettings({"partition.field.name": "FieldPartitioner requires it"})
+        self._is_timed = self._kind not in ("Default", "Field")
+        self._duration_ms, self._pattern = self._period() if self._is_timed else (1, [])
+        self._of_second = lru_cache(4096)(self._time_directory)
+        self._escaped = lru_cache(4096)(escaped)
+        self._check_keys()
+
+    def _period(self) -> tuple[int, list[Callable[[datetime], str]]]:
+        settings, daily = self._settings, ["'year'=YYYY", "'month'=MM", "'day'=dd"]
+        duration_ms, pattern = {
+            "Daily": (_DAY_MS, self._delimiter.join(daily)),
+            "Hourly": (_HOUR_MS, self._delimiter.join([*daily, "'hour'=HH"])),
+        }.get(self._kind, (settings.duration_ms, settings.path_format or ""))
+        if not pattern:
+            raise BadSettings({"path.format": "TimeBasedPartitioner requires it, such as 'year'=YYYY/'month'=MM"})
+        if duration_ms < 1000 and duration_ms != -1:
+            raise BadSettings({"partition.duration.ms": "it must be at least 1000"})
+        is_english = re.match(r"(en|us)(\b|_)", settings.locale, re.IGNORECASE) is not None
+        return max(duration_ms, 1000), [_formatter(token, is_english) for token in _TOKEN.finditer(pattern)]
+
+    def _check_keys(self) -> None:
+        settings = self._settings
+        texts = {
+            "topics.dir": settings.topics_dir,
+            "commits.dir": settings.commits_dir,
+            "directory.delim": f"a{self._delimiter}a",
+            "file.delim": f"a{settings.file_delimiter}a",
+            "tombstone.encoded.partition": settings.tombstone_directory,
+            "format.bytearray.extension": f"a{settings.bytes_extension}",
+            "path.format": self._time_directory(0),
+        }
+        why = "a key cannot have control characters, or . or .. as a directory"
+        if bad := [
+            name for name, text in texts.items() if {".", ".."} & set(text.split("/")) or not text.isprintable()
+        ]:
+            raise BadSettings(dict.fromkeys(bad, why))
+
+    def times(self, records: Sequence[SinkRecord], now_ms: int) -> Sequence[int]:
+        """The time of each record, if the settings use it. A tombstone has no field, and counts as the earliest."""
+        if self._settings.extractor == "Wallclock" or not (self._is_timed or self._settings.rotate_ms > 0):
+            return [now_ms] * len(records)
+        if self._settings.extractor == "Record":
+            times = [record.timestamp for record in records]
+            if min(times) < 0:
+                raise ValueError("it has no timestamp, which timestamp.extractor=Record requires")
+        else:
+            name = self._settings.timestamp_field
+            times = [0 if each.value is None else self._millis(_field(each.value, name), name) for each in records]
+        if min(times) < _FIRST_MS or max(times) > _LAST_MS:
+            raise ValueError("its time, in milliseconds since 1970, is not within the years 1 to 9999")
+        return times
+
+    def _millis(self, value: Any, name: str) -> int:
+        if type(value) is int:
+            return value
+        try:
+            at = datetime.fromisoformat(value) if isinstance(value, str) else value
+        except ValueError:
+            at = None
+        if not isinstance(at, date):
+            raise ValueError(
+                f"its field {name} (timestamp.field) must have milliseconds since 1970 or an ISO 8601 time"
+            )
+        at = at if isinstance(at, datetime) else datetime.combine(at, time())
+        return (at.replace(tzinfo=at.tzinfo or self._zone) - _EPOCH) // _MS
+
+    def partitions(self, records: Sequence[SinkRecord], times: Sequence[int]) -> list[str]:
+        """The directory of each record below its topic's. The records are from one topic partition."""
+        if self._is_timed:
+            found = [self._of_second(each // 1000) for each in times]
+        elif self._kind == "Field":
+            found = [self._field_directory(each.value) if each.value is not None else "" for each in records]
+        else:
+            found = [f"partition={records[0].partition}"] * len(records)
+        if self._settings.null_values != "write":
+            return found
+        tombstones = self._settings.tombstone_directory
+        return [tombstones if each.value is None else path for each, path in zip(records, found, strict=True)]
+
+    def _time_directory(self, second: int) -> str:
+        """Periods are counted in local time, so that a day begins at midnight."""
+        local_ms = self._local_ms(second * 1000)
+        start = _EPOCH + max(local_ms - local_ms % self._duration_ms, _FIRST_MS) * _MS
+        return "".join(part(start) for part in self._pattern)
+
+    def _local_ms(self, millis: int) -> int:
+        return millis + ((_EPOCH + millis * _MS).astimezone(self._zone).utcoffset() or timedelta()) // _MS
+
+    def _field_directory(self, value: Any) -> str:
+        return self._delimiter.join(f"{key}={self._text(_field(value, name), name)}" for name, key in self._fields)
+
+    def _text(self, value: Any, name: str) -> str:
+        if isinstance(value, str):
+            return self._escaped(value) if len(value) <= _VALUE_MAX else escaped(value)
+        if isinstance(value, dict | list | bytes):
+            raise ValueError(f"its field {name} (partition.field.name) must be text, a number, a boolean or a time")
+        return NULL if value is None else str(value).lower() if isinstance(value, bool) else escaped(str(value))
+
+    def stem(self, topic: str, partition: str, origin: TopicPartition, offset: int) -> str:
+        """A key without its extension. The name has the original topic: transforms may route several into one."""
+        settings = self._settings
+        name = settings.file_delimiter.join([origin.topic, str(origin.partition), f"{offset:0{settings.offset_width}}"])
+        stem = joined(self._delimiter.join(filter(None, [settings.topics_dir, escaped(topic, 249), partition, name])))
+        if len(stem.encode()) > _STEM_MAX:
+            raise ValueError(f"the key of its object would have more than {_STEM_MAX} bytes")
+        return stem
+
+    def next_scheduled_ms(self, now_ms: int) -> int:
+        """The next multiple of rotate.schedule.interval.ms since midnight. The schedule begins again each day."""
+        period_ms, of_day = self._settings.schedule_ms, self._local_ms(now_ms) % _DAY_MS
+        wait_ms = period_ms - of_day % period_ms
+        return now_ms + (min(wait_ms, _DAY_MS - of_day) if period_ms <= _DAY_MS else wait_ms)
+
+
+def _zone(name: str) -> tzinfo:
+    if name == "UTC":
+        return UTC
+    if found := re.fullmatch(r"([-+])([01][0-9]):([0-5][0-9])", name):
+        return timezone(int(f"{found[1]}1") * timedelta(hours=int(found[2]), minutes=int(found[3])))
+    try:
+        return ZoneInfo(name)
+    except (ZoneInfoNotFoundError, ValueError, OSError):
+        raise BadSettings({"timezone": f"{name!r} is not a time zone; use a name such as Europe/Prague"}) from None
+
+
+def _field(value: Any, name: str) -> Any:
+    """A field by its name, or else by a path with dots. None if it is missing."""
+    if not isinstance(value, dict):
+        raise ValueError(f"its value is not an object, so it has no field {name}")
+    if name in value:
+        return value[name]
+    for part in name.split("."):
+        value = value.get(part) if isinstance(value, dict) else None
+    return value
+
+
+def _formatter(token: re.Match[str], is_english: bool) -> Callable[[datetime], str]:
+    """For one part of a Joda-Time pattern. Unlike in SimpleDateFormat, Y is the calendar year."""
+    if token[0] == "'":
+        raise BadSettings({"path.format": "a single quote is not closed"})
+    if not token[1]:
+        text = token[4] or token[3].replace("''", "'") or "'"
+        return lambda _: text
+    letter, width = token[2], len(token[1])
+    if letter in "Ea" or (letter == "M" and width > 2):
+        if not is_english:
+            raise BadSettings({"locale": f"Moldau has only English names for {token[1]}; use en-US, or numbers"})
+        end = 3 if width < 4 else None
+        if letter == "a":
+            return lambda at: "AM" if at.hour < 12 else "PM"
+        return lambda at: (_MONTHS[at.month - 1] if letter == "M" else _WEEKDAYS[at.weekday()])[:end]
+    if letter not in _NUMBERS:
+        raise BadSettings({"path.format": f"{token[1]} is not supported; put literal text in single quotes"})
+    number, modulus = _NUMBERS[letter], 100 if letter in "yYx" and width == 2 else 10_000
+    return lambda at: f"{number(at) % modulus:0{width}}"

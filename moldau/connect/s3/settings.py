@@ -1,0 +1,237 @@
+"""The settings of the S3 sink. Each of Confluent's is implemented, has no effect on the records, or is rejected."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from urllib.parse import urlsplit
+
+from moldau.connect.connector import Connector
+from moldau.connect.settings import BadSettings, Secret, Setting
+
+_FORMATS = ("JsonFormat", "ParquetFormat", "AvroFormat", "ByteArrayFormat")
+_PARTITIONERS = [f"{each}Partitioner" for each in ("Default", "Field", "TimeBased", "Hourly", "Daily")]
+_ACLS = (
+    *("private", "public-read", "public-read-write", "authenticated-read", "aws-exec-read"),
+    *("bucket-owner-read", "bucket-owner-full-control", "log-delivery-write"),
+)
+# The providers that Moldau's own chain includes.
+_PROVIDERS = (
+    *("DefaultAWSCredentialsProviderChain", "DefaultCredentialsProvider", "EnvironmentVariableCredentialsProvider"),
+    *("WebIdentityTokenCredentialsProvider", "WebIdentityTokenFileCredentialsProvider", "ContainerCredentialsProvider"),
+    *("InstanceProfileCredentialsProvider", "EC2ContainerCredentialsProviderWrapper"),
+)
+
+# A class of Confluent's may be given with its package.
+_CLASSES = ("format.class", "keys.format.class", "headers.format.class", "partitioner.class", "timestamp.extractor")
+_PACKAGE = re.compile(r"io\.confluent\.connect\.(s3\.format\.\w+|storage\.partitioner)\.(TimeBasedPartitioner\$)?")
+
+_WITHOUT_EFFECT = frozenset(
+    {
+        # An object is uploaded in one request, which is retried without a limit.
+        *("s3.part.size", "s3.part.retries", "retry.backoff.ms", "s3.retry.backoff.ms"),
+        *("s3.http.send.expect.continue", "s3.send.digest"),
+        *("s3.elastic.buffer.enable", "s3.elastic.buffer.init.capacity", "shutdown.timeout.ms"),
+        *("max.write.duration.ms", "max.files.scan.limit", "enable.conditional.writes"),
+        # They decide only when a file ends.
+        *("rotate.file.on.partition.change", "partitioner.max.open.files"),
+        *("schema.cache.size", "schemas.cache.config", "allow.optional.map.keys"),
+        # For Hive and for licenses, or left over from other connectors.
+        *("schema.generator.class", "table.name.format", "confluent.license"),
+        *("confluent.topic.bootstrap.servers", "confluent.topic.replication.factor"),
+        *("hive.metastore.uris", "hive.conf.dir", "hive.home", "hive.database"),
+    }
+)
+# Settings that are accepted with these values only, and what to do otherwise.
+_FIXED: dict[str, tuple[tuple[str, ...], str]] = {
+    "storage.class": (("io.confluent.connect.s3.storage.S3Storage",), "remove it"),
+    "schema.compatibility": (("NONE",), "records keep their own schema, and each schema gets its own files; use NONE"),
+    "hive.integration": (("false",), "register the table in Hive yourself"),
+    "s3.wan.mode": (("false",), "set store.url to the accelerated endpoint, and s3.path.style.access.enabled=false"),
+    "s3.schema.partition.affix.type": (("NONE",), "route the records to a topic per schema with a transform"),
+    "s3.object.behavior.on.tagging.error": (("ignore", "fail"), "remove it"),
+    "report.null.values.to.dlq": (("false",), "use behavior.on.null.values=fail with errors.tolerance=all"),
+    "csfle.enabled": (("false",), "use server-side encryption"),
+    "mode": (("GENERIC",), "remove it"),
+}
+_PROVIDER = "s3.credentials.provider."
+_PROVIDER_ADVICE = (
+    "Moldau does not support this credentials provider; it uses aws.access.key.id and aws.secret.access.key, or else "
+    "the AWS_* variables, a web identity token, or the role of the container or instance"
+)
+
+
+class S3Settings(Connector):
+    """An empty value means the default, as in Confluent's connector."""
+
+    bucket = Setting("s3.bucket.name", str, doc="The bucket, which must exist.")
+    region = Setting("s3.region", str, None, doc="The bucket's region. The default is AWS_REGION, or us-east-1.")
+    url = Setting("store.url", str, None, doc="The address of a store other than AWS, such as http://minio:9000.")
+    path_style = Setting("s3.path.style.access.enabled", bool, True, doc="false puts the bucket into the host name.")
+    access_key = Setting(
+        "aws.access.key.id", str, None, doc="The access key. Without it, the environment supplies one."
+    )
+    secret_key = Setting("aws.secret.access.key", Secret, None, doc="The secret of the access key.")
+    session_token = Setting("aws.session.token", Secret, None, doc="The token of a temporary access key.")
+    encryption = Setting(
+        "s3.ssea.name", str, None, allowed=["AES256", "aws:kms", "aws:kms:dsse"], doc="The server-side encryption."
+    )
+    kms_key = Setting("s3.sse.kms.key.id", str, None, doc="The KMS key for server-side encryption.")
+    customer_key = Setting("s3.sse.customer.key", Secret, None, doc="The key for SSE-C, in base64.")
+    acl = Setting("s3.acl.canned", str, None, allowed=_ACLS, doc="The canned ACL of the objects.")
+    tagging = Setting("s3.object.tagging", bool, False, doc="Whether objects are tagged with offsets and record count.")
+    tags = Setting("s3.object.tagging.key.value.pairs", list[str], [], doc="More tags, as KEY:VALUE.")
+    proxy_url = Setting("s3.proxy.url", str, None, doc="The HTTP proxy.")
+    proxy_user = Setting("s3.proxy.user", str, None, doc="The user of the proxy.")
+    proxy_password = Setting("s3.proxy.password", Secret, None, doc="The password of that user.")
+    timeout_ms = Setting("s3.request.timeout.ms", int, 60_000, least=1, doc="The time limit of a request.")
+    threads = Setting("s3.upload.threads", int, 8, least=1, most=256, doc="How many objects are written at once.")
+    conditional = Setting("s3.conditional.writes", bool, True, doc="false for a store that rejects If-Match on a PUT.")
+
+    format = Setting("format.class", str, "JsonFormat", allowed=_FORMATS, doc="The format of the values.")
+    compression = Setting("s3.compression.type", str, "none", allowed=["none", "gzip"], doc="For JSON and bytes.")
+    compression_level = Setting("s3.compression.level", int, -1, least=-1, most=9, doc="The level of gzip.")
+    parquet_codec = Setting(
+        "parquet.codec",
+        str,
+        "snappy",
+        allowed=["none", "uncompressed", "snappy", "gzip", "brotli", "lz4", "zstd"],
+        doc="The compression of Parquet files.",
+    )
+    avro_codec = Setting(
+        "avro.codec", str, "null", allowed=["null", "deflate", "snappy", "bzip2"], doc="The compression of Avro files."
+    )
+    avro_meta_data = Setting("connect.meta.data", bool, True, doc="Whether Avro schemas get Connect's names.")
+    avro_enhanced = Setting("enhanced.avro.schema.support", bool, True, doc="Whether Avro schemas keep enums.")
+    decimals = Setting(
+        "json.decimal.format", str, "BASE64", allowed=["BASE64", "NUMERIC"], doc="How JSON has a schema's decimals."
+    )
+    bytes_extension = Setting("format.bytearray.extension", str, ".bin", doc="The extension of files of bytes.")
+    bytes_separator = Setting("format.bytearray.separator", str, "\\n", doc="What follows each value in these files.")
+    null_values = Setting(
+        "behavior.on.null.values", str, "fail", allowed=["fail", "ignore", "write"], doc="What to do with tombstones."
+    )
+    tombstone_directory = Setting("tombstone.encoded.partition", str, "tombstone", doc="The directory of tombstones.")
+    stores_keys = Setting("store.kafka.keys", bool, False, doc="Whether each file has a second one with the keys.")
+    stores_headers = Setting("store.kafka.headers", bool, False, doc="The same for the headers.")
+    keys_format = Setting("keys.format.class", str, "AvroFormat", allowed=_FORMATS, doc="The format of the keys.")
+    headers_format = Setting(
+        "headers.format.class", str, "AvroFormat", allowed=_FORMATS[:3], doc="The format of the headers."
+    )
+
+    topics_dir = Setting("topics.dir", str, "topics", doc="The prefix of the files. It may be empty.")
+    commits_dir = Setting("commits.dir", str, "_moldau", doc="The prefix of commit records and uncommitted files.")
+    directory_delimiter = Setting("directory.delim", str, "/", doc="What separates directories.")
+    file_delimiter = Setting("file.delim", str, "+", doc="What separates the parts of a file's name.")
+    offset_width = Setting("filename.offset.zero.pad.width", int, 10, least=0, most=30, doc="The digits of an offset.")
+    partitioner = Setting(
+        "partitioner.class", str, _PARTITIONERS[0], allowed=_PARTITIONERS, doc="What decides a record's directory."
+    )
+    partition_fields = Setting("partition.field.name", list[str], [], doc="The fields of FieldPartitioner.")
+    duration_ms = Setting("partition.duration.ms", int, -1, least=-1, doc="The period of TimeBasedPartitioner.")
+    path_format = Setting("path.format", str, None, doc="Its directories, such as 'year'=YYYY/'month'=MM.")
+    locale = Setting("locale", str, "en", doc="The language of names in path.format, which must be English if used.")
+    timezone_name = Setting("timezone", str, "UTC", doc="The zone of directories and of the rotation schedule.")
+    extractor = Setting(
+        "timestamp.extractor",
+        str,
+        "Wallclock",
+        allowed=["Wallclock", "Record", "RecordField"],
+        doc="Where the time of a record comes from.",
+    )
+    timestamp_field = Setting("timestamp.field", str, "timestamp", doc="The field for RecordField.")
+
+    flush_size = Setting("flush.size", int, 100_000, least=1, doc="The records of a topic partition per commit.")
+    rotate_ms = Setting("rotate.interval.ms", int, -1, least=-1, doc="The span of the records' times in a commit.")
+    schedule_ms = Setting("rotate.schedule.interval.ms", int, -1, least=-1, doc="Commit at this period from midnight.")
+    flush_ms = Setting(
+        "flush.interval.ms",
+        int,
+        None,
+        least=1,
+        doc="The longest that a record is buffered. The default is the longer rotation interval, or at least a minute.",
+    )
+    buffer_bytes = Setting(
+        "buffer.max.bytes", int, 64 << 20, least=1, most=1 << 30, doc="The size of a task's buffered records."
+    )
+    open_files = Setting("buffer.max.files", int, 1000, least=1, doc="The number of a task's open files.")
+
+    def __init__(self, name: str, settings: Mapping[str, str]) -> None:
+        own: dict[str, str] = {}
+        problems: dict[str, str] = {}
+        for key, value in settings.items():
+            if key in _WITHOUT_EFFECT or (not value.strip() and key not in ("topics.dir", _SEPARATOR)):
+                continue
+            if key in _FIXED or key.startswith(_PROVIDER):
+                problems |= _unsupported(key, value.strip())
+            elif key == _SEPARATOR:  # parsing would trim it
+                own[key] = re.sub(r"\s", lambda found: f"\\u{ord(found[0]):04x}", value)
+            elif key in _CLASSES:
+                own[key] = _PACKAGE.sub("", value.strip()).removesuffix("TimestampExtractor")
+            else:
+                own[key] = value
+        try:
+            super().__init__(name, own)
+        except BadSettings as bad:
+            problems |= bad.problems
+        if problems:
+            raise BadSettings(problems)
+
+    def check(self) -> None:
+        rules = {
+            "s3.bucket.name": (re.fullmatch(r"[\w.-]+", self.bucket), "it must be a bucket's name, without a path"),
+            "store.url": (_is_url(self.url), "it must begin with http:// or https://"),
+            "s3.proxy.url": (_is_url(self.proxy_url), "it must begin with http:// or https://"),
+            "aws.secret.access.key": (
+                (self.access_key is None) == (self.secret_key is None),
+                "set both aws.access.key.id and aws.secret.access.key, or neither",
+            ),
+            "aws.session.token": (self.access_key or not self.session_token, "it requires aws.access.key.id"),
+            "s3.sse.kms.key.id": (not self.kms_key or self.encryption != "AES256", "it needs s3.ssea.name=aws:kms"),
+            "s3.sse.customer.key": (
+                not self.customer_key or (not self.kms_key and self.encryption in (None, "AES256")),
+                "it cannot be combined with KMS",
+            ),
+            "s3.object.tagging.key.value.pairs": (
+                len(self.tags) <= 7 and all(":" in each for each in self.tags),
+                "give at most 7 tags, as KEY:VALUE",
+            ),
+            "behavior.on.null.values": (
+                self.null_values != "write" or self.stores_keys,
+                "write requires store.kafka.keys=true: a tombstone has only a key",
+            ),
+            "s3.compression.type": (
+                self.compression == "none" or {"JsonFormat", "ByteArrayFormat"} & set(self.formats.values()),
+                "it applies to JSON and bytes; set parquet.codec or avro.codec",
+            ),
+            "commits.dir": (self.commits_dir.strip("/"), "it must not be the root of the bucket"),
+        }
+        if problems := {name: why for name, (holds, why) in rules.items() if not holds}:
+            raise BadSettings(problems)
+
+    @property
+    def formats(self) -> dict[str, str]:
+        """The format of each part of a record that is stored."""
+        keys = {"keys": self.keys_format} if self.stores_keys else {}
+        return {"values": self.format} | keys | ({"headers": self.headers_format} if self.stores_headers else {})
+
+
+_SEPARATOR = S3Settings.bytes_separator.name
+
+
+def _unsupported(name: str, value: str) -> dict[str, str]:
+    if name.startswith(_PROVIDER):
+        return (
+            {} if name == f"{_PROVIDER}class" and value.rpartition(".")[2] in _PROVIDERS else {name: _PROVIDER_ADVICE}
+        )
+    values, advice = _FIXED[name]
+    if value.lower() in (each.lower() for each in values):
+        return {}
+    return {name: f"Moldau supports only {' and '.join(values)}; {advice}"}
+
+
+def _is_url(url: str | None) -> bool:
+    try:
+        return url is None or (urlsplit(url).scheme in ("http", "https") and bool(urlsplit(url).hostname))
+    except ValueError:
+        return False

@@ -1,0 +1,186 @@
+"""S3Sink: writes each record to S3 exactly once, with the settings and object names of Confluent's S3SinkConnector.
+
+`put` only buffers. `tick` and `flush` send the requests, and the worker repeats them while the store is unavailable.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Callable, Mapping, Sequence
+from importlib.util import find_spec
+from typing import TYPE_CHECKING
+from urllib.parse import unquote
+
+import msgspec
+
+from moldau.connect.batching import BatchingSink
+from moldau.connect.connector import BadRecords
+from moldau.connect.records import Offsets, SinkRecord, TopicPartition
+from moldau.connect.s3.commits import RECORD, Commit, PartitionCommits
+from moldau.connect.s3.formats import Bytes, FileFormat, JsonLines
+from moldau.connect.s3.paths import Paths, escaped, joined
+from moldau.connect.s3.settings import S3Settings
+from moldau.connect.s3.workers import Workers
+from moldau.connect.s3.writer import PartitionWriter
+from moldau.connect.settings import BadSettings
+from moldau.connect.transforms.data import parsed
+from moldau.core.base.errors import MoldauError
+from moldau.core.base.extras import install_command
+
+if TYPE_CHECKING:
+    from moldau.connect.s3.bucket import Bucket
+
+logger = logging.getLogger("moldau.connect")
+
+_TOMBSTONE = "it is a tombstone; set behavior.on.null.values to ignore or write"
+
+
+class S3Sink(S3Settings, BatchingSink):
+    """Writes records to S3 or a compatible store as JSON lines, Parquet, Avro or bytes."""
+
+    exact_numbers = True
+    stores_offsets = True
+    clock: Callable[[], float] = staticmethod(time.time)
+
+    _pools: tuple[Workers, ...] = ()
+
+    def check(self) -> None:
+        super().check()
+        for package in ["obstore", *["pyarrow"] * ("ParquetFormat" in self.formats.values())]:
+            if find_spec(package) is None:
+                raise BadSettings({"connector.class": f"S3Sink needs {package}: {install_command('parquet')}"})
+        self._paths = Paths(self)
+        self._directory = joined(self.commits_dir, self.topics_dir, escaped(self.name))
+
+    def start(self) -> None:
+        self._bucket = self.open_bucket()
+        self._formats = {part: self._format(name) for part, name in self.formats.items()}
+        self._writers: dict[TopicPartition, PartitionWriter] = {}
+        self._counting = threading.Lock()
+        self._is_healthy = True
+        # Two pools, because the work for a partition waits for the work for its objects.
+        self._pools = self._by_partition, self._by_object = Workers(self.threads), Workers(self.threads)
+
+    def open_bucket(self) -> Bucket:
+        from moldau.connect.s3.bucket import open_bucket
+
+        return open_bucket(self)
+
+    def _format(self, name: str) -> FileFormat:
+        if name == "ParquetFormat":
+            from moldau.connect.s3.parquet import Parquet
+
+            return Parquet(self)
+        if name == "AvroFormat":
+            from moldau.connect.s3.avro import Avro
+
+            return Avro(self)
+        return JsonLines(self) if name == "JsonFormat" else Bytes(self)
+
+    def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
+        for place, commits in zip(partitions, self._by_partition.map(self._claim, partitions), strict=True):
+            self._writers[place] = PartitionWriter(place, commits, self, self._paths, self._formats)
+        return {place: offset for place in partitions if (offset := self._writers[place].stored) is not None}
+
+    def _claim(self, place: TopicPartition) -> PartitionCommits:
+        directory = f"{self._directory}/{escaped(place.topic, 249)}/{place.partition}"
+        commits = PartitionCommits(self._bucket, directory, self._by_object, conditional=self.conditional)
+        commits.claim(self.topic_ids.get(place.topic))
+        return commits
+
+    def change_offsets(self, offsets: Mapping[TopicPartition, int | None] | None) -> None:
+        if offsets is None:
+            keys = [key[len(self._directory) + 1 :].split("/") for key in self._bucket.keys(self._directory)]
+            offsets = {TopicPartition(unquote(key[0]), int(key[1])): None for key in keys if key[2:] == [RECORD]}
+        self._by_partition.map(lambda change: self._claim(change[0]).alter(change[1]), list(offsets.items()))
+
+    def put(self, records: Sequence[SinkRecord]) -> None:
+        if any(type(each.value) is msgspec.Raw for each in records):
+            records = [msgspec.structs.replace(each, value=parsed(each.value)) for each in records]
+        reasons: dict[int, str] = {}  # by the record's identity
+        groups: dict[tuple[str, int], list[SinkRecord]] = {}
+        tombstones = 0
+        for record in records:
+            if record.value is not None or self.null_values == "write":
+                groups.setdefault((record.original_topic or record.topic, record.partition), []).append(record)
+            elif self.null_values == "fail":
+                reasons[id(record)] = _TOMBSTONE
+            else:
+                tombstones += 1
+
+        def reject(record: SinkRecord, why: str) -> None:
+            reasons[id(record)] = why
+
+        now_ms = int(self.clock() * 1000)
+        writers = [self._writers[TopicPartition(*place)] for place in groups]
+        plans = [writer.plan(group, now_ms, reject) for writer, group in zip(writers, groups.values(), strict=True)]
+        if reasons:
+            raise BadRecords({index: reasons[id(each)] for index, each in enumerate(records) if id(each) in reasons})
+        was_healthy, self._is_healthy = self._is_healthy, False
+        for writer, runs in zip(writers, plans, strict=True):
+            for run in runs:
+                writer.add(run, now_ms)
+        self._keep_limits()
+        self._is_healthy = was_healthy
+        if tombstones:
+            self.counts["ignored_tombstones"] += tombstones
+
+    def _keep_limits(self) -> None:
+        """Close the files of the partitions that hold the most."""
+        for measure, limit in (("size", self.buffer_bytes), ("open_files", self.open_files)):
+            held = [(getattr(writer.buffer, measure), writer) for writer in self._writers.values()]
+            total = sum(amount for amount, _ in held)
+            for amount, writer in sorted(held, key=lambda each: -each[0]) if total > limit else ():
+                writer.close_files()
+                total -= amount
+                if total <= limit:
+                    break
+
+    def tick(self) -> bool:
+        now_s = self.clock()
+        for writer in self._writers.values():
+            if writer.buffer.due_s <= now_s:
+                writer.close_files()
+        return self._store()
+
+    def flush(self, written: Offsets) -> Offsets:
+        writers = {place: self._writers[place] for place in written}
+        for place, writer in writers.items():
+            writer.skip_to(written[place])
+            if self.draining:
+                writer.close_files()
+        self._store()
+        return {place: min(each.stored, written[place]) for place, each in writers.items() if each.stored is not None}
+
+    def _store(self) -> bool:
+        """Returns whether anything was stored."""
+        self.gauges["buffered_bytes"] = sum(writer.buffer.size for writer in self._writers.values())
+        self.gauges["open_files"] = sum(writer.buffer.open_files for writer in self._writers.values())
+        due = [writer for writer in self._writers.values() if writer.has_closed_files]
+        self._is_healthy = False
+        self._by_partition.map(lambda writer: writer.store(self._count), due)
+        self._is_healthy = True
+        return bool(due)
+
+    def _count(self, commit: Commit) -> None:
+        objects = commit.record.objects if commit.record else ()
+        with self._counting:
+            self.counts["objects"] += len(objects)
+            self.counts["object_bytes"] += sum(each.size for each in objects)
+
+    def close(self, partitions: Sequence[TopicPartition]) -> None:
+        """Records are left if the task failed. Their topic may have been deleted, so this tries to store them."""
+        for writer in [self._writers.pop(place) for place in partitions if place in self._writers]:
+            if self._is_healthy:  # neither a request nor `put` has failed halfway
+                try:
+                    writer.close_files()
+                    writer.store(self._count)
+                except MoldauError as error:
+                    self._is_healthy = False
+                    logger.info("%s leaves its buffered records to the next task: %s", self.name, error)
+
+    def stop(self) -> None:
+        for pool in self._pools:
+            pool.close()

@@ -1,0 +1,169 @@
+"""Takes the records of one topic partition from `put` to the bucket: into the buffer, then into commits."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
+from typing import NamedTuple
+
+from moldau.connect.records import SinkRecord, TopicPartition
+from moldau.connect.s3.buffers import UNWRITABLE, PartitionBuffer, Piece, chunks_of
+from moldau.connect.s3.commits import Commit, File, PartitionCommits
+from moldau.connect.s3.formats import FileFormat
+from moldau.connect.s3.paths import Paths
+from moldau.connect.s3.settings import S3Settings
+from moldau.core.base.errors import MoldauError
+
+_FLUSH_MS = 60_000
+_COMMIT_FILES = 200  # closed files are committed together up to this number
+
+Reject = Callable[[SinkRecord, str], None]
+
+
+class OffsetWentBack(MoldauError):
+    """A restart finds out whether the topic is a new one."""
+
+
+class Run(NamedTuple):
+    """Consecutive records for the same commit."""
+
+    pieces: list[Piece]
+    first_ms: int
+    offset: int  # after them
+    ends_commit: bool
+
+
+class PartitionWriter:
+    """`stored` is the offset after the records that readers see; None if that is not known."""
+
+    def __init__(
+        self,
+        place: TopicPartition,
+        commits: PartitionCommits,
+        settings: S3Settings,
+        paths: Paths,
+        formats: Mapping[str, FileFormat],
+    ) -> None:
+        self._place = place
+        self._commits = commits
+        self._settings = settings
+        self._paths = paths
+        self._formats = formats
+        self._tags = dict(each.split(":", 1) for each in settings.tags) if settings.tagging else None
+        self._closed: deque[Commit] = deque()
+        self._offset = self.stored = commits.record.offset  # after the buffered records
+        self.buffer = PartitionBuffer(formats)
+
+    def plan(self, records: Sequence[SinkRecord], now_ms: int, reject: Reject) -> list[Run]:
+        """Convert records without changing anything, so that the batch can still be rejected."""
+        if self._offset is not None and records[0].offset < self._offset:
+            raise OffsetWentBack(
+                f"{self._place.topic}-{self._place.partition} continues at offset {records[0].offset}, but is stored "
+                f"up to {self._offset}: the topic was created again or truncated. If this repeats, stop the connector "
+                "and alter its offsets"
+            )
+        try:
+            times = self._paths.times(records, now_ms)
+            directories = self._paths.partitions(records, times)
+        except ValueError:
+            for record in records:
+                try:
+                    self._paths.partitions([record], self._paths.times([record], now_ms))
+                except ValueError as error:
+                    reject(record, str(error))
+            return []
+        runs, start = [], 0
+        for end in [*self._ends(records, times), None]:
+            pieces = self._pieces(records[start:end], directories[start:end], reject)
+            if end is not None or start < len(records):
+                offset = records[-1].offset + 1 if end in (None, len(records)) else records[end or 0].offset
+                runs.append(Run(pieces, times[start], offset, end is not None))
+            start = end or 0
+        return runs
+
+    def _ends(self, records: Sequence[SinkRecord], times: Sequence[int]) -> list[int]:
+        """The indexes before which a commit ends. That is never between the records of one message."""
+        size, span_ms = self._settings.flush_size, self._settings.rotate_ms
+        count, first_ms = self.buffer.records, self.buffer.first_ms
+        ends = []
+        if span_ms > 0 or count + len(records) > size:
+            for index, at_ms in enumerate(times):
+                is_full = count >= size or (count and 0 < span_ms <= at_ms - first_ms)
+                if is_full and (not index or records[index].offset != records[index - 1].offset):
+                    ends.append(index)
+                    count = 0
+                if not count:
+                    first_ms = at_ms
+                count += 1
+        else:
+            count += len(records)
+        return [*ends, len(records)] if count >= size else ends
+
+    def _pieces(self, records: Sequence[SinkRecord], directories: Sequence[str], reject: Reject) -> list[Piece]:
+        groups: dict[tuple[str, str], list[SinkRecord]] = {}
+        for record, directory in zip(records, directories, strict=True):
+            groups.setdefault((record.topic, directory), []).append(record)
+        return [piece for directory, group in groups.items() for piece in self._split(directory, group, reject)]
+
+    def _split(self, directory: tuple[str, str], records: Sequence[SinkRecord], reject: Reject) -> list[Piece]:
+        """Halve the records until each part suits one file, or is a single bad record."""
+        first, last = records[0].offset, records[-1].offset
+        try:
+            stem = self._paths.stem(*directory, self._place, first)
+            return [Piece(directory, stem, chunks_of(records, self._formats), first, last, len(records))]
+        except UNWRITABLE as error:
+            if len(records) == 1:
+                reject(records[0], str(error))
+                return []
+        half = len(records) // 2
+        return self._split(directory, records[:half], reject) + self._split(directory, records[half:], reject)
+
+    def add(self, run: Run, now_ms: int) -> None:
+        if not self.buffer.records:
+            self.buffer.first_ms, self.buffer.due_s = run.first_ms, self._due_ms(now_ms) / 1000
+        for piece in run.pieces:
+            self.buffer.add(piece)
+        self._offset = run.offset
+        if run.ends_commit:
+            self.close_files()
+
+    def _due_ms(self, now_ms: int) -> int:
+        settings = self._settings
+        due = [now_ms + (settings.flush_ms or max(_FLUSH_MS, settings.rotate_ms, settings.schedule_ms))]
+        if settings.schedule_ms > 0:
+            due.append(self._paths.next_scheduled_ms(now_ms))
+        if settings.rotate_ms > 0 and settings.extractor == "Wallclock":
+            due.append(now_ms + settings.rotate_ms)
+        return min(due)
+
+    def close_files(self) -> None:
+        if self.buffer.records:
+            files = self.buffer.files(self._tags)
+            self.buffer = PartitionBuffer(self._formats)
+            self._queue(files)
+
+    def skip_to(self, offset: int) -> None:
+        """The messages before `offset` that the sink did not get were filtered out or are dead letters."""
+        if offset > (self._offset or 0):
+            self._offset = offset
+            if not self.buffer.records:
+                self._queue([])
+
+    def _queue(self, files: list[File]) -> None:
+        assert self._offset is not None
+        last = self._closed[-1] if self._closed else None
+        if last is not None and last.record is None and len(last.files) + len(files) <= _COMMIT_FILES:
+            last.files, last.offset = [*last.files, *files], self._offset
+        else:
+            self._closed.append(Commit(files, self._offset))
+
+    @property
+    def has_closed_files(self) -> bool:
+        return bool(self._closed)
+
+    def store(self, count: Callable[[Commit], None]) -> None:
+        """Raises StoreUnavailable, after which it continues where it was, StoreRejected and Fenced."""
+        while self._closed:
+            self._commits.store(self._closed[0])
+            self.stored = self._closed[0].offset
+            count(self._closed.popleft())

@@ -1,0 +1,149 @@
+"""The requests of the real client: to a server of this file, and to MinIO."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import Any
+
+import pytest
+from obstore.store import MemoryStore
+
+from moldau.connect.s3.bucket import Bucket, open_bucket
+from moldau.connect.s3.errors import Conflict, StoreRejected, StoreUnavailable
+from moldau.connect.s3.sink import S3Sink
+from tests.support.apps.s3_memory import PLACE, drain, objects, records_of, rows
+from tests.support.apps.s3_server import ACCESS_KEY, KMS_KEY, S3Server, settings_for
+
+
+class Responder(ThreadingHTTPServer):
+    """Gives every request the same response."""
+
+    status, code = 200, ""
+
+    def __init__(self) -> None:
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.requests: list[dict[str, str]] = []
+
+    def bucket(self, settings: dict[str, str]) -> Bucket:
+        return open_bucket(S3Sink("lake", {**settings_for(f"http://127.0.0.1:{self.server_port}"), **settings}))
+
+
+class Handler(BaseHTTPRequestHandler):
+    server: Responder
+
+    def do_PUT(self) -> None:
+        self.rfile.read(int(self.headers.get("content-length", 0)))
+        self.server.requests.append({"path": self.path, **self.headers})
+        body = f"<Error><Code>{self.server.code}</Code><Message>Why.</Message></Error>" if self.server.code else ""
+        self.send_response(self.server.status)
+        self.send_header("ETag", '"1"')
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body.encode())
+
+    def log_message(self, format: str, *args: Any) -> None:
+        pass
+
+
+@pytest.fixture
+def responder() -> Iterator[Responder]:
+    with Responder() as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        yield server
+        server.shutdown()
+
+
+@pytest.mark.parametrize(
+    ("status", "code", "error", "text"),
+    [
+        (503, "SlowDown", StoreUnavailable, "SlowDown"),
+        (400, "RequestTimeout", StoreUnavailable, "RequestTimeout"),
+        (409, "ConditionalRequestConflict", Conflict, "same time"),
+        (412, "PreconditionFailed", Conflict, "same time"),
+        (400, "InvalidArgument", StoreRejected, "InvalidArgument"),
+        (403, "AccessDenied", StoreRejected, "s3:PutObject"),
+        (404, "NoSuchBucket", StoreRejected, "does not exist"),
+        (301, "PermanentRedirect", StoreRejected, "s3.region"),
+        (501, "NotImplemented", StoreRejected, "s3.conditional.writes"),
+    ],
+)
+def test_errors(responder: Responder, status: int, code: str, error: type[Exception], text: str) -> None:
+    responder.status, responder.code = status, code
+    with pytest.raises(error, match=text):
+        responder.bucket({}).replace("a", b"", None)
+    assert len(responder.requests) == 1
+
+
+def test_headers_come_from_the_settings_alone(responder: Responder, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("AWS_SESSION_TOKEN", "other")
+    monkeypatch.setenv("AWS_ENDPOINT_URL_S3", f"http://127.0.0.1:{responder.server_port}/other")
+    bucket = responder.bucket({"s3.acl.canned": "private", "s3.sse.kms.key.id": "key", "s3.region": "eu-west-1"})
+    bucket.put("a", b"", {"k": "v"})
+    bucket.copy("a", "b")
+    assert [each["path"] for each in responder.requests] == ["/lake/a", "/lake/b"]
+    assert responder.requests[0]["x-amz-tagging"] == "k=v"
+    for request in responder.requests:
+        assert (request["x-amz-acl"], request["x-amz-server-side-encryption-aws-kms-key-id"]) == ("private", "key")
+        assert all(part in request["authorization"] for part in (ACCESS_KEY, "eu-west-1", "x-amz-acl"))
+        assert "x-amz-security-token" not in request
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[S3Server]:
+    with S3Server(tmp_path_factory.mktemp("s3")) as running:
+        yield running
+
+
+@pytest.mark.parametrize("kind", ["memory", pytest.param("real", marks=pytest.mark.prove)])
+def test_what_commits_rely_on(kind: str, request: pytest.FixtureRequest) -> None:
+    if kind == "real":
+        bucket = open_bucket(S3Sink("lake", request.getfixturevalue("server").settings))
+    else:
+        bucket = Bucket(MemoryStore(), "lake")
+    key = "contract/a=%2F%C3%A9/b+0"
+    assert (bucket.get(key), bucket.size(key), bucket.copy(key, "contract/c")) == (None, None, False)
+    bucket.replace(key, b"1", None)
+    first = bucket.get(key)
+    bucket.replace(key, b"22", first)
+    for stale in (None, first):
+        with pytest.raises(Conflict):
+            bucket.replace(key, b"3", stale)
+    assert bucket.copy(key, f"{key}c")
+    for _ in range(2):
+        bucket.delete(key)
+    assert (bucket.keys("contract"), bucket.size(f"{key}c"), bucket.keys("contrac")) == ([f"{key}c"], 2, [])
+
+
+@pytest.mark.prove
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        *(("s3.ssea.name", "AES256"), ("s3.sse.kms.key.id", KMS_KEY), ("s3.object.tagging", "true")),
+        *(("s3.acl.canned", "private"), ("s3.conditional.writes", "false")),
+    ],
+)
+def test_options_on_a_real_server(server: S3Server, name: str, value: str) -> None:
+    by_field = {"partitioner.class": "FieldPartitioner", "partition.field.name": "a"}
+    sink = S3Sink("lake", {**server.settings, **by_field, "topics.dir": name, name: value})
+    values = [{"a": "../ +é"}, {"a": "é" * 300}]
+    sink.start()
+    sink.open([PLACE])
+    drain(sink, records_of(values))
+    sink.change_offsets(None)
+    assert sink.open([PLACE]) == {}
+    sink.stop()
+    assert sorted(rows(objects(server.client, name)), key=str) == values
+
+
+@pytest.mark.prove
+@pytest.mark.parametrize(
+    ("name", "text"), [("s3.bucket.name", "does not exist"), ("aws.secret.access.key", "check the credentials")]
+)
+def test_wrong_settings_on_a_real_server(server: S3Server, name: str, text: str) -> None:
+    sink = S3Sink("lake", {**server.settings, name: "wrong"})
+    sink.start()
+    with pytest.raises(StoreRejected, match=text):
+        sink.open([PLACE])
+    sink.stop()

@@ -1,0 +1,119 @@
+"""A real S3 server, for `prove` tests: conda-forge's build of MinIO, in the user's cache.
+
+`python -m tests.support.apps.s3_server fetch` installs it with micromamba.
+"""
+
+from __future__ import annotations
+
+import base64
+import subprocess
+import sys
+import time
+from pathlib import Path
+from typing import Self
+
+from obstore.exceptions import BaseError
+from obstore.store import S3Store
+
+from tests.support import peer
+from tests.support.brokers.ports import free_port
+from tests.support.requirements import unavailable
+
+PACKAGE = "minio-server"
+BUCKET, ACCESS_KEY, SECRET_KEY, KMS_KEY = "lake", "moldau-tests", "moldau-tests-secret", "tests"
+
+_ENVIRONMENT = {
+    "MINIO_ROOT_USER": ACCESS_KEY,
+    "MINIO_ROOT_PASSWORD": SECRET_KEY,
+    "MINIO_KMS_SECRET_KEY": f"{KMS_KEY}:{base64.b64encode(bytes(range(32))).decode()}",
+    # It must not contact its maker.
+    "MINIO_UPDATE": "off",
+    "MINIO_CALLHOME_ENABLE": "off",
+    "MINIO_BROWSER": "off",
+}
+
+
+def _server() -> Path:
+    return peer.home().with_name("minio") / "bin" / "minio"
+
+
+def fetch() -> None:
+    """Install it, unless it is there. Raises CalledProcessError or FileNotFoundError."""
+    if not _server().exists():
+        home, channel = str(_server().parents[1]), ["-c", "conda-forge", "--override-channels"]
+        subprocess.run(["micromamba", "create", "-y", "-q", "-p", home, *channel, PACKAGE], check=True)
+
+
+def settings_for(url: str) -> dict[str, str]:
+    """For S3Sink. With an address and static credentials, it contacts nothing else."""
+    login = {"aws.access.key.id": ACCESS_KEY, "aws.secret.access.key": SECRET_KEY}
+    return {"store.url": url, "s3.bucket.name": BUCKET, **login}
+
+
+def client_for(url: str) -> S3Store:
+    return S3Store(
+        BUCKET,
+        config={"endpoint": url, "aws_endpoint_url_s3": url},
+        client_options={"allow_http": True},
+        retry_config={"max_retries": 0},
+        credential_provider=lambda: {"access_key_id": ACCESS_KEY, "secret_access_key": SECRET_KEY, "expires_at": None},
+    )
+
+
+class S3Server:
+    """A server on 127.0.0.1 with the empty bucket `BUCKET`. It runs inside `with`."""
+
+    def __init__(self, directory: Path) -> None:
+        if not _server().exists():
+            unavailable("MinIO (python -m tests.support.apps.s3_server fetch)")
+        self._directory = directory
+        self._address = f"127.0.0.1:{free_port()}"
+        self._process: subprocess.Popen[bytes] | None = None
+        self.url = f"http://{self._address}"
+        self.settings = settings_for(self.url)
+        self.client = client_for(self.url)
+        (directory / "data" / BUCKET).mkdir(parents=True)
+
+    def start(self) -> None:
+        command = [str(_server()), "server", "--quiet", "--address", self._address, str(self._directory / "data")]
+        log = self._directory / "log"
+        with log.open("ab") as output:
+            environment = {**_ENVIRONMENT, "HOME": str(self._directory)}
+            self._process = subprocess.Popen(command, env=environment, stdout=output, stderr=output)
+        for _ in range(1200):
+            try:
+                self.client.list_with_delimiter()
+            except (BaseError, OSError):
+                if self._process.poll() is not None:
+                    break
+                time.sleep(0.1)
+            else:
+                return
+        self.kill()
+        raise AssertionError(f"MinIO did not start: {log.read_text()}")
+
+    def kill(self) -> None:
+        if self._process is not None:
+            self._process.kill()
+            self._process.wait()
+
+    def download(self, prefix: str, directory: Path) -> list[Path]:
+        """Copy the objects below `prefix` to files with their keys as paths."""
+        keys = [each["path"] for page in self.client.list(prefix) for each in page]
+        for key in keys:
+            (directory / key).parent.mkdir(parents=True, exist_ok=True)
+            (directory / key).write_bytes(self.client.get(key).bytes())
+        return [directory / key for key in keys]
+
+    def __enter__(self) -> Self:
+        self.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.kill()
+
+
+if __name__ == "__main__":
+    if sys.argv[1:] != ["fetch"]:
+        sys.exit("usage: python -m tests.support.apps.s3_server fetch")
+    fetch()
