@@ -63,6 +63,32 @@ class Connector:
         """
 
 
+class TaskResource(ABC):
+    """What a source keeps open for as long as its task runs, such as a listening socket and the records it received.
+
+    The worker opens it before it contacts a broker, and passes it to every instance of the source. Thread-safe.
+    """
+
+    is_paused: Callable[[], bool] = staticmethod(lambda: False)  # set by the worker
+
+    @property
+    @abstractmethod
+    def holds_records(self) -> bool:
+        """After `drain`, the task keeps polling and committing until this is False."""
+
+    @abstractmethod
+    def drain(self) -> None:
+        """The task is stopping: accept nothing new. Must not block, and may be called again."""
+
+    @abstractmethod
+    def await_drained(self) -> None:
+        """After `drain`, wait briefly until it holds a record or none can arrive."""
+
+    @abstractmethod
+    def close(self) -> None:
+        """Release everything, committed or not. May be called again."""
+
+
 class SourceConnector(Connector, ABC):
     """Reads records from an external system."""
 
@@ -76,6 +102,16 @@ class SourceConnector(Connector, ABC):
     # Set by the worker if no transform is configured: the key and value converters. A source that can write their
     # bytes faster by itself returns `EncodedRecords`.
     converters: tuple[Converter, Converter] | None = None
+    resource: TaskResource | None = None  # set by the worker: what `open_resource` returned for this task
+
+    def open_resource(self) -> TaskResource | None:
+        """Open what must outlive the task's restarts. Called once per task, on an instance that is not started."""
+        return None
+
+    @property
+    def wants_commit(self) -> bool:
+        """Whether to commit now instead of at the end of the interval, for example because a sender waits."""
+        return False
 
     def divide(self, tasks_max: int) -> Sequence[Mapping[str, str]]:
         """Divide the work into 1 to `tasks_max` shares, one per task. No source partition may be in two of them.
@@ -169,7 +205,7 @@ def _nothing_pending() -> None:
 
 
 _METHODS = (
-    *("check", "start", "stop", "interrupt", "divide", "poll", "committed"),
+    *("check", "start", "stop", "interrupt", "divide", "open_resource", "poll", "committed"),
     *("open", "change_offsets", "put", "begin_put", "flush", "close"),
 )
 

@@ -62,7 +62,7 @@ def _run_in_bulk(config: ConnectorConfig, worker: WorkerSettings, connection: Co
         try:
             ended = bulk.run()
         except BulkInterrupted as error:
-            if task.stopping.is_requested:
+            if not task.has_work:
                 logger.info(
                     "%s is stopping; uncommitted records are read again at the next start: %s", config.name, error
                 )

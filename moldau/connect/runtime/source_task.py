@@ -24,6 +24,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.diagnostics.authorization_errors import TRANSACTIONAL_ID, explain_authorization
 from moldau.connect.connector import SourceConnector
+from moldau.connect.encoded_records import EncodedSameKeyRecords
 from moldau.connect.records import Partition, Position, SameKeyRecords, SourceBatch, SourceRecord
 from moldau.connect.runtime.acls import require_source_rights
 from moldau.connect.runtime.config import ConnectorConfig, SourceSettings
@@ -106,6 +107,8 @@ class SourceTask:
         if self._settings.node is not None:
             source.node = self._settings.node
         source.share = self._task.share
+        if self._task.resource is not None:  # a user's source may have an attribute of this name
+            source.resource = self._task.resource
         source.converters = self._conversion.direct_converters
         source.fixed_schemas = self._config.key_converter.fixed_schemas or self._config.value_converter.fixed_schemas
         if self._batch_bytes is not None:
@@ -185,16 +188,16 @@ class SourceTask:
             interval_s = 0.0
         due = 0.0
         self.began_s = time.monotonic()
-        while not self._task.stopping.is_requested:
-            if self._task.is_paused:
+        while self._task.has_work:
+            if self._task.is_paused and not self._task.stopping.is_requested:
                 self._commit(source)
                 self._pause()
                 continue
             wait_s = max(0.0, min(_POLL_S, due - time.monotonic())) if self._new else _POLL_S
             batch = source.poll(wait_s)
-            if batch is not None:
-                self._take(source, batch)
-            if self._new and (time.monotonic() >= due or (batch is None and self._task.once)):
+            if batch is not None and not self._take(source, batch):
+                break
+            if self._new and (time.monotonic() >= due or source.wants_commit or (batch is None and self._task.once)):
                 self._commit(source)
                 due = time.monotonic() + interval_s
             if batch is None and self._task.once:
@@ -211,12 +214,13 @@ class SourceTask:
             pass
         self._task.working()
 
-    def _take(self, source: SourceConnector, batch: SourceBatch) -> None:
+    def _take(self, source: SourceConnector, batch: SourceBatch) -> bool:
+        """Produce a batch. Returns False if a stop came first."""
         key, value = self._stored.record(batch.partition, batch.position)
         self._place = batch.partition, batch.position
         records = self._await_converted(source, batch.records)
         if records is None:
-            return  # its offset is not stored, so the next start reads it again
+            return False  # its offset is not stored, so the next start reads it again
         self._new_topics.ensure(_topics(records))
         self._begin()
         if self._tracer is None:
@@ -224,6 +228,7 @@ class SourceTask:
         else:
             self._trace(self._tracer, records)
         self._new[key] = (batch.partition, batch.position, value)
+        return True
 
     def _begin(self) -> None:
         if self._transactional and not self._in_transaction:
@@ -309,6 +314,8 @@ class SourceTask:
 
     def _converted(self, records: Sequence[SourceRecord]) -> Sequence[SourceRecord]:
         """It skips none if it raises RegistryUnavailable."""
+        if isinstance(records, EncodedSameKeyRecords):
+            return records
         converted, failed = self._conversion.convert(records)
         for what, given in failed:
             self._skip(what, given)

@@ -7,8 +7,9 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 
 from moldau.client.config import Connection
+from moldau.connect.connector import SourceConnector
 from moldau.connect.runtime.bulk_source_task import run_source
-from moldau.connect.runtime.config import ConnectorConfig, validate_config
+from moldau.connect.runtime.config import ConnectorConfig, SourceSettings, validate_config
 from moldau.connect.runtime.sink_task import SinkTask
 from moldau.connect.runtime.tasks import WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
@@ -44,9 +45,11 @@ class TaskControl:
             # Resolve the settings on every start: a provider's secret may have changed.
             task.redactor = settings.redactor(given, connection.settings)
             config = validate_config(given, settings)
+            if task.resource is None:
+                _open_resource(config, task)
             if prepare is not None:
                 prepare(task, config)
-            if task.stopping.is_requested:
+            if not task.has_work:
                 return
             with config.open_converters(connection.settings):
                 if config.is_source:
@@ -71,11 +74,27 @@ class TaskControl:
             if time.monotonic() >= deadline:
                 break
             until = time.monotonic() + _INTERRUPT_AGAIN_S
-        late = [task.name for task in blocked]
-        for name in late:
-            logger.warning("%s did not stop in time; its uncommitted records will be processed again", name)
-        return late
+        for task in blocked:
+            more = "; its uncommitted records will be processed again" if task.resource is None else ""
+            logger.warning("%s did not stop in time%s", task.name, more)
+            task.close_resource()
+        return [task.name for task in blocked]
 
     def close(self) -> None:
         if self._tracer is not None:
             self._tracer.close()
+
+
+def _open_resource(config: ConnectorConfig, task: WorkerTask) -> None:
+    """Before anything that needs a broker, so that a listener is open without one."""
+    if not issubclass(config.kind, SourceConnector) or config.kind.open_resource is SourceConnector.open_resource:
+        return
+    source = config.make()
+    assert isinstance(source, SourceConnector)
+    assert isinstance(config.common, SourceSettings)
+    source.counts, source.gauges, source.once, source.node = task.counts, task.gauges, task.once, config.common.node
+    try:
+        if (resource := source.open_resource()) is not None:
+            task.keep(resource)
+    finally:
+        source.stop()

@@ -18,7 +18,7 @@ from enum import StrEnum
 
 from moldau.client.diagnostics.permission_check import is_authorization_error
 from moldau.client.pipeline.model import PipelineError
-from moldau.connect.connector import Connector
+from moldau.connect.connector import Connector, TaskResource
 from moldau.connect.settings import BadSettings
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.security.redaction import Redactor
@@ -73,6 +73,7 @@ class WorkerTask:
         self.gauges: dict[str, float] = {}  # the same
         self.topics: set[str] = set()  # that it wrote to, or read from
         self.connector: Connector | None = None  # the current instance, for `interrupt`
+        self.resource: TaskResource | None = None  # of a source; it outlasts the instances
         self.redactor = Redactor(())  # removes the connector's secrets from its errors
         self.is_still_assigned: Callable[[], bool] | None = None  # in a cluster: asks the config topic
         self._run = run
@@ -99,7 +100,18 @@ class WorkerTask:
 
     def request_stop(self) -> None:
         self.stopping.request()
+        if self.resource is not None:
+            self.resource.drain()
         self._woken.set()
+
+    @property
+    def has_work(self) -> bool:
+        """False once a stop is requested and all that the source has received is committed."""
+        return not self.stopping.is_requested or (self.resource is not None and self.resource.holds_records)
+
+    def close_resource(self) -> None:
+        if self.resource is not None:
+            self.resource.close()
 
     def interrupt(self) -> None:
         """Have the connector cancel the call in which this task is blocked."""
@@ -116,6 +128,13 @@ class WorkerTask:
         return not self._thread.is_alive()
 
     # Called by `run`.
+
+    def keep(self, resource: TaskResource) -> None:
+        """Keep a source's resource open until this task ends."""
+        resource.is_paused = lambda: self.is_paused
+        self.resource = resource
+        if self.stopping.is_requested:
+            resource.drain()
 
     def working(self, state: TaskState = TaskState.RUNNING) -> None:
         """A source calls this after it has fenced its predecessor and before it writes.
@@ -148,16 +167,19 @@ class WorkerTask:
         return True
 
     def _work(self) -> None:
-        self._run_with_restarts()
+        try:
+            self._run_with_restarts()
+        finally:
+            self.close_resource()
         if self.skipped:
             logger.warning("%s skipped %d records because of errors.tolerance=all", self.name, self.skipped)
 
     def _run_with_restarts(self) -> None:
-        while not self.stopping.is_requested:
+        while self.has_work:
             try:
                 if self._keeps_running():
                     self._run(self)
-                if self.once:
+                if self.once or self.stopping.is_requested:
                     return
             except (Exception, SystemExit) as error:  # noqa: BLE001 - a connector may raise anything
                 self.fatal_error = fatal_error(error, self.redacted(error, summary))
@@ -173,6 +195,8 @@ class WorkerTask:
                 self._report(error, wait_s)
                 self._woken.wait(wait_s)
                 self._woken.clear()
+                if self.resource is not None and self.stopping.is_requested:
+                    self.resource.await_drained()  # only records that it holds are worth a last run
                 self.restarts += 1
 
     def redacted(self, error: BaseException, describe: Callable[[BaseException], str]) -> str:

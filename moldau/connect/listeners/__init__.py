@@ -1,0 +1,1 @@
+"""Sources that listen on the network: syslog, HTTP, OTLP and Fluent Forward."""

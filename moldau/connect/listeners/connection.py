@@ -1,0 +1,157 @@
+"""A sender's TCP or TLS connection.
+
+It reads straight from the socket, only when asked: asyncio's transports read ahead, and that would be memory outside
+the limits, and data that a stop loses.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TypeVar
+
+T = TypeVar("T")
+
+_READ_BYTES = 256 << 10
+_FREE_BYTES = 64 << 10  # a connection may hold this much of a request without the budget
+_QUIET_S = 0.1  # during a stop, a sender that is silent for so long has nothing more on its way
+
+
+class ReceiveBudget:
+    """Bounds the bytes of incomplete requests. Their oldest may always continue, so they cannot block each other."""
+
+    def __init__(self, capacity: int) -> None:
+        self._capacity = capacity
+        self._held: dict[Connection, int] = {}
+        self._total = 0
+        self._released = asyncio.Event()
+
+    def hold(self, connection: Connection, size: int) -> None:
+        before = self._held.get(connection, 0)
+        if size > _FREE_BYTES:
+            self._held[connection] = size
+            self._total += size - before
+        elif before:
+            self._total -= self._held.pop(connection)
+        if size < before:
+            self._released.set()
+
+    async def wait(self, connection: Connection) -> None:
+        while self._total > self._capacity and connection in self._held and connection is not next(iter(self._held)):
+            self._released.clear()
+            await self._released.wait()
+
+
+class Connection:
+    """Methods raise OSError, which is a TimeoutError if a request made them wait for `timeout_s` in all."""
+
+    def __init__(self, accepted: socket.socket, sender: str, budget: ReceiveBudget, timeout_s: float) -> None:
+        accepted.setblocking(False)
+        with suppress(OSError):  # it may be reset already
+            accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            accepted.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        self.sender = sender
+        self.active_s = time.monotonic()  # when it last completed a request or a message
+        self.is_reading = False  # it waits for its sender, not for us
+        self.only_reads = False  # its protocol has no responses
+        self.was_cut = False  # it was ended while its sender was still sending
+        self._socket = accepted
+        self._budget = budget
+        self._timeout_s = self._patience_s = timeout_s
+        self._end_s: float | None = None
+        self._ready: asyncio.Future[bool] | None = None
+
+    async def start_tls(self, context: ssl.SSLContext) -> None:
+        self._socket = secured = context.wrap_socket(self._socket, server_side=True, do_handshake_on_connect=False)
+        self.is_reading = True
+        await self._retried(secured.do_handshake, writes=False)
+        self.is_reading = False
+
+    async def read(self, *, timed: bool = True, may_read: asyncio.Event | None = None) -> bytes:
+        """The next bytes, read while `may_read` is set; none at the end. Only `timed` reads use up the timeout."""
+        await asyncio.sleep(0)  # a fast sender must not starve the others
+        await self._budget.wait(self)
+        while True:
+            while may_read is not None and not may_read.is_set():
+                await may_read.wait()
+            if self._end_s is not None and time.monotonic() > self._end_s:
+                self.was_cut = True
+                return b""
+            try:
+                return self._socket.recv(_READ_BYTES)
+            except (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError) as error:
+                writes = isinstance(error, ssl.SSLWantWriteError)
+            self.is_reading = True
+            is_ready = await self._wait(writes=writes, timed=timed)
+            self.is_reading = False
+            if not is_ready:
+                return b""
+
+    async def write(self, data: bytes) -> None:
+        while data:
+            data = data[await self._retried(lambda: self._socket.send(data), writes=True) :]  # noqa: B023
+
+    def hold(self, size: int) -> None:
+        """This many bytes of a request are in memory."""
+        self._budget.hold(self, size)
+
+    def completed(self) -> None:
+        """A request or a message is complete, so the next has the whole timeout."""
+        self.active_s, self._patience_s = time.monotonic(), self._timeout_s
+
+    def end_by(self, deadline_s: float) -> None:
+        """Reads end when the sender pauses, or at the deadline."""
+        self._end_s = deadline_s
+        if self.only_reads:
+            self.end_writing()  # rsyslog checks for this before it sends, and then keeps its messages
+        self._wake(True)
+
+    def end_writing(self) -> None:
+        """Tell the sender that the connection ends. With TLS this would also end decryption."""
+        if not isinstance(self._socket, ssl.SSLSocket):
+            with suppress(OSError):
+                self._socket.shutdown(socket.SHUT_WR)
+
+    def close(self) -> None:
+        self.hold(0)
+        if isinstance(self._socket, ssl.SSLSocket):
+            with suppress(OSError, ValueError):
+                self._socket.unwrap()  # sends close_notify, and does not wait for the response
+        self._socket.close()
+
+    async def _retried(self, call: Callable[[], T], *, writes: bool) -> T:
+        while True:
+            try:
+                return call()
+            except (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError) as error:
+                wants_write = writes if isinstance(error, BlockingIOError) else isinstance(error, ssl.SSLWantWriteError)
+            if not await self._wait(writes=wants_write, timed=True):
+                raise ConnectionAbortedError("the listener stops")
+
+    async def _wait(self, *, writes: bool, timed: bool) -> bool:
+        """Wait for the socket. Returns False if the connection is ending and its sender is silent."""
+        loop, descriptor, began_s = asyncio.get_running_loop(), self._socket.fileno(), time.monotonic()
+        is_ending = self._end_s is not None
+        wait_s = _QUIET_S if is_ending else self._patience_s if timed else None
+        self._ready = loop.create_future()
+        timer = None if wait_s is None else loop.call_later(wait_s, self._wake, False)
+        (loop.add_writer if writes else loop.add_reader)(descriptor, self._wake, True)
+        try:
+            is_ready = await self._ready
+        finally:
+            (loop.remove_writer if writes else loop.remove_reader)(descriptor)
+            if timer is not None:
+                timer.cancel()
+        if timed and not is_ending:
+            self._patience_s -= time.monotonic() - began_s
+            if not is_ready or self._patience_s <= 0:
+                raise TimeoutError(f"its request took more than request.timeout.ms={self._timeout_s * 1000:.0f}")
+        return is_ready
+
+    def _wake(self, is_ready: bool) -> None:
+        if self._ready is not None and not self._ready.done():
+            self._ready.set_result(is_ready)

@@ -1,0 +1,54 @@
+"""Reads the datagrams of a UDP socket, and the number that the kernel dropped."""
+
+from __future__ import annotations
+
+import ctypes
+import socket
+import struct
+import sys
+from collections import defaultdict
+from contextlib import suppress
+
+_LARGEST = 1 << 16
+_ROUND_DATAGRAMS, _ROUND_BYTES = 2000, 256 << 10
+_SO_MEMINFO, _MEMINFO = 55, struct.Struct("9I")  # Linux; the last number is the drops
+
+# `socket.recvfrom` releases the GIL, and beside a busy task it takes 5 ms to get it back: 200 datagrams a second.
+# A call through PyDLL keeps it, which is harmless for a socket that never blocks.
+_recvfrom = ctypes.PyDLL(None).recvfrom  # type: ignore[arg-type]
+_recvfrom.argtypes = (ctypes.c_int, ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int, ctypes.c_void_p, ctypes.c_void_p)
+_recvfrom.restype = ctypes.c_ssize_t
+
+
+class DatagramReader:
+    """For a non-blocking socket."""
+
+    def __init__(self, bound: socket.socket, buffer_bytes: int) -> None:
+        with suppress(OSError):  # Linux lowers a size above its limit; macOS rejects it
+            bound.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, buffer_bytes)
+        self.socket = bound
+        self._data = ctypes.create_string_buffer(_LARGEST)
+        self._address = ctypes.create_string_buffer(128)
+        self._address_size = ctypes.c_uint32(len(self._address))
+        self._host = slice(8, 24) if bound.family == socket.AF_INET6 else slice(4, 8)  # in a sockaddr
+        self._drops = 0
+
+    def read(self) -> dict[str, list[bytes]]:
+        """Some of the datagrams that have arrived, by sender."""
+        found: defaultdict[bytes, list[bytes]] = defaultdict(list)
+        data, address, room = memoryview(self._data), memoryview(self._address)[self._host], _ROUND_BYTES
+        arguments = self.socket.fileno(), self._data, _LARGEST, 0, self._address, ctypes.byref(self._address_size)
+        for _ in range(_ROUND_DATAGRAMS):
+            if room <= 0 or (size := _recvfrom(*arguments)) < 0:
+                break
+            found[address.tobytes()].append(data[:size].tobytes())
+            room -= size
+        return {socket.inet_ntop(self.socket.family, host): datagrams for host, datagrams in found.items()}
+
+    def new_drops(self) -> int:
+        """The datagrams that found the socket's buffer full since the last call. Only Linux reports them."""
+        before = self._drops
+        if sys.platform == "linux":
+            with suppress(OSError, struct.error):
+                self._drops = _MEMINFO.unpack(self.socket.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, _MEMINFO.size))[-1]
+        return (self._drops - before) % (1 << 32)

@@ -1,0 +1,95 @@
+"""The addresses of the setting `listeners`, their sockets, and their TLS context."""
+
+from __future__ import annotations
+
+import errno
+import socket
+import ssl
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import NamedTuple
+from urllib.parse import urlsplit
+
+from moldau.core.base.errors import ConfigError
+from moldau.worker.certificate import ReloadingCertificate
+
+_BACKLOG = 1024
+_HINTS = {
+    errno.EADDRINUSE: "; stop the program that uses the port, or choose another in `listeners`",
+    errno.EACCES: "; a port below 1024 needs the capability CAP_NET_BIND_SERVICE",
+}
+
+
+class Endpoint(NamedTuple):
+    """An element of `listeners`."""
+
+    scheme: str
+    host: str
+    port: int
+
+    def __str__(self) -> str:
+        return f"{self.scheme}://{f'[{self.host}]' if ':' in self.host else self.host}:{self.port}"
+
+    @property
+    def is_tls(self) -> bool:
+        return self.scheme in ("tls", "https")
+
+    @property
+    def is_udp(self) -> bool:
+        return self.scheme == "udp"
+
+
+def parse_endpoint(text: str, schemes: Sequence[str]) -> Endpoint:
+    """Without a host it is 127.0.0.1. Raises ValueError."""
+    with suppress(ValueError):
+        url = urlsplit(text)
+        has_more = url.path not in ("", "/") or url.query or url.fragment or url.username is not None
+        if url.scheme in schemes and url.port and not has_more:
+            return Endpoint(url.scheme, url.hostname or "127.0.0.1", url.port)
+    raise ValueError(f"{text!r} is not of the form SCHEME://HOST:PORT, where SCHEME is one of {', '.join(schemes)}")
+
+
+def bind(endpoint: Endpoint) -> socket.socket:
+    """A non-blocking socket that listens. Raises ConfigError."""
+    family = socket.AF_INET6 if ":" in endpoint.host else socket.AF_INET
+    bound = None
+    try:
+        bound = socket.socket(family, socket.SOCK_DGRAM if endpoint.is_udp else socket.SOCK_STREAM)
+        if family == socket.AF_INET6:  # so that [::] and 0.0.0.0 can be listed together
+            bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+        if not endpoint.is_udp:  # with UDP it would let two programs share the port unnoticed
+            bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        bound.bind((endpoint.host, endpoint.port))
+        if not endpoint.is_udp:
+            bound.listen(_BACKLOG)
+    except OSError as error:
+        if bound is not None:
+            bound.close()
+        hint = _HINTS.get(error.errno or 0, "")
+        raise ConfigError(f"cannot listen on {endpoint}: {error.strerror}{hint}") from None
+    bound.setblocking(False)
+    return bound
+
+
+class ServerTls:
+    """A certificate that is reloaded when it changes. With `client_ca`, clients need one too. Raises ConfigError."""
+
+    def __init__(self, certificate: str, password: str, client_ca: str | None) -> None:
+        self._certificate = ReloadingCertificate(certificate, password)
+        self._client_ca = client_ca
+        self._prepared: ssl.SSLContext | None = None
+        self.context()
+
+    def context(self) -> ssl.SSLContext:
+        context = self._certificate.context()
+        if context is not self._prepared:
+            # A sender that never reads would reset the connection when it closes with unread tickets, and lose data.
+            context.num_tickets = 0
+            if self._client_ca is not None:
+                context.verify_mode = ssl.CERT_REQUIRED
+                try:
+                    context.load_verify_locations(self._client_ca)
+                except OSError as error:
+                    raise ConfigError(f"ssl.truststore.location {self._client_ca}: {error.strerror}") from None
+            self._prepared = context
+        return context

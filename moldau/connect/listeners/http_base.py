@@ -1,0 +1,37 @@
+"""The settings that the listeners over HTTP share."""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+
+from moldau.connect.listeners.http_protocol import BodyFormat, HttpProtocol
+from moldau.connect.listeners.server import Handlers
+from moldau.connect.listeners.source import ListenerSource, request_bytes_setting
+from moldau.connect.settings import Secret, Setting
+
+
+class HttpListenerSource(ListenerSource):
+    """A subclass supplies the format of the bodies."""
+
+    schemes = ("http", "https")
+    credential = "tokens"
+    events = ("rejected_requests", "deferred_requests")
+
+    tokens = Setting("tokens", Secret, None, doc="The accepted bearer tokens, separated by commas.")
+    request_bytes = request_bytes_setting()
+    ack_timeout_ms = Setting(
+        "ack.timeout.ms", int, 5000, least=1, doc="How long a request waits for its commit before it gets status 503."
+    )
+
+    @abstractmethod
+    def _format(self) -> BodyFormat: ...
+
+    def _handlers(self) -> Handlers:
+        protocol = HttpProtocol(self._format(), self._tokens(), self.request_bytes, self.ack_timeout_ms / 1000)
+        return Handlers(protocol.serve)
+
+    def _problems(self) -> dict[str, str]:
+        return {} if all(self._tokens()) else {"tokens": "a token must not be empty"}
+
+    def _tokens(self) -> list[bytes]:
+        return [] if self.tokens is None else [each.strip().encode() for each in self.tokens.value.split(",")]

@@ -1,0 +1,194 @@
+"""HTTP/1.1 for the listeners that receive POST requests. A request succeeds only when its records are committed."""
+
+from __future__ import annotations
+
+import asyncio
+import hmac
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from http import HTTPStatus
+from typing import NamedTuple, Protocol
+
+import h11
+
+from moldau.connect.listeners.connection import Connection
+from moldau.connect.listeners.limits import Malformed, TooLarge, gunzip, too_large
+from moldau.connect.listeners.server import Server
+
+_HEAD_BYTES = 32 << 10
+_LINGER_S = 2.0
+_RETRY_AFTER = (("retry-after", "1"),)
+_GZIP = ("gzip", "x-gzip")
+
+
+class Request(NamedTuple):
+    """What a format needs to know of a request. `media_type` is in lower case, without parameters."""
+
+    path: str
+    media_type: str
+    sender: str
+
+
+class Rejected(Exception):
+    """A request that gets an error response."""
+
+    def __init__(self, status: int, why: str, headers: Sequence[tuple[str, str]] = ()) -> None:
+        super().__init__(why)
+        self.status = status
+        self.headers = headers
+
+
+class BodyFormat(Protocol):
+    """The bodies of requests and responses. A response body comes with its media type."""
+
+    def check_request(self, request: Request) -> None:
+        """Raises Rejected, before the body is read."""
+
+    def items_of(self, request: Request, body: bytes) -> list[bytes]:
+        """Raises Malformed."""
+
+    def success(self, request: Request, records: int, /) -> tuple[str, bytes]: ...
+
+    def failure(self, request: Request, why: str, /) -> tuple[str, bytes]: ...
+
+
+@dataclass(frozen=True)
+class HttpProtocol:
+    """Without `tokens`, no request needs one."""
+
+    format: BodyFormat
+    tokens: Sequence[bytes]
+    request_bytes: int
+    ack_timeout_s: float
+
+    async def serve(self, server: Server, connection: Connection) -> None:
+        parser = h11.Connection(h11.SERVER, _HEAD_BYTES)
+        while await self._exchange(server, connection, parser):
+            parser.start_next_cycle()
+            connection.completed()
+
+    async def _exchange(self, server: Server, connection: Connection, parser: h11.Connection) -> bool:
+        """One request and its response. Returns whether another may follow."""
+        request, status = Request("", "", connection.sender), 200
+        headers: Sequence[tuple[str, str]] = ()
+        head = None
+        try:
+            head = await _next_event(connection, parser)
+            if not isinstance(head, h11.Request):
+                return False
+            given = {name.decode(): value.decode("latin-1") for name, value in head.headers}
+            media_type = given.get("content-type", "").partition(";")[0].strip().lower()
+            request = Request(head.target.decode("latin-1").partition("?")[0], media_type, connection.sender)
+            self._check(server, head.method, request, given)
+            is_gzip = given.get("content-encoding", "").lower() in _GZIP
+            records = await self._store(server, connection, request, await self._body(connection, parser), is_gzip)
+            media_type, body = self.format.success(request, records)
+        except (Rejected, Malformed, h11.RemoteProtocolError) as error:
+            status, headers = _status_of(error), getattr(error, "headers", ())
+            why = "it is not a valid HTTP/1.1 request" if isinstance(error, h11.RemoteProtocolError) else str(error)
+            event = "deferred_requests" if status in (429, 503) else "rejected_requests"
+            server.report(event, f"a request of {connection.sender} gets status {status}: {why}")
+            media_type, body = self.format.failure(request, why)
+            if isinstance(head, h11.Request) and head.method == b"HEAD":
+                body = b""
+        connection.hold(0)
+        is_complete = parser.their_state in (h11.DONE, h11.MUST_CLOSE)
+        headers = [*headers, ("content-type", media_type), ("content-length", str(len(body)))]
+        if not is_complete or server.is_draining:
+            headers.append(("connection", "close"))
+        response = h11.Response(status_code=status, headers=headers, reason=HTTPStatus(status).phrase)
+        await connection.write(parser.send(response) + (parser.send(h11.Data(body)) if body else b""))
+        parser.send(h11.EndOfMessage())
+        if not is_complete:
+            await _linger(connection)
+        return parser.our_state is h11.DONE and parser.their_state is h11.DONE
+
+    def _check(self, server: Server, method: bytes, request: Request, headers: dict[str, str]) -> None:
+        if self.tokens:
+            scheme, _, token = headers.get("authorization", "").partition(" ")
+            matches = [hmac.compare_digest(token.strip().encode("latin-1"), each) for each in self.tokens]
+            if scheme.lower() != "bearer" or not any(matches):
+                why = "it needs the header `Authorization: Bearer TOKEN` with a valid token"
+                raise Rejected(401, why, [("www-authenticate", "Bearer")])
+        elif "origin" in headers:  # any web page could otherwise write to a listener on loopback
+            raise Rejected(403, "a request from a browser needs a token")
+        if method not in (b"POST", b"PUT"):
+            raise Rejected(405, "send records with POST", [("allow", "POST, PUT")])
+        self.format.check_request(request)
+        if headers.get("content-encoding", "").lower() not in ("", "identity", *_GZIP):
+            raise Rejected(415, "the only supported Content-Encoding is gzip", [("accept-encoding", "gzip")])
+        if "content-length" in headers and "transfer-encoding" in headers:
+            raise Rejected(400, "it has both Content-Length and Transfer-Encoding")
+        if int(headers.get("content-length", 0)) > self.request_bytes:
+            raise too_large(self.request_bytes)
+        _require_room(server)
+
+    async def _body(self, connection: Connection, parser: h11.Connection) -> bytearray:
+        if parser.they_are_waiting_for_100_continue:
+            await connection.write(parser.send(h11.InformationalResponse(status_code=100, headers=[])))
+        body, chunks = bytearray(), 0
+        while isinstance(event := await _next_event(connection, parser), h11.Data):
+            body += event.data
+            if len(body) > self.request_bytes:
+                raise too_large(self.request_bytes)
+            connection.hold(len(body))
+            if (chunks := chunks + 1) % 256 == 0:  # one read can have thousands of tiny chunks
+                await asyncio.sleep(0)
+        return body
+
+    async def _store(
+        self, server: Server, connection: Connection, request: Request, body: bytearray, is_gzip: bool
+    ) -> int:
+        def decode() -> list[bytes]:
+            data = bytes(body)
+            body.clear()
+            return self.format.items_of(request, gunzip(data, self.request_bytes) if is_gzip else data)
+
+        async with server.decoding:
+            _require_room(server)
+            if not (items := await server.decoded(decode)):
+                return 0
+            entry, committed = server.put_awaited(items, request.sender)
+        connection.hold(0)
+        try:
+            async with asyncio.timeout(self.ack_timeout_s):
+                await committed.wait()
+        except TimeoutError:
+            if server.queue.withdraw(entry):
+                why = f"its records were not committed within ack.timeout.ms={self.ack_timeout_s * 1000:.0f}"
+                raise Rejected(503, f"{why}; send it again", _RETRY_AFTER) from None
+        return len(items)
+
+
+def _require_room(server: Server) -> None:
+    if server.is_paused():
+        raise Rejected(503, "the connector is paused; send it again later", _RETRY_AFTER)
+    if not server.queue.has_room:
+        raise Rejected(429, "the queue is full; send it again later", _RETRY_AFTER)
+
+
+def _status_of(error: Rejected | Malformed | h11.RemoteProtocolError) -> int:
+    if isinstance(error, Malformed):
+        return 413 if isinstance(error, TooLarge) else 400
+    return error.status if isinstance(error, Rejected) else error.error_status_hint
+
+
+async def _next_event(connection: Connection, parser: h11.Connection) -> object:
+    while (event := parser.next_event()) is h11.NEED_DATA:
+        is_idle = parser.their_state is h11.IDLE and not parser.trailing_data[0]
+        data = await connection.read(timed=not is_idle)
+        if not data and not is_idle:
+            # No response: a sender retries after a disconnect, and a 400 would make it drop its records.
+            raise ConnectionAbortedError("its request is incomplete")
+        parser.receive_data(data)
+    return event
+
+
+async def _linger(connection: Connection) -> None:
+    """Closing with unread data resets the connection, and the sender would not see the response."""
+    connection.end_writing()
+    with suppress(TimeoutError):
+        async with asyncio.timeout(_LINGER_S):
+            while await connection.read():
+                pass

@@ -1,0 +1,178 @@
+"""The bounded queue between a listener's thread and its task. An item leaves it only when it is committed.
+
+    put -> waiting -> take -> taken -> commit
+              ^------ rewind ---'
+
+Every item has a sequence number, and a source offset is {"epoch": this queue, "sequence": the next number}. After a
+failure the stored offset says which of the taken items were committed, so none is lost or repeated.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+import uuid
+from bisect import bisect_right
+from collections import OrderedDict
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from itertools import accumulate
+from typing import NamedTuple
+
+from moldau.connect.records import Position
+
+ITEM_BYTES = 48  # what Python needs for an item besides its content
+_ENTRY_BYTES = 512
+_TAKE_ITEMS, _TAKE_BYTES = 2000, 256 << 10  # the bulk producer makes one record batch of what is taken
+_ACK_DELAY_S = 0.05  # the longest that an acknowledgement waits for later items to join its commit
+
+
+@dataclass(slots=True, eq=False)
+class Entry:
+    """Items that arrived together. `on_commit` is called on the task's thread."""
+
+    first: int
+    items: Sequence[bytes]
+    sender: str
+    received_ms: int
+    size: int
+    on_commit: Callable[[], None] | None
+
+    @property
+    def end(self) -> int:
+        return self.first + len(self.items)
+
+
+class Taken(NamedTuple):
+    """Items of one entry, and the position after them."""
+
+    items: Sequence[bytes]
+    sender: str
+    received_ms: int
+    position: Position
+
+
+class ReceiveQueue:
+    """Thread-safe. `put` never blocks: its caller checks `has_room`, so one entry may exceed the capacity."""
+
+    def __init__(self, capacity: int) -> None:
+        self.capacity = capacity
+        self.size = 0
+        self.on_room: Callable[[], None] = lambda: None  # called when a full queue has room again
+        self._epoch = uuid.uuid4().hex
+        self._waiting: OrderedDict[int, Entry] = OrderedDict()  # by `first`; the oldest may be partly taken
+        self._taken: OrderedDict[int, Entry] = OrderedDict()
+        self._next = 0  # the number of the next item that is put
+        self._cursor = 0  # items before it were taken
+        self._committed = 0
+        self._taken_bytes = 0
+        self._awaited_s: float | None = None  # when the oldest entry with `on_commit` was taken
+        self._has_ended = False
+        self._changed = threading.Condition()
+
+    @property
+    def has_room(self) -> bool:
+        return self.size < self.capacity
+
+    @property
+    def is_finished(self) -> bool:
+        """Nothing more arrives, and everything is committed."""
+        return self._has_ended and not self.size
+
+    @property
+    def wants_commit(self) -> bool:
+        """Whether waiting for the commit interval would delay an acknowledgement, a stop or the senders."""
+        awaited_s = self._awaited_s
+        if awaited_s is not None and (not self._waiting or time.monotonic() - awaited_s >= _ACK_DELAY_S):
+            return True
+        return self._taken_bytes >= self.capacity // 2 or (self._has_ended and not self._waiting)
+
+    def put(self, items: Sequence[bytes], sender: str, on_commit: Callable[[], None] | None = None) -> Entry:
+        assert items
+        size = sum(map(len, items)) + ITEM_BYTES * len(items) + _ENTRY_BYTES
+        with self._changed:
+            entry = Entry(self._next, items, sender, time.time_ns() // 1_000_000, size, on_commit)
+            self._waiting[entry.first] = entry
+            self._next = entry.end
+            self.size += size
+            self._changed.notify()
+        return entry
+
+    def withdraw(self, entry: Entry) -> bool:
+        """Forget an entry that will be sent again; False if it is committed. What was taken may still be committed."""
+        with self._changed:
+            if self._taken.pop(entry.first, None) is not None:
+                self._taken_bytes -= entry.size
+            elif self._waiting.pop(entry.first, None) is None:
+                return entry.end > self._committed
+            self._release(entry.size)
+            return True
+
+    def await_items(self, wait_s: float) -> None:
+        """Wait until it is not empty, or has ended."""
+        with self._changed:
+            self._changed.wait_for(lambda: self.size or self._has_ended, wait_s)
+
+    def take(self, wait_s: float) -> Taken | None:
+        with self._changed:
+            if not self._changed.wait_for(lambda: self._waiting or self._has_ended, wait_s) or not self._waiting:
+                return None
+            entry = next(iter(self._waiting.values()))
+            start = max(0, self._cursor - entry.first)
+            items = entry.items[start : start + _TAKE_ITEMS]
+            if sum(map(len, items)) > _TAKE_BYTES:
+                items = items[: max(1, bisect_right(list(accumulate(map(len, items))), _TAKE_BYTES))]
+            self._cursor = entry.first + start + len(items)
+            if self._cursor == entry.end:
+                self._taken[entry.first] = self._waiting.pop(entry.first)
+                self._taken_bytes += entry.size
+                if entry.on_commit is not None and self._awaited_s is None:
+                    self._awaited_s = time.monotonic()
+            return Taken(items, entry.sender, entry.received_ms, {"epoch": self._epoch, "sequence": self._cursor})
+
+    def commit(self, position: Position | None) -> None:
+        """Release and acknowledge the entries before a stored position. That of another queue means nothing."""
+        if position is None or position.get("epoch") != self._epoch:
+            return
+        with self._changed:
+            self._committed = max(self._committed, int(position["sequence"] or 0))
+            done = [entry for entry in self._taken.values() if entry.end <= self._committed]
+            for entry in done:
+                del self._taken[entry.first]
+            size = sum(entry.size for entry in done)
+            self._taken_bytes -= size
+            if not self._taken:
+                self._awaited_s = None
+            self._release(size)
+        for entry in done:
+            if entry.on_commit is not None:
+                entry.on_commit()
+
+    def rewind(self, position: Position | None) -> None:
+        """Continue after a stored position: what was taken and not committed is taken again."""
+        self.commit(position)
+        with self._changed:
+            self._taken.update(self._waiting)
+            self._waiting, self._taken = self._taken, OrderedDict()
+            self._cursor, self._taken_bytes, self._awaited_s = self._committed, 0, None
+
+    def end(self) -> None:
+        """Nothing more is put."""
+        with self._changed:
+            self._has_ended = True
+            self._changed.notify()
+
+    def discard(self) -> int:
+        """Empty the queue. Returns the number of uncommitted items whose senders expect no acknowledgement."""
+        with self._changed:
+            entries = [*self._taken.values(), *self._waiting.values()]
+            self._taken.clear()
+            self._waiting.clear()
+            self.size = self._taken_bytes = 0
+            return sum(each.end - max(each.first, self._committed) for each in entries if each.on_commit is None)
+
+    def _release(self, size: int) -> None:
+        was_full = not self.has_room
+        self.size -= size
+        if was_full and self.has_room:
+            self.on_room()

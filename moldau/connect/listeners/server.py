@@ -1,0 +1,271 @@
+"""The sockets of a listener, served by an event loop on a thread of their own.
+
+A server belongs to the task, not to a connector instance, so it stays open while the task fails and restarts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import socket
+import ssl
+import threading
+import time
+from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass
+from typing import TypeVar
+
+from moldau.connect.connector import TaskResource
+from moldau.connect.listeners.connection import Connection, ReceiveBudget
+from moldau.connect.listeners.datagrams import DatagramReader
+from moldau.connect.listeners.endpoints import Endpoint, ServerTls, bind
+from moldau.connect.listeners.queue import Entry, ReceiveQueue
+from moldau.core.base.errors import ConfigError
+
+logger = logging.getLogger("moldau.connect")
+
+T = TypeVar("T")
+
+_DRAIN_S = 2.0  # at a stop, how long senders that keep sending are read
+_TICK_S = 0.5
+_WARN_EVERY_S = 60.0
+_ACCEPTS = 1024  # in one round
+
+
+@dataclass(frozen=True)
+class ServerOptions:
+    """Where a server listens, and its limits."""
+
+    endpoints: Sequence[Endpoint]
+    tls: ServerTls | None
+    queue_bytes: int
+    connections_max: int
+    idle_s: float
+    request_timeout_s: float
+
+
+@dataclass(frozen=True)
+class Handlers:
+    """`serve` handles a connection. `unpack` turns datagrams into items; it is needed for UDP only."""
+
+    serve: Callable[[Server, Connection], Awaitable[None]]
+    unpack: Callable[[Server, list[bytes]], list[bytes]] | None = None
+    udp_buffer_bytes: int = 0
+
+
+class Server(TaskResource):
+    """Listens from its creation. Raises ConfigError. Only the methods of TaskResource are for other threads."""
+
+    def __init__(
+        self, name: str, options: ServerOptions, handlers: Handlers, counts: Counter[str], gauges: dict[str, float]
+    ) -> None:
+        with ExitStack() as opened:
+            sockets = [(each, opened.enter_context(bind(each))) for each in options.endpoints]
+            self._loop = asyncio.SelectorEventLoop()
+            opened.pop_all()
+        self.queue = ReceiveQueue(options.queue_bytes)
+        self.queue.on_room = lambda: self._call(self._note_room)
+        self.room = asyncio.Event()  # set while the queue has room
+        self.room.set()
+        self.decoding = asyncio.Lock()  # held from the check for room until `put`, so one request at a time expands
+        self.is_draining = False
+        self._name, self._options, self._counts, self._gauges = name, options, counts, gauges
+        self._handlers = handlers
+        self._streams = [(endpoint, bound) for endpoint, bound in sockets if not endpoint.is_udp]
+        self._readers = [DatagramReader(bound, handlers.udp_buffer_bytes) for each, bound in sockets if each.is_udp]
+        self._budget = ReceiveBudget(options.queue_bytes)
+        self._connections: dict[Connection, asyncio.Task[None]] = {}
+        self._decoder = ThreadPoolExecutor(1, f"{name}-decoder")
+        self._warned_s: dict[str, float] = {}
+        self._drain_requested = asyncio.Event()
+        self._thread = threading.Thread(target=self._run_loop, name=f"{name}-listener", daemon=True)
+        self._thread.start()
+
+    @property
+    def holds_records(self) -> bool:
+        return not self.queue.is_finished
+
+    def drain(self) -> None:
+        self._call(self._drain_requested.set)
+
+    def await_drained(self) -> None:
+        self.queue.await_items(2 * _DRAIN_S)
+
+    def close(self) -> None:
+        self._call(self._abort)
+        self._thread.join()
+        if lost := self.queue.discard():
+            self._counts["records_lost_at_stop"] += lost
+            logger.warning("%s stopped before it could commit %d received records; they are lost", self._name, lost)
+
+    # For the protocols.
+
+    def put(self, items: Sequence[bytes], sender: str) -> None:
+        """Queue items whose sender expects no acknowledgement."""
+        if items:
+            self.queue.put(items, sender)
+            self._note_room()
+
+    def put_awaited(self, items: Sequence[bytes], sender: str) -> tuple[Entry, asyncio.Event]:
+        """Queue at least one item. The event is set when all are committed."""
+        committed = asyncio.Event()
+        entry = self.queue.put(items, sender, lambda: self._call(committed.set))
+        self._note_room()
+        return entry, committed
+
+    async def decoded(self, decode: Callable[[], T]) -> T:
+        """Call `decode` on another thread, so that a large request does not stall the sockets."""
+        return await self._loop.run_in_executor(self._decoder, decode)
+
+    def report(self, event: str, what: str, number: int = 1) -> None:
+        """Count an event. It is logged at most once a minute, so that senders cannot flood the log."""
+        self._counts[event] += number
+        if time.monotonic() - self._warned_s.get(event, -math.inf) >= _WARN_EVERY_S:
+            self._warned_s[event] = time.monotonic()
+            logger.warning("%s: %s (%s: %d so far)", self._name, what, event, self._counts[event])
+
+    # The loop.
+
+    def _call(self, function: Callable[[], object]) -> None:
+        with suppress(RuntimeError):  # the loop has ended
+            self._loop.call_soon_threadsafe(function)
+
+    def _note_room(self) -> None:
+        if self.queue.has_room:
+            self.room.set()
+        else:
+            self.room.clear()
+
+    def _run_loop(self) -> None:
+        try:
+            self._loop.run_until_complete(self._run())
+        finally:
+            self.queue.end()
+            self._loop.close()
+            self._decoder.shutdown(wait=False)
+
+    async def _run(self) -> None:
+        for endpoint, bound in self._streams:
+            self._watch(endpoint, bound)
+        for reader in self._readers:
+            self._loop.add_reader(reader.socket, self._receive, reader)
+        self._tick()
+        await self._drain_requested.wait()
+        self._close_sockets()
+        deadline_s = time.monotonic() + _DRAIN_S
+        for connection in self._connections:
+            connection.end_by(deadline_s)
+        if self._connections:
+            await asyncio.wait(self._connections.values())
+
+    def _close_sockets(self) -> None:
+        """First take what the kernel has already received."""
+        if self.is_draining:
+            return
+        self.is_draining = True
+        for endpoint, bound in self._streams:
+            self._accept(endpoint, bound)
+            self._loop.remove_reader(bound)
+            bound.close()
+        deadline_s = time.monotonic() + _DRAIN_S / 4
+        for reader in self._readers:
+            while self._receive(reader) and time.monotonic() < deadline_s:
+                pass
+            self._count_kernel_drops(reader)
+            self._loop.remove_reader(reader.socket)
+            reader.socket.close()
+        self._readers = []
+
+    def _abort(self) -> None:
+        self._close_sockets()
+        self._drain_requested.set()
+        for task in self._connections.values():
+            task.cancel()
+
+    def _tick(self) -> None:
+        self._gauges.update(queue_bytes=self.queue.size, connections=len(self._connections))
+        for reader in self._readers:
+            self._count_kernel_drops(reader)
+        self._loop.call_later(_TICK_S, self._tick)
+
+    def _count_kernel_drops(self, reader: DatagramReader) -> None:
+        if drops := reader.new_drops():
+            why = "the kernel dropped datagrams; raise receive.buffer.bytes and net.core.rmem_max, or use TCP"
+            self.report("udp_dropped_by_kernel", why, drops)
+
+    def _receive(self, reader: DatagramReader) -> bool:
+        assert self._handlers.unpack is not None
+        found = reader.read()
+        for sender, datagrams in found.items():
+            if self.queue.has_room:
+                self.put(self._handlers.unpack(self, datagrams), sender)
+            else:
+                self.report("udp_dropped_queue_full", "datagrams are dropped: the queue is full", len(datagrams))
+        return bool(found)
+
+    def _watch(self, endpoint: Endpoint, bound: socket.socket) -> None:
+        if not self.is_draining:
+            self._loop.add_reader(bound, self._accept, endpoint, bound)
+
+    def _accept(self, endpoint: Endpoint, bound: socket.socket) -> None:
+        evicted = 0
+        for _ in range(_ACCEPTS):
+            try:
+                accepted, address = bound.accept()
+            except (BlockingIOError, ConnectionAbortedError):
+                return
+            except OSError as error:  # no descriptors: the socket stays readable, and the loop would spin
+                self.report("rejected_connections", f"{endpoint} cannot accept connections: {error.strerror}")
+                self._loop.remove_reader(bound)
+                self._loop.call_later(_TICK_S, self._watch, endpoint, bound)
+                return
+            if len(self._connections) - evicted >= self._options.connections_max:
+                if not self._evict_idle():
+                    accepted.close()
+                    why = f"{address[0]} is rejected: max.connections={self._options.connections_max} are open"
+                    self.report("rejected_connections", why)
+                    continue
+                evicted += 1
+            self._start(endpoint, Connection(accepted, address[0], self._budget, self._options.request_timeout_s))
+
+    def _start(self, endpoint: Endpoint, connection: Connection) -> None:
+        def end(_task: object) -> None:  # not in `_serve`: a task that is cancelled early never runs
+            del self._connections[connection]
+            connection.close()
+
+        self._connections[connection] = task = self._loop.create_task(self._serve(endpoint, connection))
+        task.add_done_callback(end)
+
+    def _evict_idle(self) -> bool:
+        """Idle connections are closed only to make room: many syslog senders lose a message when that happens."""
+        idle = (each for each in self._connections if each.is_reading)
+        oldest = min(idle, key=lambda each: each.active_s, default=None)
+        if oldest is None or time.monotonic() - oldest.active_s < self._options.idle_s:
+            return False
+        oldest.is_reading = False
+        self._connections[oldest].cancel()
+        self._counts["closed_idle_connections"] += 1
+        return True
+
+    async def _serve(self, endpoint: Endpoint, connection: Connection) -> None:
+        try:
+            if endpoint.is_tls:
+                assert self._options.tls is not None
+                await connection.start_tls(self._options.tls.context())
+            await self._handlers.serve(self, connection)
+        except TimeoutError as error:
+            self.report("timed_out_connections", f"{connection.sender} is disconnected: {error}")
+        except ssl.SSLEOFError:
+            pass  # a health check that only connects
+        except (ssl.SSLError, ConfigError) as error:
+            self.report("tls_failures", f"TLS with {connection.sender} failed: {getattr(error, 'reason', error)}")
+        except OSError as error:
+            logger.debug("%s: the connection of %s has ended: %s", self._name, connection.sender, error)
+        except Exception as error:  # noqa: BLE001 - one connection must not end the others
+            self.report("failed_connections", f"{connection.sender} is disconnected: {error!r}")
+        if connection.was_cut:
+            self.report("connections_cut_at_stop", f"{connection.sender} was still sending when the listener stopped")

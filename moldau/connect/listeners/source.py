@@ -1,0 +1,220 @@
+"""What all listeners share: their settings, and the way from the server's queue to batches of records."""
+
+from __future__ import annotations
+
+import logging
+from abc import abstractmethod
+from collections.abc import Sequence
+from typing import Any, ClassVar
+
+import msgspec
+
+from moldau.connect.connector import SourceConnector
+from moldau.connect.encoded_records import encoded_same_key, writes_plain_json
+from moldau.connect.files import oversized
+from moldau.connect.listeners.endpoints import Endpoint, ServerTls, parse_endpoint
+from moldau.connect.listeners.queue import Taken
+from moldau.connect.listeners.server import Handlers, Server, ServerOptions
+from moldau.connect.parsing.settings import ParserSettings
+from moldau.connect.records import TOPIC_NAME, Positions, SameKeyRecords, SourceBatch
+from moldau.connect.settings import BadSettings, Secret, Setting
+from moldau.core.base.errors import ConfigError
+from moldau.worker.listener import is_loopback
+
+logger = logging.getLogger("moldau.connect")
+
+_PARTITION = {"listener": "queue"}
+_SCHEMA_FIELD_BYTES = 64  # what a schema needs for a field, besides its name
+_WORST_GROWTH = 1024  # of an item that is parsed, flattened and given a schema
+
+
+def listeners_setting(default: str) -> Setting[list[str]]:
+    return Setting("listeners", list[str], default.split(","), doc="The addresses to listen on, separated by commas.")
+
+
+def request_bytes_setting() -> Setting[int]:
+    doc = "The maximum size of a request, before and after decompression."
+    return Setting("request.max.bytes", int, 20 << 20, least=1024, doc=doc)
+
+
+class ListenerSource(ParserSettings, SourceConnector):
+    """Records are keyed by their sender's address. Unless a subclass says otherwise, items are values in JSON."""
+
+    schemes: ClassVar[Sequence[str]]  # of `listeners`
+    credential: ClassVar[str | None] = None  # the setting that authenticates senders
+    events: ClassVar[Sequence[str]] = ()  # counters that are exported from the start
+
+    listeners = listeners_setting("")
+    topic = Setting("topic", str, doc="The topic that gets the records.")
+    queue_bytes = Setting(
+        "queue.max.bytes", int, 32 << 20, least=64 << 10, doc="The memory for records that are not committed yet."
+    )
+    most_bytes = Setting(
+        "record.max.bytes", int, oversized.MAX_VALUE_BYTES, least=8192, doc="A larger value is split into records."
+    )
+    connections_max = Setting("max.connections", int, 1000, least=1, doc="The maximum number of open connections.")
+    idle_ms = Setting(
+        "connections.max.idle.ms",
+        int,
+        60_000,
+        least=0,
+        doc="At max.connections, a new connection replaces one that has completed nothing for so long.",
+    )
+    request_timeout_ms = Setting(
+        "request.timeout.ms", int, 30_000, least=1, doc="The time that a sender has for a handshake or a request."
+    )
+    certificate = Setting(
+        "ssl.keystore.location",
+        str,
+        None,
+        doc="A PEM file with key and certificate, or a directory with tls.key and tls.crt.",
+    )
+    key_password = Setting("ssl.key.password", Secret, None, doc="The password of the key.")
+    client_auth = Setting(
+        "ssl.client.auth", str, "none", allowed=["none", "required"], doc="Whether senders need a certificate."
+    )
+    client_ca = Setting("ssl.truststore.location", str, None, doc="A PEM file with the CAs of senders' certificates.")
+
+    gives_same_keys = prefers_bulk = True
+    _own_server: Server | None = None  # without a worker, as in a preview
+
+    @abstractmethod
+    def _handlers(self) -> Handlers:
+        """The protocol. It outlives this instance, and runs on the server's threads."""
+
+    def _problems(self) -> dict[str, str]:
+        """With the settings of a subclass."""
+        return {}
+
+    @property
+    def split_topic(self) -> str | None:
+        """A record that exceeds the topic's limit is sent in pieces, so that it cannot block the queue."""
+        return self.topic
+
+    @property
+    def wants_commit(self) -> bool:
+        return self._server.queue.wants_commit
+
+    def check(self) -> None:
+        """Validate the topic, the addresses, and the settings of TLS and of the parser."""
+        problems = self.parser_problems() | self._problems()
+        if not TOPIC_NAME.fullmatch(self.topic):
+            problems["topic"] = f"{self.topic!r} is not a valid topic name: use up to 249 of A-Z a-z 0-9 . _ -"
+        try:
+            has_tls = any(each.is_tls for each in self._endpoints())
+        except ValueError as error:
+            raise BadSettings(problems | {"listeners": str(error)}) from None
+        if has_tls and self.certificate is None:
+            problems["ssl.keystore.location"] = f"a {self.schemes[-1]}:// listener needs a key and a certificate"
+        for name in ("ssl.keystore.location", "ssl.key.password", "ssl.truststore.location"):
+            if not has_tls and self.settings[name] is not None:
+                problems[name] = f"it has no effect without a {self.schemes[-1]}:// address in `listeners`"
+        if (self.client_auth == "required") != (self.client_ca is not None):
+            problems["ssl.client.auth"] = "ssl.client.auth=required and ssl.truststore.location must be set together"
+        if problems:
+            raise BadSettings(problems)
+
+    def open_resource(self) -> Server:
+        """Listen. Raises ConfigError."""
+        if self.once and not self.previewing:
+            raise ConfigError(f"{self.name} is a listener, whose input has no end; run it without --once")
+        endpoints, tls = self._endpoints(), None
+        if self.certificate is not None:
+            tls = ServerTls(self.certificate, self.key_password.value if self.key_password else "", self.client_ca)
+        self.counts.update(dict.fromkeys(("oversized_records", "rejected_connections", *self.events), 0))
+        timeouts_s = self.idle_ms / 1000, self.request_timeout_ms / 1000
+        options = ServerOptions(endpoints, tls, self.queue_bytes, self.connections_max, *timeouts_s)
+        server = Server(self.name, options, self._handlers(), self.counts, self.gauges)
+        logger.info("%s listens on %s", self.name, ", ".join(map(str, endpoints)))
+        for endpoint in endpoints:
+            self._warn_if_exposed(endpoint)
+        return server
+
+    def start(self, positions: Positions) -> None:
+        """Continue in the task's queue after what is committed."""
+        if self.resource is None:
+            self.resource = self._own_server = self.open_resource()
+        assert isinstance(self.resource, Server)
+        self._server = self.resource
+        self._server.queue.rewind(positions.get(_PARTITION))
+        self._writes_json = writes_plain_json(self.converters)
+
+    def poll(self, wait_s: float) -> SourceBatch | None:
+        """A batch from one sender."""
+        taken = self._server.queue.take(wait_s)
+        if taken is None:
+            return SourceBatch([], _PARTITION, None) if self.previewing else None  # None would end the preview
+        most = self.most_bytes
+        if self.record_bytes is not None:
+            most = min(most, self.record_bytes - oversized.size_of(taken.sender))
+        if self._writes_json and max(map(len, encoded := self._encoded(taken))) <= most:
+            records: SameKeyRecords = encoded_same_key(self.converters, self.topic, taken.sender, encoded)
+        else:
+            records = SameKeyRecords(self.topic, taken.sender, self._fitting(taken, most))
+        return SourceBatch(records, _PARTITION, taken.position)
+
+    def committed(self, positions: Positions) -> None:
+        """Acknowledge the committed records, and make room."""
+        self._server.queue.commit(positions.get(_PARTITION))
+
+    def stop(self) -> None:
+        if self._own_server is not None:
+            self._own_server.close()
+
+    def _own_fields(self, sender: str) -> dict[str, Any]:
+        return {"sender": sender} if self.node is None else {"sender": sender, "node": self.node}
+
+    def _encoded(self, taken: Taken) -> Sequence[bytes]:
+        """The JSON of `_values`."""
+        return taken.items
+
+    def _values(self, taken: Taken) -> list[dict[str, Any]]:
+        """A record value for each item."""
+        return list(map(msgspec.json.decode, taken.items))
+
+    def _fitting(self, taken: Taken, most: int) -> list[dict[str, Any]]:
+        values, short = self._values(taken), most // _WORST_GROWTH
+        if max(map(len, taken.items)) <= short:
+            return values
+        found = []
+        for item, value in zip(taken.items, values, strict=True):
+            if len(item) <= short or self._size_of(value) <= most:
+                found.append(value)
+                continue
+            self._server.report("oversized_records", f"a record of {taken.sender} is split: it exceeds {most} bytes")
+            common = {name: value[name] for name in ("timestamp", "severity")} | {"message": ""}
+            common |= self._own_fields(taken.sender)
+            pieces = oversized.pieces(item.decode(errors="backslashreplace"), most - self._size_of(common))
+            found += [common | {"message": piece} for piece in pieces]
+        return found
+
+    def _size_of(self, value: dict[str, Any]) -> int:
+        return oversized.size_of(value) + (0 if self._writes_json else _schema_bytes(value))
+
+    def _endpoints(self) -> list[Endpoint]:
+        """Raises ValueError."""
+        endpoints = [parse_endpoint(each, self.schemes) for each in self.listeners]
+        if not endpoints:
+            raise ValueError("it needs at least one address")
+        if len({(each.is_udp, each.host, each.port) for each in endpoints}) < len(endpoints):
+            raise ValueError("it has the same port twice")
+        return endpoints
+
+    def _warn_if_exposed(self, endpoint: Endpoint) -> None:
+        if is_loopback(endpoint.host) or (endpoint.is_tls and self.client_ca is not None):
+            return
+        if self.credential is None or self.settings[self.credential] is None:
+            remedy = f"Set `{self.credential}`, or use" if self.credential else "Use"
+            logger.warning(
+                "%s: anyone who reaches %s can write to topic %s. %s %s:// with ssl.client.auth=required",
+                *(self.name, endpoint, self.topic, remedy, self.schemes[-1]),
+            )
+        elif not endpoint.is_tls:
+            logger.warning("%s: %s is not encrypted. Use %s://", self.name, endpoint, self.schemes[-1])
+
+
+def _schema_bytes(value: Any) -> int:
+    """An upper bound of what a converter adds if it writes the schema into the record."""
+    if type(value) is dict:
+        return sum(oversized.size_of(name) + _SCHEMA_FIELD_BYTES + _schema_bytes(each) for name, each in value.items())
+    return _SCHEMA_FIELD_BYTES + max(map(_schema_bytes, value), default=0) if type(value) is list else 0

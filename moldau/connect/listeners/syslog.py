@@ -1,0 +1,75 @@
+"""SyslogSource: RFC 3164 and RFC 5424 over UDP, TCP and TLS. The queue holds the messages as they arrived."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from moldau.connect.listeners.connection import Connection
+from moldau.connect.listeners.queue import Taken
+from moldau.connect.listeners.server import Handlers, Server
+from moldau.connect.listeners.source import ListenerSource, listeners_setting
+from moldau.connect.listeners.syslog_framing import SyslogFramer
+from moldau.connect.listeners.syslog_values import SyslogValues
+from moldau.connect.records import Positions
+from moldau.connect.settings import Setting
+
+
+class SyslogSource(ListenerSource):
+    """Receives syslog messages over UDP, TCP and TLS."""
+
+    schemes = ("udp", "tcp", "tls")
+    events = ("udp_dropped_queue_full", "udp_dropped_by_kernel", "truncated_messages", "messages_without_header")
+
+    listeners = listeners_setting("tcp://127.0.0.1:5514,udp://127.0.0.1:5514")
+    message_bytes = Setting("message.max.bytes", int, 64 << 10, least=480, doc="A longer message is truncated.")
+    udp_buffer_bytes = Setting(
+        "receive.buffer.bytes", int, 8 << 20, least=1024, most=1 << 30, doc="The kernel's buffer of a UDP socket."
+    )
+
+    def start(self, positions: Positions) -> None:
+        """Continue in the task's queue after what is committed."""
+        super().start(positions)
+        parser = self.value_parser(self.counts)
+        self._syslog = SyslogValues(self.timestamp_parser(), parser, self.parser is not None, self.counts)
+
+    def _handlers(self) -> Handlers:
+        protocol = _SyslogProtocol(self.message_bytes)
+        return Handlers(protocol.serve, protocol.unpack, self.udp_buffer_bytes)
+
+    def _encoded(self, taken: Taken) -> Sequence[bytes]:
+        return self._syslog.encoded(taken.items, self._own_fields(taken.sender), taken.received_ms)
+
+    def _values(self, taken: Taken) -> list[dict[str, Any]]:
+        return self._syslog.values(taken.items, self._own_fields(taken.sender), taken.received_ms)
+
+
+@dataclass(frozen=True)
+class _SyslogProtocol:
+    message_bytes: int
+
+    async def serve(self, server: Server, connection: Connection) -> None:
+        framer = SyslogFramer(self.message_bytes)
+        connection.only_reads = True
+        try:
+            while data := await connection.read(timed=False, may_read=server.room):
+                if messages := framer.feed(data):
+                    server.put(messages, connection.sender)
+                    connection.completed()
+                self._report_truncated(server, framer)
+        finally:
+            server.put(framer.finish(), connection.sender)
+            self._report_truncated(server, framer)
+
+    def unpack(self, server: Server, datagrams: list[bytes]) -> list[bytes]:
+        framer = SyslogFramer(self.message_bytes)
+        messages = framer.datagrams(datagrams)
+        self._report_truncated(server, framer)
+        return messages
+
+    def _report_truncated(self, server: Server, framer: SyslogFramer) -> None:
+        if framer.truncated:
+            why = f"a message is truncated: it exceeds message.max.bytes={self.message_bytes}, or its connection ended"
+            server.report("truncated_messages", why, framer.truncated)
+            framer.truncated = 0
