@@ -488,8 +488,9 @@ class SinkTask:
         if offsets:
             commit(self._consumer, offsets)
         self._committed.update(durable)
-        self._task.stored(max(self._records, 0))
-        self._records = min(self._records, 0)  # rejected after an earlier commit counted them
+        if offsets:
+            self._task.stored(max(self._records, 0))
+            self._records = min(self._records, 0)  # rejected after an earlier commit counted them
         return True
 
     def _pause_or_resume(self) -> None:

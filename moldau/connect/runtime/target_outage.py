@@ -23,6 +23,7 @@ class TargetOutage:
         self._task = task
         self._longest_s = once_timeout_s if task.once else math.inf
         self._since_s: float | None = None
+        self._failing_s = 0.0
         self._logged_s = -math.inf
         self._wait_s = _FIRST_WAIT_S
         self._retry_s = 0.0
@@ -46,25 +47,27 @@ class TargetOutage:
         """Raises ConnectorTaskFailed when --once has waited too long."""
         now_s, task = time.monotonic(), self._task
         if self._since_s is None:
-            self._since_s = now_s
+            self._since_s = self._failing_s = now_s
         self.failures += 1
         why = task.redactor.without_known(str(error))
-        if now_s - self._since_s >= self._longest_s:
+        if error.retry_after_s == 0:  # it is only slow, so --once waits for it
+            self._failing_s = now_s
+        if now_s - self._failing_s >= self._longest_s:
             raise ConnectorTaskFailed(
                 f"the target is still unavailable after {self._longest_s:.0f} s: {why}. No record was skipped; run "
                 "again when it is back"
             )
         wait_s = self._wait_s if error.retry_after_s is None else error.retry_after_s
-        self._retry_s = min(now_s + wait_s, self._since_s + self._longest_s)
+        self._retry_s = min(now_s + wait_s, self._failing_s + self._longest_s)
         self._wait_s = min(2 * self._wait_s, _LONGEST_WAIT_S)
         task.waiting(f"waiting for the target: {why}")
-        if now_s - self._logged_s >= _REMINDER_S:
+        if not self.is_brief and now_s - self._logged_s >= _REMINDER_S:
             self._logged_s = now_s
             logger.warning("%s is %s", task.name, task.trace)
 
     def end(self) -> None:
         if self._since_s is not None:
-            if not self.is_brief:
+            if self._logged_s >= self._since_s:
                 logger.info("%s continues after %.0f s", self._task.name, time.monotonic() - self._since_s)
             self._since_s, self._wait_s, self._retry_s = None, _FIRST_WAIT_S, 0.0
             self._task.working(self._task.state)

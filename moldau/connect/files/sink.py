@@ -1,0 +1,92 @@
+"""Kafka Connect's file sink: each value is a line of a file, or of the standard output."""
+
+from __future__ import annotations
+
+import os
+import stat
+import sys
+from collections.abc import Sequence
+from datetime import date, time
+from typing import Any, BinaryIO
+
+from moldau.connect.connector import BadRecords, SinkConnector
+from moldau.connect.converters.base import ConversionFailed
+from moldau.connect.converters.json_payloads import to_json
+from moldau.connect.records import Offsets, Schema, SinkRecord
+from moldau.connect.settings import BadSettings, Setting
+from moldau.connect.transforms.base import TransformFailed
+from moldau.connect.transforms.java.values import scalar_text
+
+
+class FileSink(SinkConnector):
+    """Appends each value as a line to a file, or prints it."""
+
+    path = Setting("file", str, None, doc="The file to append to; by default the standard output.")
+    form = Setting("format", str, "text", allowed=["text", "json"], doc="Values as Java prints them, or as JSON.")
+
+    exact_numbers = True
+    _file: BinaryIO | None = None
+    _is_regular = False
+
+    def start(self) -> None:
+        if not self.path:
+            return
+        try:
+            self._file = open(self.path, "ab")  # noqa: SIM115 - `stop` closes it
+            status = os.fstat(self._file.fileno())
+            self._is_regular = stat.S_ISREG(status.st_mode)
+            if self._is_regular and status.st_size and _ends_in_a_line(self.path):
+                self._file.write(b"\n")  # a crash cut that line, and its record comes again
+        except OSError as error:
+            raise BadSettings({"file": f"cannot write {self.path}: {error.strerror}"}) from None
+
+    def put(self, records: Sequence[SinkRecord]) -> None:
+        lines, bad = [], {}
+        for index, record in enumerate(records):
+            try:
+                lines.append(self._line(record.value, record.value_schema) + b"\n")
+            except (ConversionFailed, TransformFailed, UnicodeEncodeError, RecursionError) as error:
+                bad[index] = str(error)
+        if bad:
+            raise BadRecords(bad)
+        file = self._file or sys.stdout.buffer
+        file.write(b"".join(lines))  # one write, so that the lines of several tasks do not mix
+        file.flush()
+
+    def flush(self, written: Offsets) -> Offsets:
+        if self._file is not None and self._is_regular:
+            os.fsync(self._file.fileno())
+        return written
+
+    def stop(self) -> None:
+        if self._file is not None:
+            self._file.close()
+
+    def _line(self, value: Any, schema: Schema | None) -> bytes:
+        if self.form == "json":
+            return to_json(value, True, schema)
+        return value if isinstance(value, bytes) else java_text(value, schema).encode()
+
+
+def _ends_in_a_line(path: str) -> bool:
+    try:
+        with open(path, "rb") as file:
+            file.seek(-1, os.SEEK_END)
+            return file.read(1) != b"\n"
+    except PermissionError:
+        return False  # it may only be written
+
+
+def java_text(value: Any, schema: Schema | None = None) -> str:
+    """What `toString` gives. Where that depends on the JVM, times are ISO 8601, and maps keep their order."""
+    items = None if schema is None else schema.items
+    if value is None:
+        return "null"
+    if isinstance(value, list | tuple):
+        return f"[{', '.join(java_text(each, items) for each in value)}]"
+    if not isinstance(value, dict):
+        return value.isoformat() if isinstance(value, date | time) else scalar_text(value)
+    if schema is None or schema.type != "struct":
+        return f"{{{', '.join(f'{java_text(key)}={java_text(each, items)}' for key, each in value.items())}}}"
+    fields = [(name, value[name], of) for name, of in schema.fields.items() if value.get(name) is not None]
+    return f"Struct{{{','.join(f'{name}={java_text(each, of)}' for name, each, of in fields)}}}"

@@ -1,0 +1,331 @@
+"""What the HTTP sinks share: a queue of encoded records, requests of bounded size, retries, and splitting.
+
+One request is in flight, which keeps the order. It runs in a thread of its own, so the task converts the next records
+meanwhile and is never blocked by a silent server. A record leaves the queue only when it is accepted or skipped, and
+`flush` returns the offsets before what is left.
+"""
+
+from __future__ import annotations
+
+import math
+import random
+import threading
+import time
+from abc import ABC, abstractmethod
+from collections import deque
+from collections.abc import Iterator, Sequence
+from concurrent.futures import Future, wait
+from http import HTTPStatus
+from typing import Any, ClassVar, NamedTuple
+
+import msgspec
+
+from moldau.client.net.http_client import HttpResponse
+from moldau.connect.batching import BatchingSink, Reject, TargetUnavailable
+from moldau.connect.converters.base import ConversionFailed
+from moldau.connect.converters.json_payloads import to_json
+from moldau.connect.records import Offsets, Schema, SinkRecord, TopicPartition
+from moldau.connect.runtime.tasks import ConnectorTaskFailed
+from moldau.connect.settings import Setting
+from moldau.connect.web.endpoint import Endpoint, NoResponse, retry_after_s
+from moldau.connect.web.settings import ConnectionSettings
+
+_TICK_S = 3.0  # the longest that a slow server delays a pause
+_SLICE_S = 0.1  # between checks for an interrupt
+_DRAIN_MAX_S = 120.0  # well within max.poll.interval.ms
+_LOGIN = "check the credentials and their rights"
+_URL = "check the URL"
+# These statuses are about the request and not about its records, so skipping would lose them all.
+_ADVICE = {
+    **dict.fromkeys((401, 402, 403, 407), _LOGIN),
+    **dict.fromkeys((404, 410, 414, 421, 426), _URL),
+    **dict.fromkeys((405, 406, 411, 415, 417, 428, 431), "check the method, the format and the headers"),
+    **dict.fromkeys(range(300, 400), "redirects are not followed, so configure the final URL"),
+}
+
+
+class Invalid(Exception):
+    """A record cannot be encoded for this target."""
+
+
+class Item(msgspec.Struct, gc=False):
+    """An encoded record. `route` is the sink's own: where it goes."""
+
+    payload: bytes
+    route: Any
+    record: SinkRecord
+    index: int  # in its `put`
+    reject: Reject
+    error: str | None = None  # it is rejected and may not be skipped: the task fails when it is the next
+
+
+class Limits(NamedTuple):
+    """Of one request."""
+
+    records: int
+    bytes: int
+
+
+def json_line(value: Any, schema: Schema | None) -> bytes:
+    """Raises ConversionFailed."""
+    return to_json(value, True, schema).replace(b"\n", b" ")  # only JSON that came encoded has line breaks
+
+
+class WebSink(ConnectionSettings, BatchingSink, ABC):
+    """A subclass encodes records, sends a request, and reads a successful response."""
+
+    linger_ms = Setting("linger.ms", int, 0, least=0, doc="How long a batch that is not full waits for more records.")
+    max_retries = Setting("max.retries", int, None, least=0, doc="Retries before the task fails; by default no limit.")
+    backoff_ms = Setting("retry.backoff.ms", int, 100, least=0, doc="The wait before the first retry. It then doubles.")
+    backoff_max_ms = Setting("retry.backoff.max.ms", int, 10_000, least=1, doc="The longest wait between retries.")
+    flush_ms = Setting("flush.timeout.ms", int, 10_000, least=0, doc="How long to send what is left at a stop.")
+
+    exact_numbers = True
+    retryable: ClassVar[frozenset[int]] = frozenset({408, 425, 429, *range(500, 600)})
+    mixes_routes: ClassVar[bool] = True  # whether one request may have items of several routes
+    endpoint: Endpoint
+    _is_started = False
+
+    @abstractmethod
+    def connect(self) -> tuple[Endpoint, Limits]:
+        """Called by `start`. It sends nothing."""
+
+    @abstractmethod
+    def encode(self, record: SinkRecord, part: int) -> tuple[bytes, Any] | None:
+        """The payload and route; None for a record to leave out. Raises Invalid, ConversionFailed.
+
+        `part` counts the records that transforms made of one message.
+        """
+
+    @abstractmethod
+    def send(self, items: Sequence[Item]) -> HttpResponse:
+        """Runs in the request's thread. Raises TargetUnavailable, ConnectorTaskFailed."""
+
+    def accepted(self, items: list[Item], response: HttpResponse) -> tuple[list[Item], str | None]:
+        """Read a 2xx response. Returns the items that stay queued, and why, if they need a wait."""
+        del items, response
+        return [], None
+
+    def skips(self, item: Item, why: str, *, was_sent: bool) -> bool:
+        """Skip a bad record if the settings allow it."""
+        del was_sent
+        if self.skips_bad_records:
+            item.reject(item.index, why)
+        return self.skips_bad_records
+
+    def start(self) -> None:
+        self.endpoint, self._limits = self.connect()
+        self._interrupted = threading.Event()
+        self._reset()
+        self._is_started = True
+
+    def put(self, records: Sequence[SinkRecord]) -> None:
+        if not self._queue:
+            self._linger_until_s = time.monotonic() + self.linger_ms / 1000
+        for item in self._items(records):
+            self._queue.append(item)
+            self._queued_bytes += len(item.payload)
+
+    def tick(self) -> bool:
+        self._fail_if_committed()
+        self._pump(_TICK_S, draining=False)
+        self.gauges["queued_records"] = len(self._queue) + len(self._sent)
+        if self._is_failing():
+            return True  # commit what was accepted first, or each restart would send it again
+        self._report_waiting(self._is_full())
+        return False
+
+    def flush(self, written: Offsets) -> Offsets:
+        self._fail_if_committed()
+        if self.draining:
+            self._pump(min(self.flush_ms / 1000, _DRAIN_MAX_S), draining=True)
+        self._is_committed = self._is_failing()
+        if self.draining and self.once and not self._is_committed:
+            self._report_waiting(bool(self._queue or self._sent))
+        safe = dict(written)
+        for item in (*self._sent, *self._queue):
+            place = item.record.origin
+            safe[place] = min(safe[place], item.record.offset)
+        return safe
+
+    def close(self, partitions: Sequence[TopicPartition]) -> None:
+        del partitions  # a rebalance takes all of them
+        self._disconnect()
+        self._reset()
+
+    def interrupt(self) -> None:
+        if self._is_started:
+            self._interrupted.set()
+
+    def stop(self) -> None:
+        if self._is_started:
+            self._disconnect()
+
+    def leftover(self, item: Item, why: str, *, was_sent: bool = True) -> list[Item]:
+        """What stays queued of a bad record: nothing if it is skipped."""
+        if self.skips(item, why, was_sent=was_sent):
+            return []
+        item.error = why
+        return [item]
+
+    def require_success(self, response: HttpResponse) -> None:
+        """Raises TargetUnavailable if a retry may help, and otherwise ConnectorTaskFailed."""
+        if response.status // 100 == 2:
+            return
+        why = self.endpoint.describe(response)
+        if response.status in self.retryable:
+            self.endpoint.rotate()
+            raise TargetUnavailable(why, retry_after_s(response))
+        raise ConnectorTaskFailed(f"{why}; {_ADVICE.get(response.status, 'check the server')}. No record was skipped")
+
+    def _disconnect(self) -> None:
+        self.endpoint.close()
+        if self._response is not None:  # it is abandoned, and its records are read again
+            self._response.add_done_callback(lambda _: self.endpoint.close())
+
+    def _reset(self) -> None:
+        self._queue: deque[Item] = deque()
+        self._queued_bytes = 0
+        self._linger_until_s = 0.0
+        self._sizes: list[int] = []  # of the next requests, the first one last: the parts of one that was split
+        self._sent: list[Item] = []
+        self._response: Future[HttpResponse] | None = None
+        self._failures = 0  # in a row
+        self._why = ""  # of the last failure, until a request succeeds
+        self._retry_s = 0.0
+        self._not_before_s = 0.0  # the server's Retry-After, which also holds at a stop
+        self._fatal: ConnectorTaskFailed | None = None
+        self._is_committed = False  # all before the failure
+
+    def _items(self, records: Sequence[SinkRecord]) -> Iterator[Item]:
+        part, last = 0, None
+        for index, record in enumerate(records):
+            is_same = last is not None and record.offset == last.offset and record.origin == last.origin
+            part, last = part + 1 if is_same else 0, record
+            try:
+                encoded = self.encode(record, part)
+            except (Invalid, ConversionFailed, UnicodeEncodeError, RecursionError) as error:
+                why = "it is nested too deeply" if isinstance(error, RecursionError) else str(error)
+                yield from self.leftover(Item(b"", None, record, index, self.reject), why, was_sent=False)
+                continue
+            if encoded is not None:
+                yield Item(*encoded, record, index, self.reject)
+
+    def _is_full(self) -> bool:
+        return len(self._queue) >= self._limits.records or self._queued_bytes >= self._limits.bytes
+
+    def _is_failing(self) -> bool:
+        return self._fatal is not None or (not self._sent and bool(self._queue) and self._queue[0].error is not None)
+
+    def _fail_if_committed(self) -> None:
+        if self._is_committed:
+            if self._fatal is not None:
+                raise self._fatal
+            item = self._queue[0]
+            item.reject(item.index, item.error or "")
+
+    def _report_waiting(self, has_backlog: bool) -> None:
+        """Keep the worker from reading more. Raises TargetUnavailable."""
+        if self._why:
+            raise TargetUnavailable(self._why, max(self._retry_s - time.monotonic(), _SLICE_S))
+        if has_backlog:
+            raise TargetUnavailable(f"{self.endpoint.name} takes records more slowly than they come", 0)
+
+    def _pump(self, longest_s: float, *, draining: bool) -> None:
+        """Send what is due, until a request fails. Wait for a response only if another request is ready."""
+        deadline = time.monotonic() + longest_s
+        if draining:
+            self._retry_s = self._not_before_s
+        while not self._is_failing():
+            now_s = time.monotonic()
+            is_urgent = draining or bool(self._why or self._sizes) or self._is_full()
+            if self._response is not None:
+                if not self._await(self._response, deadline if is_urgent else now_s):
+                    return
+                self._finish(self._response)
+            elif not self._queue or now_s < self._retry_s or now_s > deadline:
+                return
+            elif is_urgent or now_s >= self._linger_until_s:
+                self._begin()
+            else:
+                return
+
+    def _await(self, response: Future[HttpResponse], deadline: float) -> bool:
+        while not response.done() and (left_s := deadline - time.monotonic()) > 0 and not self._interrupted.is_set():
+            wait([response], min(left_s, _SLICE_S))
+        return response.done()
+
+    def _begin(self) -> None:
+        most = self._sizes.pop() if self._sizes else self._limits.records
+        queue, route = self._queue, self._queue[0].route
+        items, size = [], 0
+        while queue and len(items) < most and queue[0].error is None:
+            more = len(queue[0].payload) + 1  # with a separator
+            if items and (size + more >= self._limits.bytes or not (self.mixes_routes or queue[0].route == route)):
+                break
+            items.append(queue.popleft())
+            size += more
+        self._queued_bytes -= size - len(items)
+        response: Future[HttpResponse] = Future()
+
+        def run() -> None:
+            try:
+                response.set_result(self.send(items))
+            except BaseException as error:  # noqa: BLE001 - raised again in the task's thread
+                response.set_exception(error)
+
+        self._sent, self._response = items, response
+        threading.Thread(target=run, name=f"{self.name}-request", daemon=True).start()
+
+    def _finish(self, future: Future[HttpResponse]) -> None:
+        items = left = self._sent
+        self.counts["requests"] += 1
+        try:
+            left, why = self._read(items, future.result())
+            if why is None or len(left) < len(items):
+                self._failures, self._why = 0, ""
+            if why is not None:
+                self._wait(TargetUnavailable(why))
+        except TargetUnavailable as error:
+            if isinstance(error, NoResponse) and self._failures and len(items) > 1:
+                self._split(items)
+            else:
+                self._sizes.append(len(items))  # the same request, which a server can recognize
+            self._wait(error)
+        except ConnectorTaskFailed as error:
+            self._fatal = error
+        self._sent, self._response = [], None
+        self._queue.extendleft(reversed(left))
+        self._queued_bytes += sum(len(item.payload) for item in left)
+        if not self._queue:
+            self._sizes.clear()
+
+    def _read(self, items: list[Item], response: HttpResponse) -> tuple[list[Item], str | None]:
+        status = response.status
+        if status // 100 != 4 or status in WebSink.retryable or status in _ADVICE:
+            self.require_success(response)
+            return self.accepted(items, response)
+        if len(items) == 1:
+            return self.leftover(items[0], self.endpoint.describe(response)), None
+        if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE:  # the server's limit is lower, so keep below it from now on
+            half = math.ceil(sum(len(item.payload) + 1 for item in items) / 2)
+            self._limits = Limits(self._limits.records, min(self._limits.bytes, half))
+        else:
+            self._split(items)
+        return items, None
+
+    def _split(self, items: Sequence[Item]) -> None:
+        self._sizes += [len(items) - len(items) // 2, len(items) // 2]
+
+    def _wait(self, error: TargetUnavailable) -> None:
+        if self._failures == self.max_retries:
+            self._fatal = ConnectorTaskFailed(
+                f"{error}, after max.retries={self.max_retries}; without that setting the sink keeps retrying"
+            )
+            return
+        self.counts["retried_requests"] += 1
+        longest_ms = min(self.backoff_ms << min(self._failures, 30), max(self.backoff_max_ms, self.backoff_ms))
+        now_s = time.monotonic()
+        self._failures, self._why = self._failures + 1, str(error)
+        self._not_before_s = now_s + (error.retry_after_s or 0)
+        self._retry_s = max(self._not_before_s, now_s + max(random.uniform(0.5, 1) * longest_ms, 1) / 1000)

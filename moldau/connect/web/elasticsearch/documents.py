@@ -1,0 +1,227 @@
+"""Turns a record into the lines of a bulk request: its index, id, version and document."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from datetime import UTC, date, datetime
+from typing import Any, NamedTuple
+
+import msgspec
+
+from moldau.connect.records import Schema, SinkRecord
+from moldau.connect.transforms.java.values import ISO_TIMESTAMP, millis_of
+from moldau.connect.web.base import Invalid, json_line
+from moldau.connect.web.elasticsearch.settings import ElasticsearchSettings
+
+_ID_BYTES, _NAME_BYTES = 512, 255  # Elasticsearch's limits. A longer id fails the whole request.
+_TOPIC_ID_CHARACTERS = 8
+_MILLIS = range(10**11, 10**13)  # 1973 to 2286; a time in another unit is outside
+_LOG_FIELDS = frozenset({"timestamp", "severity", "message"})
+_VERSION = re.compile(rb"\s*[0-9]{1,19}\s*")
+
+
+class Action(NamedTuple):
+    """What an item of a bulk request does, and what a new index needs to know of its document."""
+
+    kind: str
+    index: str
+    id: str | None
+    schema: Schema | None = None
+    has_millis: bool = False  # in the field `timestamp`
+
+
+def is_entry_list(schema: Schema, compact: bool) -> bool:
+    """Whether a map is written as a list of {"key": ..., "value": ...}."""
+    return not compact or (schema.keys is not None and schema.keys.type != "string")
+
+
+class Documents:
+    """Everything follows from the record alone, so a retry writes the same document to the same place."""
+
+    def __init__(self, settings: ElasticsearchSettings) -> None:
+        # Copies, because reading a setting is a call, and these are read for each record.
+        self._settings = settings
+        self._is_stream = settings.is_stream
+        self._is_dated = "${timestamp}" in settings.name_format
+        self._ignores_keys = settings.ignores_keys
+        self._keyless = frozenset(settings.keyless_topics)
+        self._kind = "create" if self._is_stream else "update" if settings.write_method == "upsert" else "index"
+        self._generates_ids = settings.generates_ids and self._kind != "update"
+        self._dots = settings.dot_replacement
+        self._names: dict[str, str] = {}  # by topic
+        self.id_ends: Mapping[str, str] = {}  # by topic
+
+    def use_topic_ids(self, topic_ids: Mapping[str, str]) -> None:
+        """A topic that is created again repeats its offsets, and its records must not replace the old ones."""
+        if self._settings.has_topic_id:
+            self.id_ends = {topic: f"+{each[:_TOPIC_ID_CHARACTERS]}" for topic, each in topic_ids.items()}
+
+    def encode(self, record: SinkRecord, part: int) -> tuple[bytes, Action] | None:
+        """None for a tombstone that deletes nothing. Raises Invalid, ConversionFailed."""
+        value, settings = record.value, self._settings
+        if isinstance(value, msgspec.Raw):
+            value = msgspec.json.decode(value)
+        is_keyed = self._is_keyed(record)
+        if value is None:
+            if settings.nulls == "fail":
+                raise Invalid("its value is null; set behavior.on.null.values to ignore or delete")
+            if settings.nulls == "ignore" or record.key is None or not is_keyed:
+                return None
+            action = Action("delete", self._index(record, {}), _key_id(record.key))
+            return self._action_line(action, record, is_keyed), action
+        if not isinstance(value, dict):
+            raise Invalid("its value is not an object; use a converter that reads objects, or the transform HoistField")
+        schema = record.value_schema
+        if schema is not None and not (settings.ignores_schemas or record.topic in settings.schemaless_topics):
+            mapped, document = schema, _for_mapping(value, schema, settings.compact_maps)
+        else:
+            mapped, document = None, value
+        if self._is_stream:
+            document = {**document, "@timestamp": self._stream_time(record, value)}
+        if self._dots is not None:
+            document = _without_dots(document, self._dots)
+        if self._generates_ids:
+            name, is_keyed = None, False
+        else:
+            name = _key_id(record.key) if is_keyed else self._offset_id(record, part)
+        action = Action(self._kind, self._index(record, value), name, mapped, _is_millis(value.get("timestamp")))
+        source = json_line(document, schema)
+        if self._kind == "update":
+            source = b'{"doc":%b,"doc_as_upsert":true}' % source
+        return b"%b\n%b" % (self._action_line(action, record, is_keyed), source), action
+
+    def _is_keyed(self, record: SinkRecord) -> bool:
+        if self._ignores_keys or record.topic in self._keyless:
+            return False
+        if self._ignores_keys is False:
+            return True
+        # A data stream keeps only the first document of an id, and the key of a log record is only its file or host.
+        is_log = isinstance(record.value, dict) and record.value.keys() >= _LOG_FIELDS
+        return record.key is not None and not self._is_stream and not is_log
+
+    def _offset_id(self, record: SinkRecord, part: int) -> str:
+        topic = record.original_topic or record.topic
+        name = f"{topic}+{record.partition}+{record.offset}{self.id_ends.get(topic, '')}"
+        return f"{name}+{part}" if part else name
+
+    def _action_line(self, action: Action, record: SinkRecord, is_keyed: bool) -> bytes:
+        fields: dict[str, Any] = {"_index": action.index}
+        if action.id is not None:
+            fields["_id"] = action.id
+        if action.kind == "update":
+            fields["retry_on_conflict"] = 3
+        elif is_keyed and self._kind == "index" and self._settings.has_versions:
+            if header := self._settings.version_header:
+                fields |= {"version": _version(record, header), "version_type": "external"}
+            else:  # an equal version is a retry, or the next record made of the same message
+                fields |= {"version": record.offset, "version_type": "external_gte"}
+        return msgspec.json.encode({action.kind: fields})
+
+    def _index(self, record: SinkRecord, value: Mapping[str, Any]) -> str:
+        name = self._names.get(record.topic)
+        if name is None:
+            if len(self._names) > 10_000:  # a router can make a topic name of each record
+                self._names.clear()
+            name = self._names[record.topic] = self._name(record.topic)
+        if self._is_dated:
+            return name.replace("${timestamp}", self._settings.format_time(_time(record, value)).lower())
+        return name
+
+    def _name(self, topic: str) -> str:
+        if resources := self._settings.resources:
+            if topic not in resources:
+                raise Invalid(f"topic.to.external.resource.mapping does not have the topic {topic}")
+            return resources[topic]
+        name = self._settings.name_format.replace("${topic}", topic).lower()
+        name = name[1:] if name.startswith(("-", "_")) else name  # as Confluent's connector does
+        return name.replace(".", "dot") if name in (".", "..") else name[:_NAME_BYTES]
+
+    def _stream_time(self, record: SinkRecord, value: Mapping[str, Any]) -> Any:
+        fields = self._settings.time_fields
+        for field in fields or ("@timestamp",):
+            if (found := value.get(field)) is not None:
+                return ISO_TIMESTAMP.format(found) if _is_millis(found) else _iso(found)
+        if fields:
+            raise Invalid(f"it has none of the fields in data.stream.timestamp.field={','.join(fields)}")
+        return ISO_TIMESTAMP.format(_time(record, value))
+
+
+def _is_millis(value: Any) -> bool:
+    return type(value) is int and value in _MILLIS
+
+
+def _iso(value: Any) -> Any:
+    return value.isoformat() if isinstance(value, date) else value
+
+
+def _time(record: SinkRecord, value: Mapping[str, Any]) -> int:
+    """The time in the value, else the record's. Never the clock's, which differs at a retry."""
+    for field in ("@timestamp", "timestamp"):
+        found = value.get(field)
+        if _is_millis(found):
+            return int(value[field])
+        if isinstance(found, str) and found[4:5] == "-":
+            try:
+                found = datetime.fromisoformat(found)
+            except ValueError:
+                continue
+        if isinstance(found, datetime):
+            return millis_of(found if found.tzinfo else found.replace(tzinfo=UTC))
+    if record.timestamp < 0:
+        raise Invalid("neither the record nor its value has a timestamp")
+    return record.timestamp
+
+
+def _key_id(key: Any) -> str:
+    if key is None or key == "":
+        raise Invalid("it has no key for the document's id; set key.ignore=true")
+    if type(key) not in (str, int):
+        raise Invalid("its key is no string or integer; take a field with ExtractField$Key, or set key.ignore=true")
+    name = str(key)
+    if len(name.encode()) > _ID_BYTES:
+        raise Invalid(f"its key is longer than the {_ID_BYTES} bytes of a document's id")
+    return name
+
+
+def _version(record: SinkRecord, header: str) -> int:
+    text = dict(record.headers).get(header)
+    if text is None or not _VERSION.fullmatch(text) or int(text) >= 1 << 63:
+        raise Invalid(f"its header {header} is missing, or is no version number")
+    return int(text)
+
+
+def _for_mapping(value: Any, schema: Schema | None, compact: bool, *, is_root: bool = True) -> Any:
+    """A value in the form that the mapping of its schema expects."""
+    if schema is None or value is None:
+        return value
+
+    def inner(each: Any, of: Schema | None) -> Any:
+        return _for_mapping(each, of, compact, is_root=False)
+
+    if schema.type == "date":
+        return _iso(value)  # a number would be read as milliseconds, not days
+    if isinstance(value, list):
+        return [inner(each, schema.items) for each in value]
+    if not isinstance(value, dict):
+        return value
+    if schema.type == "map" and is_entry_list(schema, compact) and not is_root:
+        return [{"key": inner(key, schema.keys), "value": inner(each, schema.items)} for key, each in value.items()]
+    return {name: inner(each, schema.fields.get(name, schema.items)) for name, each in value.items()}
+
+
+def _without_dots(value: Any, replacement: str) -> Any:
+    """A name that is taken gets a "_" suffix."""
+    if isinstance(value, list):
+        return [_without_dots(each, replacement) for each in value]
+    if not isinstance(value, dict):
+        return value
+    result: dict[Any, Any] = {}
+    for name, each in value.items():
+        new = name
+        if isinstance(name, str) and "." in name:
+            new = name.replace(".", replacement)
+            while new in value or new in result:
+                new += "_"
+        result[new] = _without_dots(each, replacement)
+    return result

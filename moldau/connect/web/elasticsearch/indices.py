@@ -1,0 +1,134 @@
+"""Prepares an index or a data stream before its first document. An existing mapping is never changed."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from http import HTTPStatus
+from typing import Any
+from urllib.parse import quote
+
+import msgspec
+
+from moldau.client.net.http_client import HttpResponse
+from moldau.connect.records import Schema
+from moldau.connect.runtime.tasks import ConnectorTaskFailed
+from moldau.connect.web.elasticsearch.documents import Action, is_entry_list
+from moldau.connect.web.elasticsearch.settings import ElasticsearchSettings
+from moldau.connect.web.endpoint import Endpoint
+
+logger = logging.getLogger("moldau.connect")
+
+_KNOWN_MAX = 10_000
+_TYPES = {
+    "int8": "byte",
+    "int16": "short",
+    "int32": "integer",
+    "int64": "long",
+    "float": "float",
+    "double": "double",
+    "decimal": "double",
+    "boolean": "boolean",
+    "bytes": "binary",
+    "date": "date",
+    "time": "date",
+    "timestamp": "date",
+}
+_TEXT = {"type": "text", "fields": {"keyword": {"type": "keyword", "ignore_above": 256}}}
+# A dynamic template yields to an index template that maps the field.
+_MILLIS = {"moldau_timestamp": {"path_match": "timestamp", "match_mapping_type": "long", "mapping": {"type": "date"}}}
+
+
+class Indices:
+    """Where the user lacks the right to prepare, the cluster's own templates and automatic creation apply."""
+
+    def __init__(
+        self, settings: ElasticsearchSettings, endpoint: Endpoint, require_success: Callable[[HttpResponse], None]
+    ) -> None:
+        self._settings = settings
+        self._endpoint = endpoint
+        self._require_success = require_success
+        self._known: set[str] = set()
+
+    def prepare(self, action: Action) -> None:
+        """Raises TargetUnavailable, ConnectorTaskFailed."""
+        if action.index in self._known:
+            return
+        settings = self._settings
+        if not (action.schema or action.has_millis or settings.is_stream or settings.resources):
+            return
+        name, mapping = quote(action.index, safe=""), self._mapping(action)
+        found = self._request("GET", f"/{name}/_mapping")
+        if found.status == HTTPStatus.NOT_FOUND:
+            if settings.resources:
+                raise ConnectorTaskFailed(f"{action.index} of topic.to.external.resource.mapping does not exist")
+            if settings.is_stream:
+                self._report(action, self._create_stream(action.index, mapping))
+            else:
+                self._report(action, self._request("PUT", f"/{name}", {"mappings": mapping}))
+        elif found.status != HTTPStatus.OK:
+            self._report(action, found)
+        elif mapping and _has_no_mapping(found.body, action.index):
+            self._report(action, self._request("PUT", f"/{name}/_mapping", mapping))
+        if len(self._known) >= _KNOWN_MAX:
+            self._known.clear()
+        self._known.add(action.index)
+
+    def _create_stream(self, stream: str, mapping: dict[str, Any]) -> HttpResponse:
+        """Elasticsearch has templates for logs-*-* and metrics-*-*. OpenSearch has none."""
+        name = quote(stream, safe="")
+        response = self._request("PUT", f"/_data_stream/{name}")
+        if b"no matching index template" not in response.body:
+            return response
+        mapping.get("properties", {}).pop("@timestamp", None)
+        template = {"index_patterns": [stream], "data_stream": {}, "template": {"mappings": mapping}}
+        response = self._request("PUT", f"/_index_template/moldau-{name}", template)
+        if response.status != HTTPStatus.OK:  # the documents would create an ordinary index of that name
+            raise ConnectorTaskFailed(
+                f"the data stream {stream} needs an index template with `data_stream`; create one, because "
+                f"{self._endpoint.describe(response)}"
+            )
+        return self._request("PUT", f"/_data_stream/{name}")
+
+    def _request(self, method: str, path: str, content: Any = None) -> HttpResponse:
+        response = self._endpoint.request(method, path, None if content is None else msgspec.json.encode(content))
+        if response.status in (401, 408, 429, 502, 503, 504) or b"maximum shards open" in response.body:
+            is_full = response.status == HTTPStatus.BAD_REQUEST
+            self._require_success(response._replace(status=HTTPStatus.TOO_MANY_REQUESTS) if is_full else response)
+        return response
+
+    def _report(self, action: Action, response: HttpResponse) -> None:
+        if response.status != HTTPStatus.OK and b"resource_already_exists_exception" not in response.body:
+            why = self._endpoint.describe(response)
+            logger.warning("%s leaves the mapping of %s to the cluster: %s", self._settings.name, action.index, why)
+
+    def _mapping(self, action: Action) -> dict[str, Any]:
+        mapping: dict[str, Any] = {}
+        if action.schema is not None and action.schema.type == "struct":
+            mapping = self._field(action.schema)
+        if action.has_millis:
+            mapping.get("properties", {}).pop("timestamp", None)
+            mapping["dynamic_templates"] = [_MILLIS]
+        return mapping
+
+    def _field(self, schema: Schema | None) -> dict[str, Any]:
+        if schema is None or schema.type == "string":
+            return _TEXT
+        if schema.type == "array":
+            return self._field(schema.items)
+        if schema.type == "struct":
+            dots = self._settings.dot_replacement
+            fields = {name if dots is None else name.replace(".", dots): of for name, of in schema.fields.items()}
+            return {"properties": {name: self._field(of) for name, of in fields.items()}}
+        if schema.type != "map":
+            return {"type": "keyword" if schema.type == "time" and schema.micros else _TYPES[schema.type]}
+        if is_entry_list(schema, self._settings.compact_maps):
+            return {"properties": {"key": self._field(schema.keys), "value": self._field(schema.items)}}
+        return {"type": "object"}
+
+
+def _has_no_mapping(body: bytes, index: str) -> bool:
+    try:
+        return bool(msgspec.json.decode(body) == {index: {"mappings": {}}})
+    except msgspec.DecodeError:
+        return False

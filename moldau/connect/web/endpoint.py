@@ -1,0 +1,136 @@
+"""The servers of a sink. Messages name a server by scheme, host and port, because a path or query may be a secret."""
+
+from __future__ import annotations
+
+import gzip
+import random
+import ssl
+import time
+from collections.abc import Callable, Mapping, Sequence
+from email.utils import mktime_tz, parsedate_tz
+
+from moldau.client.net.http_client import BaseUrl, HttpClient, HttpFailure, HttpResponse, parse_base_url
+from moldau.connect.batching import TargetUnavailable
+from moldau.connect.runtime.tasks import ConnectorTaskFailed
+from moldau.connect.settings import BadSettings
+from moldau.core.base.errors import ConfigError
+from moldau.security.redaction import Redactor
+
+_RESPONSE_BYTES = 256 << 20  # a bulk response has an item for each document
+_EXCERPT = 400
+_RETRY_AFTER_MAX_S = 3600.0
+
+
+class NoResponse(TargetUnavailable):
+    """The request was sent. The server may be slow, or may close the connection on a body that is too large."""
+
+
+def parse_url(url: str, setting: str) -> BaseUrl:
+    """Raises BadSettings, which does not show the URL."""
+    try:
+        return parse_base_url(url, "it")
+    except ConfigError:
+        raise BadSettings({setting: "it is not http://HOST[:PORT][/PATH] or https://HOST[:PORT][/PATH]"}) from None
+
+
+def retry_after_s(response: HttpResponse) -> float | None:
+    """The header Retry-After: seconds, or a date."""
+    text = response.headers.get("Retry-After", "").strip()
+    try:
+        if text.isdecimal():
+            return min(float(text), _RETRY_AFTER_MAX_S)
+        date = parsedate_tz(text)
+        return None if date is None else min(max(mktime_tz(date) - time.time(), 0.0), _RETRY_AFTER_MAX_S)
+    except (ValueError, OverflowError):
+        return None
+
+
+class Endpoint:
+    """Uses one server until it fails, and then the next."""
+
+    def __init__(
+        self,
+        urls: Sequence[BaseUrl],
+        headers: Mapping[str, str],
+        tls: Callable[[], ssl.SSLContext],
+        *,
+        compresses: bool,
+        timeouts_ms: tuple[int, int],  # to connect, and for the response; 0: no limit
+        idle_ms: int = 60_000,
+        secrets: Sequence[str] = (),
+    ) -> None:
+        context = tls() if any(url.is_https for url in urls) else None
+        connect_s, read_s = (each / 1000 if each > 0 else 86_400.0 for each in timeouts_ms)
+        self._urls = urls
+        self._clients = [
+            HttpClient(
+                url.host,
+                url.port,
+                context if url.is_https else None,
+                timeout_s=read_s,
+                connect_timeout_s=connect_s,
+                response_max=_RESPONSE_BYTES,
+                idle_max=1,
+            )
+            for url in urls
+        ]
+        self._headers = {name.title(): value for name, value in headers.items()}
+        self._compresses = compresses
+        self._idle_s = idle_ms / 1000
+        self._used_s = time.monotonic()
+        self._current = random.randrange(len(urls))  # spreads the tasks over the servers
+        values = [value for name, value in self._headers.items() if name not in ("Content-Type", "Accept")]
+        values += [url.authorization for url in urls]
+        self._redactor = Redactor([*secrets, *values, *(value.rpartition(" ")[2] for value in values)])
+
+    @property
+    def name(self) -> str:
+        url = self._urls[self._current]
+        return url.url.removesuffix(url.path)
+
+    def request(
+        self, method: str, path: str, body: bytes | None = None, kind: str = "application/json"
+    ) -> HttpResponse:
+        """`path` follows that of the URL. Raises TargetUnavailable, ConnectorTaskFailed."""
+        if 0 < self._idle_s < time.monotonic() - self._used_s:
+            self.close()  # a firewall may have dropped the connection without a word
+        headers = {"User-Agent": "moldau-connect"}
+        if body is not None:
+            headers["Content-Type"] = kind
+            if self._compresses:
+                body, headers["Content-Encoding"] = gzip.compress(body, 1, mtime=0), "gzip"
+        failures: list[str] = []
+        while True:
+            url = self._urls[self._current]
+            login = {"Authorization": url.authorization} if url.authorization else {}
+            try:
+                return self._clients[self._current].request(
+                    method, url.path + path, body, headers | login | self._headers
+                )
+            except HttpFailure as failure:
+                failures.append(f"{self.name}: {failure}")
+                if failure.is_untrusted:
+                    raise ConnectorTaskFailed(f"{failures[-1]}; name its CA in ssl.truststore.location") from None
+                self.rotate()
+                if failure.was_sent:
+                    raise NoResponse(failures[-1]) from None
+                if len(failures) == len(self._urls):
+                    raise TargetUnavailable("; ".join(sorted(failures))) from None
+            finally:
+                self._used_s = time.monotonic()
+
+    def rotate(self) -> None:
+        self._current = (self._current + 1) % len(self._urls)
+
+    def describe(self, response: HttpResponse) -> str:
+        text = self.excerpt(response.body[: 20 * _EXCERPT].decode(errors="replace"))
+        return f"{self.name} responds with status {response.status}" + (f": {text}" if text else "")
+
+    def excerpt(self, text: str) -> str:
+        """A server's text on one line, without the credentials that it may echo."""
+        shown = "".join(each if each.isprintable() else " " for each in self._redactor.without_known(text))
+        return " ".join(shown.split())[:_EXCERPT]
+
+    def close(self) -> None:
+        for client in self._clients:
+            client.close()

@@ -1,0 +1,141 @@
+"""HttpSink: sends batches of values to a URL."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from urllib.parse import quote
+
+from moldau.client.net.http_client import BaseUrl, HttpResponse, basic_authorization
+from moldau.connect.records import SinkRecord
+from moldau.connect.settings import BadSettings, Secret, Setting
+from moldau.connect.web.base import Invalid, Item, Limits, WebSink, json_line
+from moldau.connect.web.endpoint import Endpoint, parse_url
+from moldau.connect.web.settings import header_value, secret_text
+
+_URL = re.compile(r"(https?://[^/?#]+)([^#]*)", re.IGNORECASE)
+_VARIABLE = re.compile(r"\$\{([^}]*)\}")
+_CONTENT_TYPES = {"json": "application/json", "ndjson": "application/x-ndjson", "string": "text/plain; charset=utf-8"}
+
+
+class UrlSink(WebSink):
+    """A sink with one URL, which may have a query."""
+
+    user = Setting("connection.user", str, None, doc="The user for basic authentication.")
+    password = Setting("connection.password", Secret, None, doc="The user's password.")
+    token = Setting("bearer.token", Secret, None, doc="A token for the header Authorization.")
+    batch_size = Setting("batch.max.size", int, 500, least=1, doc="The most records in a request.")
+    batch_bytes = Setting("batch.max.bytes", int, 1 << 20, least=1, doc="The most bytes of records in a request.")
+    compression = Setting("compression.type", str, "none", allowed=["none", "gzip"], doc="How to compress requests.")
+    connect_ms = Setting("http.connect.timeout.ms", int, 10_000, least=1, doc="How long to wait for a connection.")
+    request_ms = Setting("http.request.timeout.ms", int, 30_000, least=1, doc="How long to wait for a response.")
+    nulls = Setting(
+        "behavior.on.null.values", str, "ignore", allowed=["ignore", "fail"], doc="With fail, a tombstone is bad."
+    )
+
+    server: BaseUrl
+    target: str  # the path and query
+
+    def use_url(self, url: str, setting: str) -> None:
+        """For `check`. Raises BadSettings."""
+        found = _URL.fullmatch(url.strip())
+        if found is None or "$" in found[1].rpartition("@")[2]:
+            raise BadSettings({setting: "it is not http://HOST[:PORT][/PATH] or https://HOST[:PORT][/PATH]"})
+        self.server = parse_url(found[1], setting)
+        self.target = quote(found[2] if found[2].startswith("/") else f"/{found[2]}", "/?&=%:@!$'()*+,;[]{}")
+        if self.token and self.user:
+            raise BadSettings({"bearer.token": "set either it or connection.user"})
+        if self.password and not self.user:
+            raise BadSettings({"connection.user": "connection.password needs it"})
+        header_value("bearer.token", secret_text(self.token))
+
+    def connect(self) -> tuple[Endpoint, Limits]:
+        login = {}
+        if self.token:
+            login["Authorization"] = f"Bearer {self.token.value}"
+        elif self.user:
+            login["Authorization"] = basic_authorization(self.user, secret_text(self.password))
+        path, _, query = self.target.partition("?")
+        endpoint = Endpoint(
+            [self.server],
+            login | self.headers(),
+            self.tls_context,
+            compresses=self.compression == "gzip",
+            timeouts_ms=(self.connect_ms, self.request_ms),
+            secrets=[secret_text(self.password), path, *(each.partition("=")[2] for each in query.split("&"))],
+        )
+        return endpoint, Limits(self.batch_size, self.batch_bytes)
+
+    def leaves_out(self, record: SinkRecord) -> bool:
+        """Whether it is a tombstone to ignore. Raises Invalid."""
+        if record.value is not None:
+            return False
+        if self.nulls == "fail":
+            raise Invalid("its value is null; behavior.on.null.values=ignore leaves such records out")
+        self.counts["ignored_tombstones"] += 1
+        return True
+
+
+class HttpSink(UrlSink):
+    """Sends batches of values to a URL, at least once."""
+
+    url = Setting("http.api.url", str, doc="The URL. Its path and query may have ${topic} and ${key}.")
+    method = Setting("request.method", str, "POST", allowed=["POST", "PUT", "PATCH"], doc="The HTTP method.")
+    form = Setting(
+        "request.body.format",
+        str,
+        "json",
+        allowed=list(_CONTENT_TYPES),
+        doc="A JSON array, a line of JSON for each value, or a line for each with strings and bytes as they are.",
+    )
+    as_array = Setting(
+        "batch.json.as.array", bool, True, doc="With false, each request is one JSON value without an array."
+    )
+    auth = Setting("auth.type", str, None, allowed=["NONE", "BASIC", "BEARER"], doc="The credentials must match it.")
+
+    mixes_routes = False
+    unsupported = {
+        "http.proxy.": "connect to the server directly",
+        "oauth2.": "use bearer.token",
+        "reporter.": "use errors.deadletterqueue.topic.name",
+    }
+
+    def check(self) -> None:
+        self.use_url(self.url, "http.api.url")
+        self._variables = set(_VARIABLE.findall(self.target))
+        if not self._variables <= {"topic", "key"}:
+            raise BadSettings({"http.api.url": "the only variables are ${topic} and ${key}"})
+        given = "BEARER" if self.token else "BASIC" if self.user or self.server.authorization else "NONE"
+        if self.auth not in (None, given):
+            raise BadSettings({"auth.type": f"connection.user and bearer.token make it {given}"})
+        if not self.as_array and self.form != "json":
+            raise BadSettings({"batch.json.as.array": "it applies only to request.body.format=json"})
+
+    def connect(self) -> tuple[Endpoint, Limits]:
+        endpoint, limits = super().connect()
+        return endpoint, limits if self.as_array else Limits(1, limits.bytes)
+
+    def encode(self, record: SinkRecord, part: int) -> tuple[bytes, str] | None:
+        del part
+        if self.leaves_out(record):
+            return None
+        value, target = record.value, self.target
+        if self._variables:
+            target = _VARIABLE.sub(lambda found: _url_part(getattr(record, found[1])), target)
+        if isinstance(value, str | bytes) and self.form == "string":
+            return value.encode() if isinstance(value, str) else value, target
+        return json_line(value, record.value_schema), target
+
+    def send(self, items: Sequence[Item]) -> HttpResponse:
+        payloads = [item.payload for item in items]
+        if self.form != "json":
+            body = b"\n".join(payloads) + b"\n"
+        else:
+            body = b"[%b]" % b",".join(payloads) if self.as_array else payloads[0]
+        return self.endpoint.request(self.method, items[0].route, body, _CONTENT_TYPES[self.form])
+
+
+def _url_part(value: object) -> str:
+    if type(value) not in (str, int) or value in ("", ".", ".."):
+        raise Invalid("the URL needs a key that is a number, or a string other than '', '.' and '..'")
+    return quote(str(value), safe="")

@@ -1,0 +1,260 @@
+"""Records as OTLP log records, in protobuf or in OTLP's JSON.
+
+Each record is encoded once. A request is assembled from those bytes, so a retry or a split encodes nothing again.
+"""
+
+from __future__ import annotations
+
+import base64
+import math
+import re
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from datetime import date, datetime, time
+from decimal import Decimal
+from itertools import groupby
+from operator import itemgetter
+from typing import Any, NamedTuple
+
+import msgspec
+
+from moldau.connect.json_numbers import non_finite_text
+from moldau.connect.records import SinkRecord
+from moldau.connect.transforms.java.values import millis_of
+from moldau.connect.web.base import Invalid
+
+_SEVERITIES = {"trace": 1, "debug": 5, "info": 9, "notice": 10, "warn": 13, "warning": 13, "error": 17}
+_SEVERITIES |= {"critical": 21, "fatal": 21}
+_IDS = {"trace_id": re.compile(r"[0-9a-fA-F]{32}"), "span_id": re.compile(r"[0-9a-fA-F]{16}")}
+_MILLIS = range(10**11, 10**13)  # 1973 to 2286; a time in another unit is outside, and stays an attribute
+_INT64 = range(-(1 << 63), 1 << 63)
+_DEPTH_MAX = 30  # a level is three messages, and protobuf's readers stop at 100
+
+
+class Group(NamedTuple):
+    """The encoded resource and instrumentation scope that log records share."""
+
+    resource: bytes
+    scope: bytes
+
+
+class Rejection(NamedTuple):
+    """A response's partial success."""
+
+    records: int = 0
+    message: str = ""
+
+
+class LogEncoding(ABC):
+    """Builds messages as dicts. Protobuf's constructors take them with other names than JSON has."""
+
+    content_type: str
+
+    def __init__(self, resource: Mapping[str, str]) -> None:
+        self._resource = resource
+        self._last: tuple[str, Group] | None = None
+        self._names = {name: self.name(name) for name in _NAMES}
+
+    @abstractmethod
+    def name(self, field: str) -> str:
+        """A field's name in this encoding."""
+
+    @abstractmethod
+    def scalar(self, value: float | bytes, *, is_id: bool = False) -> Any:
+        """A 64-bit number, or bytes."""
+
+    @abstractmethod
+    def message(self, kind: str, fields: dict[str, Any]) -> bytes:
+        """A LogRecord, Resource or InstrumentationScope."""
+
+    @abstractmethod
+    def request(self, groups: Iterable[tuple[Group, list[bytes]]]) -> bytes:
+        """An ExportLogsServiceRequest."""
+
+    @abstractmethod
+    def rejection(self, body: bytes) -> Rejection:
+        """Reads an ExportLogsServiceResponse. Anything else in a 2xx response is a full success."""
+
+    def body(self, records: Iterable[tuple[bytes, Group]]) -> bytes:
+        return self.request((group, [each for each, _ in same]) for group, same in groupby(records, itemgetter(1)))
+
+    def encode(self, record: SinkRecord) -> tuple[bytes, Group]:
+        """Raises Invalid."""
+        names = self._names
+        rest = dict(record.value) if isinstance(record.value, dict) else {"message": record.value}
+        log: dict[str, Any] = {}
+        if (millis := _take_time(rest) or record.timestamp) in range(10**13):
+            log[names["time_unix_nano"]] = self.scalar(millis * 1_000_000)
+        if record.timestamp in range(10**13):
+            log[names["observed_time_unix_nano"]] = self.scalar(record.timestamp * 1_000_000)
+        severity, number = _take(rest, "severity", str), _take(rest, "severity_number", int)
+        if text := _take(rest, "severity_text", str) or (severity != "plain" and severity):
+            log[names["severity_text"]] = text
+        if number := (number if number in range(1, 25) else _SEVERITIES.get((severity or "").lower())):
+            log[names["severity_number"]] = number
+        if event := _take(rest, "event_name", str):
+            log[names["event_name"]] = event
+        for field, form in _IDS.items():
+            if isinstance(rest.get(field), str) and form.fullmatch(rest[field]):
+                log[names[field]] = self.scalar(bytes.fromhex(rest.pop(field)), is_id=True)
+        if "message" in rest:
+            log["body"] = self._any(rest.pop("message"), 0)
+        group = self._group(_take(rest, "resource", dict) or {}, _take_scope(rest))
+        nested = rest.get("attributes")
+        if type(nested) is dict and nested.keys().isdisjoint(rest.keys() - {"attributes"}):
+            del rest["attributes"]
+            rest |= nested
+        log["attributes"] = self._pairs(rest, 0)
+        return self.message("LogRecord", log), group
+
+    def _group(self, resource: Mapping[str, Any], scope: dict[str, Any]) -> Group:
+        key = repr((resource, scope))  # not ==, for which 1 is True
+        if self._last is None or self._last[0] != key:
+            if "attributes" in scope:
+                scope = {**scope, "attributes": self._pairs(scope["attributes"], 0)}
+            attributes = self._pairs({**self._resource, **resource}, 0)
+            group = Group(self.message("Resource", {"attributes": attributes}), self.message("Scope", scope))
+            self._last = key, group
+        return self._last[1]
+
+    def _pairs(self, fields: Mapping[Any, Any], depth: int) -> list[dict[str, Any]]:
+        return [{"key": str(name), "value": self._any(value, depth)} for name, value in fields.items()]
+
+    def _any(self, value: Any, depth: int) -> dict[str, Any]:
+        names = self._names
+        if isinstance(value, str):
+            return {names["string_value"]: value}
+        if value is None:
+            return {}
+        if isinstance(value, bool):
+            return {names["bool_value"]: value}
+        if isinstance(value, int) and value in _INT64:
+            return {names["int_value"]: self.scalar(value)}
+        if isinstance(value, float | bytes):
+            return {names["double_value" if isinstance(value, float) else "bytes_value"]: self.scalar(value)}
+        if isinstance(value, int | Decimal | date | time):  # OTLP has no type that would keep it exact
+            return {names["string_value"]: value.isoformat() if isinstance(value, date | time) else str(value)}
+        if depth == _DEPTH_MAX:
+            raise Invalid(f"it is nested more than {_DEPTH_MAX} levels deep")
+        if isinstance(value, dict):
+            return {names["kvlist_value"]: {"values": self._pairs(value, depth + 1)}}
+        if isinstance(value, list | tuple):
+            return {names["array_value"]: {"values": [self._any(each, depth + 1) for each in value]}}
+        if isinstance(value, msgspec.Raw):
+            return self._any(msgspec.json.decode(value), depth)
+        raise Invalid(f"OTLP has no type for a {type(value).__name__}")
+
+
+_NAMES = (
+    *("time_unix_nano", "observed_time_unix_nano", "severity_text", "severity_number", "event_name", *_IDS),
+    *(f"{kind}_value" for kind in ("string", "bool", "int", "double", "bytes", "array", "kvlist")),
+)
+
+
+def _take(fields: dict[str, Any], name: str, kind: type[Any]) -> Any:
+    """A field of another type stays, and becomes an attribute."""
+    return fields.pop(name) if type(fields.get(name)) is kind else None
+
+
+def _take_time(fields: dict[str, Any]) -> int | None:
+    found = fields.get("timestamp")
+    if isinstance(found, str):
+        with suppress(ValueError):
+            found = datetime.fromisoformat(found)
+    if isinstance(found, datetime) and found.tzinfo is not None:
+        found = millis_of(found)
+    if type(found) is not int or found not in _MILLIS:
+        return None
+    del fields["timestamp"]
+    return found
+
+
+def _take_scope(fields: dict[str, Any]) -> dict[str, Any]:
+    scope, kinds = fields.get("scope"), {"name": str, "version": str, "attributes": dict}
+    if type(scope) is dict and all(type(value) is kinds.get(name) for name, value in scope.items()):
+        return dict(fields.pop("scope"))
+    return {}
+
+
+class JsonLogs(LogEncoding):
+    content_type = "application/json"
+
+    def name(self, field: str) -> str:
+        return re.sub(r"_(.)", lambda found: found[1].upper(), field)
+
+    def scalar(self, value: float | bytes, *, is_id: bool = False) -> Any:
+        if isinstance(value, bytes):
+            return value.hex() if is_id else base64.b64encode(value).decode()
+        if isinstance(value, int):
+            return str(value)
+        return value if math.isfinite(value) else non_finite_text(value)
+
+    def message(self, kind: str, fields: dict[str, Any]) -> bytes:
+        del kind
+        return msgspec.json.encode(fields)
+
+    def request(self, groups: Iterable[tuple[Group, list[bytes]]]) -> bytes:
+        form = b'{"resource":%b,"scopeLogs":[{"scope":%b,"logRecords":[%b]}]}'
+        return b'{"resourceLogs":[%b]}' % b",".join(form % (*group, b",".join(logs)) for group, logs in groups)
+
+    def rejection(self, body: bytes) -> Rejection:
+        try:
+            partial = msgspec.json.decode(body)["partialSuccess"]
+            return Rejection(int(partial.get("rejectedLogRecords") or 0), str(partial.get("errorMessage") or ""))
+        except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
+            return Rejection()
+
+
+class ProtobufLogs(LogEncoding):
+    """Raises ImportError without the extra `otel`."""
+
+    content_type = "application/x-protobuf"
+
+    def __init__(self, resource: Mapping[str, str]) -> None:
+        from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceResponse
+        from opentelemetry.proto.common.v1.common_pb2 import InstrumentationScope
+        from opentelemetry.proto.logs.v1.logs_pb2 import LogRecord
+        from opentelemetry.proto.resource.v1.resource_pb2 import Resource
+
+        super().__init__(resource)
+        self._kinds: dict[str, Any] = {"LogRecord": LogRecord, "Resource": Resource, "Scope": InstrumentationScope}
+        self._response = ExportLogsServiceResponse
+
+    def name(self, field: str) -> str:
+        return field
+
+    def scalar(self, value: float | bytes, *, is_id: bool = False) -> Any:
+        del is_id
+        return value
+
+    def message(self, kind: str, fields: dict[str, Any]) -> bytes:
+        try:
+            return bytes(self._kinds[kind](**fields).SerializeToString())
+        except ValueError as error:
+            raise Invalid(f"it cannot be written as protobuf: {error}") from None
+
+    def request(self, groups: Iterable[tuple[Group, list[bytes]]]) -> bytes:
+        """The request's field 1 is ResourceLogs {1: resource, 2: ScopeLogs {1: scope, 2: log records}}."""
+        parts = []
+        for group, logs in groups:
+            scope_logs = _field(1, group.scope) + b"".join([_field(2, each) for each in logs])
+            parts.append(_field(1, _field(1, group.resource) + _field(2, scope_logs)))
+        return b"".join(parts)
+
+    def rejection(self, body: bytes) -> Rejection:
+        try:
+            partial = self._response.FromString(body).partial_success
+        except Exception:  # noqa: BLE001 - protobuf's DecodeError, which is imported only with the extra
+            return Rejection()
+        return Rejection(partial.rejected_log_records, partial.error_message)
+
+
+def _field(number: int, content: bytes) -> bytes:
+    """A length-delimited field."""
+    head, size = bytearray([number << 3 | 2]), len(content)
+    while size >= 0x80:
+        head.append(size & 0x7F | 0x80)
+        size >>= 7
+    head.append(size)
+    return bytes(head) + content

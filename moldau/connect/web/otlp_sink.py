@@ -1,0 +1,71 @@
+"""OtlpSink: exports records as OpenTelemetry logs over HTTP."""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from collections.abc import Sequence
+
+from moldau.client.net.http_client import HttpResponse
+from moldau.connect.records import SinkRecord
+from moldau.connect.settings import BadSettings, Setting
+from moldau.connect.web.base import Item
+from moldau.connect.web.http_sink import UrlSink
+from moldau.connect.web.otlp_logs import Group, JsonLogs, LogEncoding, ProtobufLogs
+from moldau.core.base.extras import install_command
+
+logger = logging.getLogger("moldau.connect")
+
+_REMINDER_S = 60.0
+
+
+class OtlpSink(UrlSink):
+    """Exports records as OpenTelemetry logs, at least once."""
+
+    url = Setting("otlp.endpoint", str, doc="The receiver's URL. Without a path, it is /v1/logs.")
+    wire_format = Setting(
+        "otlp.protocol", str, "http/protobuf", allowed=["http/protobuf", "http/json"], doc="The encoding."
+    )
+    resource = Setting("otlp.resource.attributes", list[str], [], doc="Attributes of the resource, as NAME=VALUE.")
+
+    retryable = frozenset({429, 502, 503, 504})  # the specification's
+
+    def check(self) -> None:
+        self.use_url(self.url, "otlp.endpoint")
+        if self.target.partition("?")[0] == "/":
+            self.target = f"/v1/logs{self.target[1:]}"
+        pairs = [each.partition("=") for each in self.resource]
+        if not all(name and equals for name, equals, _ in pairs):
+            raise BadSettings({"otlp.resource.attributes": "it is not a list of NAME=VALUE"})
+        kind = JsonLogs if self.wire_format == "http/json" else ProtobufLogs
+        try:
+            self._encoding: LogEncoding = kind({name.strip(): value.strip() for name, _, value in pairs})
+        except ImportError:
+            why = f"use http/json, or install the extra `otel`: {install_command('otel')}"
+            raise BadSettings({"otlp.protocol": why}) from None
+        self._warned_s = -math.inf
+
+    def encode(self, record: SinkRecord, part: int) -> tuple[bytes, Group] | None:
+        del part
+        return None if self.leaves_out(record) else self._encoding.encode(record)
+
+    def send(self, items: Sequence[Item]) -> HttpResponse:
+        body = self._encoding.body((item.payload, item.route) for item in items)
+        return self.endpoint.request("POST", self.target, body, self._encoding.content_type)
+
+    def accepted(self, items: list[Item], response: HttpResponse) -> tuple[list[Item], str | None]:
+        """A partial success does not say which records it rejects, and must not be retried."""
+        rejected, message = self._encoding.rejection(response.body)
+        message = self.endpoint.excerpt(message)
+        if rejected > 0:
+            self.counts["rejected_log_records"] += rejected
+        if rejected >= len(items) and self.skips_bad_records:
+            for item in items:
+                item.reject(item.index, f"{self.endpoint.name} rejects all records of its request: {message}")
+        elif (rejected > 0 or message) and time.monotonic() - self._warned_s >= _REMINDER_S:
+            self._warned_s = time.monotonic()
+            logger.warning(
+                "%s: %s rejects %d of %d log records: %s", self.name, self.endpoint.name, rejected, len(items), message
+            )
+        return [], None

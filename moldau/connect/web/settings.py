@@ -1,0 +1,114 @@
+"""The settings that the HTTP sinks share: headers, TLS, and what Confluent's connectors call differently."""
+
+from __future__ import annotations
+
+import re
+import ssl
+from collections.abc import Mapping
+from typing import ClassVar
+
+from moldau.connect.connector import Connector
+from moldau.connect.settings import BadSettings, Secret, Setting
+from moldau.connect.web.stores import load_key, trusted_certificates
+from moldau.security.tls.trust import client_context
+
+_HEADER_NAME = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
+_OWN_HEADERS = ("content-length", "transfer-encoding", "content-encoding")
+_STORE_TYPES = ["PEM", "PKCS12", "JKS"]
+_VERSIONS = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
+
+
+def secret_text(secret: Secret | None) -> str:
+    return "" if secret is None else secret.value
+
+
+def header_value(setting: str, value: str) -> str:
+    """Raises BadSettings, which does not show the value."""
+    if not (value.isascii() and value.isprintable()):
+        raise BadSettings({setting: "a header takes only printable ASCII characters"})
+    return value
+
+
+class ConnectionSettings(Connector):
+    """Settings of the connection to the target."""
+
+    tls_prefix: ClassVar[str] = "https."  # Confluent's connectors have it before `ssl.`
+    unsupported: ClassVar[Mapping[str, str]] = {}  # by the start of a setting's name: what to do instead
+
+    header_text = Setting("headers", Secret, None, doc="Headers of each request, as NAME:VALUE|NAME:VALUE.")
+    header_separator = Setting("header.separator", str, "|", doc="What separates the headers.")
+    truststore = Setting("ssl.truststore.location", str, None, doc="The CAs to trust instead of the system's.")
+    truststore_password = Setting("ssl.truststore.password", Secret, None, doc="The password of a PKCS12 trust store.")
+    truststore_type = Setting("ssl.truststore.type", str, None, allowed=_STORE_TYPES, doc="The content decides.")
+    keystore = Setting("ssl.keystore.location", str, None, doc="The client's key and certificate chain.")
+    keystore_password = Setting("ssl.keystore.password", Secret, None, doc="The password of the key store.")
+    keystore_type = Setting("ssl.keystore.type", str, None, allowed=_STORE_TYPES, doc="The content decides.")
+    key_password = Setting("ssl.key.password", Secret, None, doc="The key's password, if it is not the store's.")
+    identification = Setting(
+        "ssl.endpoint.identification.algorithm",
+        str,
+        "https",
+        allowed=["https", ""],
+        doc="Empty: do not compare the host name with the certificate.",
+    )
+    protocol = Setting(
+        "ssl.protocol", str, "TLSv1.3", allowed=["TLS", *_VERSIONS], doc="The highest version of TLS to use."
+    )
+    protocols = Setting(
+        "ssl.enabled.protocols", list[str], list(_VERSIONS), allowed=list(_VERSIONS), doc="The versions of TLS to use."
+    )
+
+    def __init__(self, name: str, settings: Mapping[str, str]) -> None:
+        problems = {
+            each: f"Moldau does not support it; {instead}"
+            for each, value in settings.items()
+            for start, instead in self.unsupported.items()
+            if each.startswith(start) and value.strip()
+        }
+        given = {  # the name as given, by ours
+            each.removeprefix(self.tls_prefix) if each.startswith(f"{self.tls_prefix}ssl.") else each: each
+            for each in settings
+            if not each.startswith(tuple(self.unsupported))
+        }
+        try:
+            super().__init__(name, {ours: settings[theirs] for ours, theirs in given.items()})
+            self.headers()
+        except BadSettings as error:
+            problems |= {given.get(each, each): why for each, why in error.problems.items()}
+        if problems:
+            raise BadSettings(problems)
+
+    def headers(self) -> dict[str, str]:
+        """The user's headers. Raises BadSettings."""
+        if not self.header_separator:
+            raise BadSettings({"header.separator": "it is empty"})
+        found = {}
+        for number, header in enumerate(secret_text(self.header_text).split(self.header_separator), 1):
+            name, colon, value = (part.strip() for part in header.partition(":"))
+            if not header.strip():
+                continue
+            if not colon or not _HEADER_NAME.fullmatch(name):
+                raise BadSettings({"headers": f"header {number} is not NAME:VALUE"})
+            if name.lower() in _OWN_HEADERS:
+                raise BadSettings({"headers": f"the sink sets {name} itself; remove it"})
+            found[name] = header_value("headers", value)
+        return found
+
+    def tls_context(self) -> ssl.SSLContext:
+        """Reads the stores. Raises BadSettings."""
+        setting, path = "ssl.truststore.location", self.truststore
+        try:
+            trusted = trusted_certificates(path, secret_text(self.truststore_password)) if path else None
+            context = client_context(ca_text=trusted)
+            setting, path = "ssl.keystore.location", self.keystore
+            if path:
+                load_key(context, path, secret_text(self.keystore_password), secret_text(self.key_password))
+        except ssl.SSLError:
+            raise BadSettings({setting: f"{path} lacks a certificate or key, or the password is wrong"}) from None
+        except (OSError, ValueError) as error:
+            raise BadSettings({setting: f"{path}: {getattr(error, 'strerror', None) or error}"}) from None
+        context.check_hostname = bool(self.identification)
+        versions = [_VERSIONS[each] for each in self.protocols or _VERSIONS]
+        context.minimum_version = min(versions)
+        context.maximum_version = min(max(versions), _VERSIONS.get(self.protocol, max(versions)))
+        return context

@@ -1,0 +1,150 @@
+"""Sink tasks whose target is away, and sinks that buffer."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+import pytest
+
+from moldau.client.admin.admin_client import Admin
+from moldau.connect import BatchingSink, Offsets, SinkRecord, TargetUnavailable, TopicPartition
+from moldau.connect.batching import Reject
+from moldau.connect.runtime import sink_task
+from moldau.connect.runtime.tasks import TaskState
+from tests.support.apps.connect_rig import ConnectRig, until
+from tests.support.wire.topic_admin import make_topic
+
+pytestmark = pytest.mark.slow
+
+
+@dataclass
+class Target:
+    away_in: set[str] = field(default_factory=set)  # the methods that fail
+    retry_after_s: float = 1.0  # long enough for the task to pause its partitions
+    failures: int = 0
+    offsets: dict[TopicPartition, int] = field(default_factory=dict)
+    buffered: int = 0
+    is_due: bool = False
+    values: list[int] = field(default_factory=list)
+
+    def reach(self, method: str) -> None:
+        if method in self.away_in:
+            self.failures += 1
+            raise TargetUnavailable(f"no {method}", self.retry_after_s)
+
+
+class Buffering(BatchingSink):
+    """Writes when it drains or when the test says so, and only then rejects negative numbers."""
+
+    target = Target()
+
+    def start(self) -> None:
+        self.target.reach("start")
+        self.batches: list[tuple[Sequence[SinkRecord], Reject]] = []
+
+    def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
+        self.target.reach("open")
+        return self.target.offsets
+
+    def put(self, records: Sequence[SinkRecord]) -> None:
+        self.target.reach("put")
+        self.batches.append((records, self.reject))
+        self.target.buffered += len(records)
+
+    def tick(self) -> bool:
+        self.target.reach("tick")
+        return self.target.is_due
+
+    def flush(self, written: Offsets) -> Offsets:
+        self.target.reach("flush")
+        if not (self.draining or self.target.is_due):
+            return {}
+        for records, reject in self.batches:
+            for index, record in enumerate(records):
+                if record.value < 0:
+                    reject(index, "it is negative")
+                else:
+                    self.target.values.append(record.value)
+        self.batches.clear()
+        return written
+
+    def close(self, partitions: Sequence[TopicPartition]) -> None:
+        self.batches.clear()
+
+
+@pytest.fixture
+def target(monkeypatch: pytest.MonkeyPatch) -> Target:
+    monkeypatch.setattr(Buffering, "target", Target())
+    return Buffering.target
+
+
+def config(**more: str) -> dict[str, str]:
+    return {"name": "out", "connector.class": f"{__name__}:Buffering", "topics": "lines", **more}
+
+
+def produce(rig: ConnectRig, numbers: Sequence[int], topic: str = "lines", partitions: int = 1) -> None:
+    producer = rig.connection.producer({})
+    for number in numbers:
+        producer.produce(topic, b"%d" % number, partition=number % partitions)
+    producer.flush()
+
+
+def test_it_waits_in_its_group_and_reads_nothing_more(rig: ConnectRig, target: Target) -> None:
+    """Partitions that were fetched but never read before the pause must lose nothing either."""
+    make_topic(rig.connection.bootstrap, "wide", 4)
+    produce(rig, range(40), "wide", 4)
+    target.away_in, target.is_due, target.retry_after_s = {"put"}, True, 0.4
+    with rig.worker() as worker:
+        (task,) = worker.create(config(topics="wide", **{"consumer.override.max.poll.records": "2"})).tasks
+        until(lambda: target.failures >= 4)
+        assert (task.state, task.trace) == (TaskState.RUNNING, "waiting for the target: no put")
+        assert [group.state.lower() for group in Admin(rig.connection).groups()] == ["stable"]
+        task.pause()
+        until(lambda: task.state is TaskState.PAUSED)
+        target.away_in = {"tick"}
+        task.resume()
+        until(lambda: "no tick" in task.trace)
+        assert target.buffered == 2
+        target.away_in = set()
+        until(lambda: len(target.values) >= 40 and not task.trace)
+        assert task.restarts == 0
+    assert sorted(target.values) == list(range(40))
+
+
+def test_start_and_open_are_repeated_and_the_sinks_offsets_apply(rig: ConnectRig, target: Target) -> None:
+    produce(rig, range(5))
+    target.away_in, target.offsets = {"start", "open"}, {TopicPartition("lines", 0): 3}
+    target.retry_after_s = 0.3
+    with rig.worker() as worker:
+        (task,) = worker.create(config()).tasks
+        until(lambda: "no start" in task.trace)
+        target.away_in, target.retry_after_s = {"open"}, 1.0
+        until(lambda: "no open" in task.trace)
+        target.away_in = set()
+        until(lambda: target.buffered == 2)
+        assert (target.values, task.restarts) == ([], 0)
+    assert target.values == [3, 4]  # written when it stopped
+
+
+def test_a_stop_during_an_outage_commits_nothing_unwritten(rig: ConnectRig, target: Target) -> None:
+    produce(rig, [1, -2, 3])
+    tolerant = config(**{"errors.tolerance": "all", "errors.deadletterqueue.topic.name": "dead"})
+    target.away_in, target.retry_after_s = {"flush"}, 3600
+    with rig.worker() as worker:
+        (task,) = worker.create(tolerant).tasks
+        until(lambda: "no flush" in task.trace)
+    target.away_in = set()
+    task = rig.once(tolerant)
+    assert (target.values, rig.values("dead"), task.records, task.skipped) == ([1, 3], [b"-2"], 2, 1)
+
+
+def test_a_late_rejection_fails_an_intolerant_task(rig: ConnectRig, target: Target) -> None:
+    produce(rig, [1, -2])
+    assert rig.once(config()).trace.startswith("lines-0, offset 1: the target rejects it: it is negative")
+
+
+def test_once_does_not_wait_forever(rig: ConnectRig, target: Target, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sink_task, "_ONCE_SILENCE_S", 0.1)
+    target.away_in = {"start"}
+    assert "the target is still unavailable" in rig.once(config()).trace

@@ -1,0 +1,243 @@
+"""The Elasticsearch sink. Tests with `search` run against a fake, and in `prove` against OpenSearch too."""
+
+from __future__ import annotations
+
+import random
+import uuid
+from collections.abc import Iterator
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from typing import Any
+
+import pytest
+from msgspec import structs
+
+from moldau.connect import BadSettings, Schema
+from moldau.connect.runtime.tasks import ConnectorTaskFailed
+from moldau.connect.testing import SinkContract
+from moldau.connect.web.elasticsearch import ElasticsearchSink
+from tests.support.apps.fake_search import CONTENT_MAX, FakeSearch, SearchApi
+from tests.support.apps.opensearch import OpenSearch
+from tests.support.apps.web_server import Delivery, Reply, WebServer, records_of
+from tests.support.brokers.ports import free_port
+
+LOG = {"timestamp": 1_700_000_000_123, "severity": "info", "message": "hello"}  # of 2023-11-14
+
+
+@pytest.fixture(scope="module", params=[FakeSearch, pytest.param(OpenSearch, marks=pytest.mark.prove)])
+def search(request: pytest.FixtureRequest) -> Iterator[SearchApi]:
+    with request.param() as running:
+        yield running
+
+
+@pytest.fixture
+def fake() -> Iterator[FakeSearch]:
+    with FakeSearch() as running:
+        yield running
+
+
+@pytest.fixture
+def index() -> str:
+    return f"i{uuid.uuid4().hex}"
+
+
+def sink(search: SearchApi | WebServer, **more: str) -> ElasticsearchSink:
+    given = {name.replace("_", "."): value for name, value in more.items()}
+    return ElasticsearchSink("out", {"connection.url": search.url, "retry.backoff.ms": "1", **given})
+
+
+class TestContract(SinkContract):
+    connector = ElasticsearchSink
+    exactly_once = True
+
+    @pytest.fixture(autouse=True)
+    def _index(self, search: SearchApi, index: str) -> None:
+        self.search, self.index = search, index
+        search.call("PUT", f"/{index}")
+
+    def settings(self) -> dict[str, str]:
+        return {"connection.url": self.search.url, "index": self.index, "key.ignore": "true", "batch.size": "7"}
+
+    def stored(self) -> list[int]:
+        return [each["id"] for each in self.search.documents(self.index).values()]
+
+
+def test_ids_tell_apart_the_records_of_one_message_and_a_recreated_topic(search: SearchApi, index: str) -> None:
+    records = records_of({"n": 1}) + records_of({"n": 2})
+    for topic_id in ("firstAAA_x", "firstAAA_x", "secondBB_x"):
+        Delivery(sink(search, index=index, connection_compression="true"), topic_id=topic_id).run(records)
+    Delivery(sink(search, index=index, id_include_topic_id="false"), topic_id="any").run(records[:1])
+    ends = ["", "+firstAAA", "+firstAAA+1", "+secondBB", "+secondBB+1"]
+    assert sorted(search.documents(index)) == [f"logs+0+0{end}" for end in ends]
+
+
+def test_a_replay_does_not_bring_back_old_or_deleted_documents(search: SearchApi, index: str) -> None:
+    records = records_of({"v": 1}, {"v": 1}, {"v": 2}, None, None, keys=["a", 7, "a", 7, "never"])
+    Delivery(sink(search, index=index, behavior_on_null_values="delete")).run(records)
+    again = Delivery(sink(search, index=index)).run(records[:2])
+    assert search.documents(index) == {"a": {"v": 2}}
+    assert (again.rejected, again.sink.counts["version_conflicts"]) == ({}, 2)
+    Delivery(sink(search, index=index, external_version_enable="false")).run(records[:1])
+    assert search.documents(index) == {"a": {"v": 1}}
+
+
+def test_versions_from_a_header_and_upserts(search: SearchApi, index: str) -> None:
+    records = records_of({"a": 1}, {"b": 2}, {"c": 3}, keys="kkk")
+    versioned = [
+        structs.replace(each, headers=[("v", text)]) for each, text in zip(records, [b"9", b"8", b"x"], strict=True)
+    ]
+    assert list(Delivery(sink(search, index=index, external_version_header="v")).run(versioned).rejected) == [2]
+    Delivery(sink(search, index=index, write_method="UPSERT")).run(records[2:])
+    assert search.documents(index) == {"k": {"a": 1, "c": 3}}
+
+
+def test_logs_go_to_the_index_of_their_day_and_their_time_is_a_date(search: SearchApi, index: str) -> None:
+    values = [LOG, LOG, {"timestamp": "2022-01-01T00:30:00+01:00"}, {"n": 1}]
+    Delivery(sink(search, index=index + "-${timestamp}")).run(records_of(*values, keys=["file", "file", "a", "b"]))
+    assert list(search.documents(f"{index}-2023.11.14").values()) == [LOG, LOG]
+    assert search.types(f"{index}-2023.11.14")["timestamp"] == "date"
+    assert [list(search.documents(f"{index}-{day}")) for day in ("2021.12.31", "2024.03.01")] == [["a"], ["b"]]
+
+
+def test_a_users_template_outranks_our_mapping(search: SearchApi, index: str) -> None:
+    mappings = {"properties": {"timestamp": {"type": "keyword"}}}
+    search.call("PUT", f"/_index_template/{index}", {"index_patterns": [index], "template": {"mappings": mappings}})
+    Delivery(sink(search, index=index)).run(records_of(LOG))
+    assert search.types(index)["timestamp"] == "keyword"
+
+
+def test_a_data_stream_is_created_and_a_retry_adds_nothing(search: SearchApi, index: str) -> None:
+    records, stream = records_of(LOG, {"n": 1}, keys="kk"), f"logs-{index}-logs"
+    for _ in range(2):
+        done = Delivery(sink(search, data_stream_type="LOGS", data_stream_dataset=index)).run(records)
+        assert not done.rejected
+    times = sorted(each["@timestamp"] for each in search.documents(stream).values())
+    assert times == ["2023-11-14T22:13:20.123Z", "2024-03-01T00:00:00.000Z"]
+    assert search.types(stream)["timestamp"] == "date"
+    with pytest.raises(ConnectorTaskFailed, match=r"set data\.stream\.type.*No record was skipped"):
+        Delivery(sink(search, index=stream)).run(records)
+
+
+def test_a_mapped_resource_must_exist(search: SearchApi, index: str) -> None:
+    more = {"external_resource_usage": "INDEX", "topic_to_external_resource_mapping": f"logs:{index}"}
+    with pytest.raises(ConnectorTaskFailed, match="does not exist"):
+        Delivery(sink(search, **more)).run(records_of(LOG))
+    search.call("PUT", f"/{index}")
+    Delivery(sink(search, **more)).run(records_of(LOG))
+    assert search.types(index)["timestamp"] == "date"
+
+
+def test_a_schema_gives_the_mapping(search: SearchApi, index: str) -> None:
+    fields = {
+        "small": Schema("int16"),
+        "price": Schema("decimal", scale=2),
+        "day": Schema("date"),
+        "at": Schema("timestamp"),
+        "names": Schema("map", keys=Schema("int32"), items=Schema("string")),
+    }
+    at = datetime(2024, 1, 1, tzinfo=UTC)
+    value = {"small": 1, "price": Decimal("1.50"), "day": date(2024, 2, 3), "at": at, "names": {1: "a"}}
+    Delivery(sink(search, index=index)).run(records_of(value, value_schema=Schema("struct", fields=fields)))
+    assert search.types(index) == {"small": "short", "price": "double", "day": "date", "at": "date", "names": "object"}
+    assert list(search.documents(index).values()) == [
+        {"small": 1, "price": 1.5, "day": "2024-02-03", "at": 1_704_067_200_000, "names": [{"key": 1, "value": "a"}]}
+    ]
+
+
+def test_only_the_bad_documents_are_rejected(search: SearchApi, index: str) -> None:
+    values = [{"n": 1}, {"n": "cluster_block_exception"}, "text", None, {"n": 2}, {"n": 3}, {"n": 4}]
+    records = records_of(*values, keys=["a", "b", "c", "d", "e" * 513, None, "g"])
+    rejected = Delivery(sink(search, index=index, key_ignore="false")).run(records).rejected
+    words = {1: "failed to parse field", 2: "not an object", 3: "is null", 4: "512 bytes", 5: "key.ignore=true"}
+    assert rejected.keys() == words.keys()
+    assert all(words[offset] in why for offset, why in rejected.items())
+    assert sorted(search.documents(index)) == ["a", "g"]
+
+    strict = Delivery(sink(search, index=index), tolerates=False)
+    with pytest.raises(ConnectorTaskFailed, match="offset 1: status 400"):
+        strict.run(records)
+    assert list(strict.committed.values()) == [1]
+    more = {"behavior_on_malformed_documents": "warn", "drop_invalid_message": "true", "key_ignore": "false"}
+    assert Delivery(sink(search, index=index, **more), tolerates=False).run(records).sink.counts["dropped_records"] == 5
+
+
+def test_dotted_names_conflict_unless_they_are_replaced(search: SearchApi, index: str) -> None:
+    records = records_of({"app": "a"}, {"app": "a", "app.name": "b", "app_name": "c"})
+    assert "field.name.dot.replacement" in Delivery(sink(search, index=index)).run(records).rejected[1]
+    Delivery(sink(search, index=index, field_name_dot_replacement="_")).run(records)
+    assert search.documents(index)["logs+0+1"] == {"app": "a", "app_name_": "b", "app_name": "c"}
+
+
+def test_requests_shrink_to_what_the_server_takes(search: SearchApi, index: str) -> None:
+    third = {"text": " " * (CONTENT_MAX // 3)}
+    done = Delivery(sink(search, index=index)).run(records_of(third, third, third, {"text": " " * CONTENT_MAX}, third))
+    assert (list(done.rejected), len(search.documents(index))) == ([3], 4)
+    assert "status 413" in done.rejected[3]
+
+
+@pytest.mark.parametrize("block", ["write", "read_only_allow_delete"])
+def test_it_waits_while_the_index_is_blocked(search: SearchApi, index: str, block: str) -> None:
+    search.call("PUT", f"/{index}")
+    search.call("PUT", f"/{index}/_settings", {f"index.blocks.{block}": True})
+    delivery = Delivery(sink(search, index=index))
+    delivery.while_waiting = lambda: search.call("PUT", f"/{index}/_settings", {f"index.blocks.{block}": None})
+    delivery.run(records_of({"n": 1}))
+    assert "cluster_block_exception" in str(delivery.waits[0])
+    assert (delivery.rejected, len(search.documents(index))) == ({}, 1)
+
+
+@pytest.mark.parametrize("more", [{}, {"write_method": "upsert"}, {"external_version_enable": "false"}])
+def test_the_last_change_wins_whichever_items_get_429(fake: FakeSearch, more: dict[str, str]) -> None:
+    dice = random.Random(1)
+    fake.item_status = lambda _: 429 if dice.random() < 0.15 else None
+    fake.script = [Reply(429), Reply(0), Reply(503)]
+    keys = dice.choices("abcdefghijklmnop", k=100)
+    done = Delivery(sink(fake, batch_size="50", **more)).run(records_of(*({"n": n} for n in range(100)), keys=keys))
+    assert fake.documents("logs") == {key: {"n": number} for number, key in enumerate(keys)}
+    assert not done.rejected
+
+
+def test_a_forbidden_item_or_a_strange_response_skips_nothing(fake: FakeSearch) -> None:
+    fake.item_status, fake.script = lambda _: 403, [Reply(200, b"<html>")]
+    for words in ("no bulk response", "No record was skipped"):
+        with pytest.raises(ConnectorTaskFailed, match=words):
+            Delivery(sink(fake)).run(records_of({"n": 1}))
+
+
+def test_it_uses_the_node_that_is_up_and_logs_in(fake: FakeSearch) -> None:
+    urls = f"127.0.0.1:{free_port()},{fake.url},127.0.0.1:{free_port()}"
+    logins: list[dict[str, str]] = [
+        {"connection_api_key": "id:key"},
+        {"connection_username": "ann", "connection_password": "word"},
+    ]
+    for login in logins:
+        assert not Delivery(sink(fake, connection_url=urls, **login)).run(records_of({"n": 1})).waits
+    assert [each.headers["Authorization"] for each in fake.requests] == ["ApiKey aWQ6a2V5", "Basic YW5uOndvcmQ="]
+
+
+def test_settings_without_an_effect_are_accepted() -> None:
+    given = {"type.name": "_doc", "flush.synchronously": "true", "max.in.flight.requests": "5", "proxy.host": ""}
+    given |= {"max.buffered.records": "20000", "linger.ms": "1", "flush.timeout.ms": "180000", "max.retries": "5"}
+    given |= {"elastic.security.protocol": "SSL", "elastic.https.ssl.truststore.type": "JKS"}
+    made = ElasticsearchSink("out", {"connection.url": "127.0.0.1:1,http://127.0.0.1:2/a", **given})
+    assert [each.url for each in made.servers] == ["https://127.0.0.1:1", "https://127.0.0.1:2/a"]
+
+
+@pytest.mark.parametrize(
+    "given",
+    [
+        {"kerberos.user.principal": "ann"},
+        {"proxy.host": "127.0.0.1"},
+        {"elastic.https.ssl.provider": "x"},
+        {"connection.url": "ftp://ann:hidden@127.0.0.1"},
+        {"index": "logs-${day}"},
+        {"index.timestamp.format": "yyyy/MM"},
+        {"write.method": "upsert", "data.stream.type": "logs", "data.stream.dataset": "a"},
+        {"topic.to.external.resource.mapping": "logs:a"},
+    ],
+)
+def test_a_bad_setting_is_rejected_by_name(given: dict[str, Any]) -> None:
+    with pytest.raises(BadSettings) as raised:
+        ElasticsearchSink("out", {"connection.url": "http://127.0.0.1:1", **given})
+    assert list(raised.value.problems) == list(given)[:1]
+    assert "hidden" not in str(raised.value)

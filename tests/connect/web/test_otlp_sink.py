@@ -1,0 +1,101 @@
+"""OtlpSink, whose requests are read back with OpenTelemetry's own messages."""
+
+from __future__ import annotations
+
+import base64
+import json
+import math
+import sys
+from typing import Any
+
+import pytest
+from google.protobuf import json_format
+from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceRequest, ExportLogsServiceResponse
+
+from moldau.connect import BadSettings
+from moldau.connect.runtime.tasks import ConnectorTaskFailed
+from moldau.connect.web.otlp_sink import OtlpSink
+from tests.support.apps.web_server import Delivery, Reply, Request, WebServer, records_of
+
+PROTOCOLS = pytest.mark.parametrize("protocol", ["http/protobuf", "http/json"])
+
+
+def sink(server: WebServer, protocol: str = "http/protobuf") -> OtlpSink:
+    more = {"otlp.protocol": protocol, "otlp.resource.attributes": "service.name=shop", "retry.backoff.ms": "1"}
+    return OtlpSink("out", {"otlp.endpoint": server.url, **more})
+
+
+def decoded(request: Request) -> Any:
+    if request.headers["Content-Type"] == "application/x-protobuf":
+        return ExportLogsServiceRequest.FromString(request.body)
+
+    def with_base64(fields: dict[str, Any]) -> dict[str, Any]:  # OTLP's JSON differs from protobuf's in its ids
+        ids = fields.keys() & {"traceId", "spanId"}
+        return fields | {name: base64.b64encode(bytes.fromhex(fields[name])).decode() for name in ids}
+
+    return json_format.ParseDict(json.loads(request.body, object_hook=with_base64), ExportLogsServiceRequest())
+
+
+def plain(value: Any) -> Any:
+    kind = value.WhichOneof("value")
+    if kind == "kvlist_value":
+        return attributes(value.kvlist_value.values)
+    return (
+        [plain(each) for each in value.array_value.values] if kind == "array_value" else kind and getattr(value, kind)
+    )
+
+
+def attributes(pairs: Any) -> dict[str, Any]:
+    return {pair.key: plain(pair.value) for pair in pairs}
+
+
+@PROTOCOLS
+def test_the_fields_of_a_log_record(server: WebServer, protocol: str) -> None:
+    others = {"n": -5, "x": math.inf, "b": b"\xff", "no": None, "deep": {"a": [True, 1.5, "x" * 300]}, "span_id": "x"}
+    log = {"timestamp": 1_700_000_000_123, "severity": "error", "message": "no", "trace_id": "ab" * 16, **others}
+    relayed = {"resource": {"host": "a"}, "scope": {"name": "lib"}, "attributes": {"big": 1 << 70}}
+    deep: Any = 1
+    for _ in range(40):
+        deep = [deep]
+    assert list(Delivery(sink(server, protocol)).run(records_of(log, "a line", relayed, deep)).rejected) == [3]
+    (request,) = server.requests
+    ours, theirs = decoded(request).resource_logs
+    first, second = ours.scope_logs[0].log_records
+    assert (request.path, attributes(ours.resource.attributes)) == ("/v1/logs", {"service.name": "shop"})
+    assert (first.time_unix_nano, first.observed_time_unix_nano) == (1_700_000_000_123 * 10**6, 1_709_251_200 * 10**9)
+    assert (first.severity_number, first.severity_text, first.trace_id) == (17, "error", b"\xab" * 16)
+    assert (plain(first.body), attributes(first.attributes)) == ("no", others)
+    assert (plain(second.body), second.time_unix_nano, second.severity_number) == ("a line", 1_709_251_200 * 10**9, 0)
+    assert attributes(theirs.resource.attributes) == {"service.name": "shop", "host": "a"}
+    (scope,) = theirs.scope_logs
+    assert (scope.scope.name, attributes(scope.log_records[0].attributes)) == ("lib", {"big": str(1 << 70)})
+
+
+@PROTOCOLS
+@pytest.mark.parametrize("rejected", [1, 2])
+def test_a_partial_success_is_reported_and_not_retried(
+    server: WebServer, protocol: str, rejected: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    response = ExportLogsServiceResponse()
+    response.partial_success.rejected_log_records, response.partial_success.error_message = rejected, "too old"
+    is_json = protocol == "http/json"
+    server.script = [
+        Reply(200, json_format.MessageToJson(response).encode() if is_json else response.SerializeToString())
+    ]
+    done = Delivery(sink(server, protocol)).run(records_of("a", "b"))
+    assert (len(server.requests), done.sink.counts["rejected_log_records"]) == (1, rejected)
+    assert list(done.rejected) == ([0, 1] if rejected == 2 else [])
+    assert "too old" in caplog.text + "".join(done.rejected.values())
+
+
+def test_only_the_specifications_statuses_are_retried(server: WebServer) -> None:
+    server.script = [Reply(status) for status in (429, 502, 503, 504, 500)]
+    with pytest.raises(ConnectorTaskFailed, match=r"status 500.*No record was skipped"):
+        Delivery(sink(server)).run(records_of("a"))
+    assert len(server.requests) == 5
+
+
+def test_protobuf_needs_its_extra(server: WebServer, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "opentelemetry.proto.logs.v1.logs_pb2", None)
+    with pytest.raises(BadSettings, match="use http/json, or install"):
+        sink(server)
