@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from itertools import repeat
 from typing import NamedTuple
 
+from moldau.connect.patterns import PatternTimeout
 from moldau.connect.records import SameKeyRecords
 from moldau.connect.transforms.base import Outcome, Predicate, Record, Transform, TransformFailed
 from moldau.worker.user_code import describe_user_error
@@ -39,7 +40,8 @@ class Rejection(NamedTuple):
 
     @property
     def why(self) -> str:
-        cause = str(self.error) if isinstance(self.error, TransformFailed) else describe_user_error(self.error)
+        is_ours = isinstance(self.error, TransformFailed | PatternTimeout)
+        cause = str(self.error) if is_ours else describe_user_error(self.error)
         return f"transform {self.step.name} failed: {cause}"
 
 
@@ -128,6 +130,8 @@ def _run(step: Step, before: Transformed) -> Transformed:
         else:
             if not isinstance(outcome, Exception):
                 outcome = TransformFailed(f"it returned a {type(outcome).__name__}, not a Record, a list or None")
+            if isinstance(outcome, PatternTimeout):
+                step.transform.counts["regex_timeouts"] += 1
             rejected[origin] = Rejection(step, outcome)
             while origins and origins[-1] == origin:
                 del origins[-1], records[-1]

@@ -41,6 +41,10 @@ def _kafka(module: str, *names: str, sides: Sequence[str] = ("$Key", "$Value")) 
     return [TransformPlugin(f"{package}.{name}{side}", module) for name in names for side in sides]
 
 
+def _logs(module: str, *names: str) -> list[TransformPlugin]:
+    return [TransformPlugin(f"moldau.connect.transforms.logs.{name}", f"logs.{module}") for name in names]
+
+
 TRANSFORMS: tuple[TransformPlugin, ...] = (
     *_kafka("kafka.cast", "Cast"),
     *_kafka("kafka.fields", "InsertField", "MaskField", "ReplaceField"),
@@ -54,11 +58,18 @@ TRANSFORMS: tuple[TransformPlugin, ...] = (
     TransformPlugin("io.debezium.transforms.ToLogicalTopicRouter", "debezium.table_router"),
     TransformPlugin("io.debezium.transforms.ExtractNewRecordState", "debezium.new_record_state"),
     TransformPlugin("io.debezium.transforms.outbox.EventRouter", "debezium.outbox"),
+    *_logs("conditions", "Drop", "Keep", "Route"),
+    *_logs("fields", "AddFields", "DropFields", "RenameFields"),
+    *_logs("redact", "Redact"),
+    *_logs("volume", "Deduplicate", "Sample", "Throttle"),
 )
 
-PREDICATES: tuple[TransformPlugin, ...] = tuple(
-    TransformPlugin(f"org.apache.kafka.connect.transforms.predicates.{name}", "kafka.predicates")
-    for name in ("HasHeaderKey", "RecordIsTombstone", "TopicNameMatches")
+PREDICATES: tuple[TransformPlugin, ...] = (
+    *(
+        TransformPlugin(f"org.apache.kafka.connect.transforms.predicates.{name}", "kafka.predicates")
+        for name in ("HasHeaderKey", "RecordIsTombstone", "TopicNameMatches")
+    ),
+    *_logs("conditions", "Condition"),
 )
 
 _TYPE = Setting("type", str, doc="A built-in type, or python:MODULE:FUNCTION.")

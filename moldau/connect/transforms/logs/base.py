@@ -1,0 +1,43 @@
+"""What the transforms for logs share."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from itertools import compress
+from typing import Any, ClassVar
+
+from moldau.connect.patterns import timeout_setting
+from moldau.connect.records import SameKeyRecords, Texts
+from moldau.connect.settings import declared
+from moldau.connect.transforms.base import Transform
+from moldau.connect.transforms.logs.expression import Expression, compile_expression
+
+
+class LogTransform(Transform):
+    """A transform with expressions or patterns, and with settings whose names the user chooses."""
+
+    timeout_ms = timeout_setting()
+    prefixes: ClassVar[tuple[str, ...]] = ()  # of the settings that are in `named`
+
+    def __init__(self, settings: Mapping[str, str], *, on_key: bool = False) -> None:
+        fixed = declared(type(self))
+        self.named = {
+            name: text
+            for name, text in settings.items()
+            if name.startswith(self.prefixes) and name not in self.prefixes and name not in fixed
+        }
+        super().__init__({name: text for name, text in settings.items() if name not in self.named}, on_key=on_key)
+
+    def expression(self, setting: str, default: object = None) -> Expression:
+        """The compiled setting, which gives `default` if it is not set. Raises BadSettings."""
+        source = self.named[setting] if setting in self.named else self.settings[setting]
+        if source is None:
+            return lambda _value, _record: default
+        return compile_expression(setting, source, self.timeout_ms)
+
+    def kept(self, records: SameKeyRecords, keeps: Sequence[Any]) -> SameKeyRecords:
+        """The records for which `keeps` is true. It counts the others."""
+        given = records.values
+        values = Texts(list(compress(given.utf8, keeps))) if isinstance(given, Texts) else list(compress(given, keeps))
+        self.counts["dropped"] += len(given) - len(values)
+        return SameKeyRecords(records.topic, records.key, values)

@@ -1,0 +1,207 @@
+"""Finds personal data and secrets in a text, in linear time.
+
+A detector also has `hints`, which searches many values at once, as UTF-8 or as MessagePack. It gives a position in
+each value in which `find` may find something, so only those need a closer look.
+"""
+
+from __future__ import annotations
+
+import re
+import socket
+from collections.abc import Callable, Iterator
+from itertools import chain
+from typing import NamedTuple
+
+Spans = Iterator[tuple[int, int]]
+Hints = Callable[[bytes], Iterator[int]]
+
+
+class Detector(NamedTuple):
+    """`find` gives the start and end of each match. Without `hints`, every value needs a look."""
+
+    name: str
+    find: Callable[[str], Spans]
+    hints: Hints | None = None
+    shortest: int = 1  # no shorter text has a match
+
+
+def positions(content: bytes, part: bytes) -> Iterator[int]:
+    at = content.find(part[:1])  # a search for one byte is many times faster
+    while at >= 0 and (at := content.find(part, at)) >= 0:
+        yield at
+        at += len(part)
+
+
+def _hints_by(pattern: bytes) -> Hints:
+    finditer = re.compile(pattern).finditer
+    return lambda content: (each.start() for each in finditer(content))
+
+
+def _checked(pattern: str, length_of: Callable[[re.Match[str]], int]) -> Callable[[str], Spans]:
+    """Finds candidates of bounded length, of which `length_of` accepts a beginning, or nothing with 0."""
+    search = re.compile(pattern).search
+
+    def find(text: str) -> Spans:
+        at = 0
+        while found := search(text, at):
+            at = found.start()
+            if length := length_of(found):
+                yield at, at + length
+            at += 1  # another may begin inside it
+
+    return find
+
+
+_AT = re.compile(r"@|%40|\\u0040")
+_DOMAIN = re.compile(r"(?:[\w-]{1,63}+\.){1,12}(xn--[\w-]{1,59}|[^\W\d_]{2,63})")
+_REVERSED_LOCAL_PART = re.compile(r"""[\w.%+'-]*[\w%+-]|"[^"]{1,64}\"""")
+# getty@tty1.service, logo@2x.png
+_NO_DOMAINS = frozenset("service socket slice scope timer mount png jpg jpeg gif svg webp".split())
+
+
+def _emails(text: str) -> Spans:
+    if "@" not in text and "%40" not in text and "\\u0040" not in text:
+        return
+    for sign in _AT.finditer(text):
+        domain = _DOMAIN.match(text, sign.end())
+        if domain is None or (domain[1] in _NO_DOMAINS and domain[0].count(".") == 1):
+            continue
+        at = sign.start()
+        if local := _REVERSED_LOCAL_PART.match(text[max(0, at - 256) : at][::-1]):
+            yield at - local.end(), domain.end()
+
+
+def _email_hints(content: bytes) -> Iterator[int]:
+    return chain(positions(content, b"@"), positions(content, b"%40"))
+
+
+# By the issuers' prefixes and lengths, so that timestamps and most ids are no candidates.
+_ISSUED = re.compile(
+    r"4(?:\d{12}|\d{15}|\d{18})|(?:5\d|2[2-7])\d{14}|3[47]\d{13}|3[0689](?:\d{12}|\d{14})|(?:35|6\d)\d{14,17}"
+)
+_DOUBLED = bytes.maketrans(b"0123456789", b"0246813579")
+_GROUP = re.compile(r"%20|([0-9]+)")
+_HEXADECIMAL = re.compile(r"[0-9a-fA-F]*")
+_CARD = (
+    r"[2-6](?:(?<![0-9].)(?<![0-9]\..)|(?<=%[0-9A-F]{2}.)|(?<=\\u[0-9a-f]{4}.))[0-9]{3}"
+    r"(?:[0-9]{9,15}|(?:[ +-]|%20)[0-9]{4,6}(?:(?:[ +-]|%20)[0-9]{1,6}){1,3})(?![0-9])"
+)
+_OUTLINE = bytes.maketrans(b"123456789+-", b"000000000  ")
+_CARD_OUTLINE = re.compile(rb"0000(?:0{9}| 0000|%000000)")
+_LARGE_INTEGER = re.compile(rb"\xcf(?!\x00\x00[\x00-\x02])")
+_LARGE_FLOAT = _hints_by(rb"\xcb[\x42\x43]")
+
+
+def is_card(digits: str) -> bool:
+    """Whether the digits have an issuer's prefix and length, and pass the Luhn check."""
+    if not _ISSUED.fullmatch(digits):
+        return False
+    codes = digits.encode()
+    return (sum(codes[-1::-2]) + sum(codes[-2::-2].translate(_DOUBLED)) - ord("0") * len(codes)) % 10 == 0
+
+
+def _card_length(found: re.Match[str]) -> int:
+    if found[0].isdigit():
+        if not is_card(found[0]):
+            return 0
+        text, (start, end) = found.string, found.span()
+        around = (_HEXADECIMAL.match(each) for each in (text[max(0, start - 32) : start][::-1], text[end : end + 32]))
+        return 0 if end - start + sum(each.end() for each in around if each) >= 32 else end - start  # a hash or an id
+    digits, length = "", 0
+    for group in _GROUP.finditer(found[0]):  # an expiry date or a security code may follow
+        digits += group[1] or ""
+        if group[1] and len(digits) >= 13 and is_card(digits):
+            length = group.end()
+    return length
+
+
+def _card_hints(content: bytes) -> Iterator[int]:
+    for found in _CARD_OUTLINE.finditer(content.translate(_OUTLINE)):
+        yield from (found.start(), found.end() - 1)
+    if b"\xcf" in content:
+        for found in _LARGE_INTEGER.finditer(content):
+            if is_card(str(int.from_bytes(content[found.end() : found.end() + 8]))):
+                yield found.start()
+    if b"\xcb" in content:
+        yield from _LARGE_FLOAT(content)
+
+
+_OCTET = r"(?:25[0-5]|2[0-4][0-9]|[01]?[0-9]?[0-9])"
+_IPV4 = rf"(?<![0-9])(?<![0-9]\.)(?:{_OCTET}\.){{3}}{_OCTET}(?![0-9]|\.[0-9])"
+_IPV6 = r"(?<![0-9A-Za-z])(?:[0-9A-Fa-f]{0,4}:){2,8}(?:(?:[0-9]{1,3}\.){3}[0-9]{1,3}|[0-9A-Fa-f]{0,4})(?![0-9A-Za-z])"
+
+
+def _ipv6_length(found: re.Match[str]) -> int:
+    for text in (found[0], found[0].rpartition(":")[0]):  # a port or a colon may follow
+        # Neither a name such as Face::add, nor a fingerprint.
+        if any(map(str.isdigit, text)) and ("::" in text or set(map(len, text.split(":"))) != {2}):
+            try:
+                socket.inet_pton(socket.AF_INET6, text)
+            except OSError:
+                continue
+            return len(text)
+    return 0
+
+
+_IBAN = r"(?<![0-9A-Za-z])[A-Z]{2}[0-9]{2}(?: ?[0-9A-Z]){11,30}(?![0-9A-Za-z])"
+_LETTERS_AS_NUMBERS = {ord(" "): "", **{ord("A") + index: str(10 + index) for index in range(26)}}
+
+
+def _iban_length(found: re.Match[str]) -> int:
+    text = found[0]
+    while len(text) - text.count(" ") >= 15:  # a word in capitals may follow
+        if int((text[4:] + text[:4]).translate(_LETTERS_AS_NUMBERS)) % 97 == 1:
+            return len(text)
+        text = text.rpartition(" ")[0]
+    return 0
+
+
+_PHONE = (
+    r"(?<![\w+-])(?:\+[1-9](?:[ ()-]{0,2}[0-9]){7,14}"
+    r"|(?:\([2-9][0-9]{2}\) ?|(?:1-)?[2-9][0-9]{2}-)[2-9][0-9]{2}-[0-9]{4})(?![0-9]|-[0-9])"
+)
+
+_SECRET_WORDS = "password|passwd|passphrase|secret|token|authorization|cookie|(?:api|access|private|secret)[_-]?key"
+SECRET_NAME = re.compile(rf"(?:{_SECRET_WORDS})\Z", re.IGNORECASE | re.ASCII)
+# The last group of each is the secret.
+_SECRETS = [
+    re.compile(each, re.ASCII | re.DOTALL)
+    for each in (
+        rf"(?i:{_SECRET_WORDS})\\?[\"']? ?[=:] ?"
+        r"""(?:\\"([^"]++)|"((?:[^"\\]|\\.)++)|'([^']++)|((?:(?i:bearer|basic|token) )?[^\s&"']++))""",
+        r"Bearer ([\w.~+/=-]{8,}+)",
+        r"://[^\s/:@]{0,256}+:([^\s/]{1,256})@",
+        r"(-----BEGIN [A-Z ]{0,20}PRIVATE KEY-----.*?(?:-----END [A-Z ]{0,20}PRIVATE KEY-----|\Z))",
+        r"(?<![\w-])(eyJ[\w-]{8,}+\.[\w-]{4,}+\.[\w-]*+|A[KS]IA[A-Z0-9]{16}\b"
+        r"|(?:gh[pousr]_|github_pat_|glpat-|xox[abprs]-|[sr]k_live_)[\w-]{16,}+)",
+    )
+]
+_SECRET_PARTS = b"passw passphrase secret token authorization cookie key bearer :// :\\ eyj akia asia".split()
+_SECRET_PARTS += b"ghp_ gho_ ghu_ ghs_ ghr_ github_pat_ glpat- xox k_live_".split()
+
+
+def _secrets(text: str) -> Spans:
+    return (found.span(found.lastindex or 0) for pattern in _SECRETS for found in pattern.finditer(text))
+
+
+def _secret_hints(content: bytes) -> Iterator[int]:
+    lower = content.lower()
+    return chain.from_iterable(positions(lower, part) for part in _SECRET_PARTS)
+
+
+def _whole(found: re.Match[str]) -> int:
+    return len(found[0])
+
+
+BUILT_IN = {
+    each.name: each
+    for each in (
+        Detector("email", _emails, _email_hints, 6),
+        Detector("card", _checked(_CARD, _card_length), _card_hints, 13),
+        Detector("ipv4", _checked(_IPV4, _whole), _hints_by(rb"\.(?=[0-9]{1,3}\.[0-9]{1,3}\.[0-9])"), 7),
+        Detector("ipv6", _checked(_IPV6, _ipv6_length), _hints_by(rb":(?=:|(?:[0-9A-Fa-f]{1,4}:){5})"), 3),
+        Detector("iban", _checked(_IBAN, _iban_length), _hints_by(rb"[A-Z](?=[A-Z][0-9]{2}[ 0-9A-Z]{11})"), 15),
+        Detector("phone", _checked(_PHONE, _whole), _hints_by(rb"\+(?=[1-9])|-(?<=[0-9]{3}-)(?=[0-9]{4})"), 9),
+        Detector("secret", _secrets, _secret_hints, 6),
+    )
+}

@@ -1,0 +1,192 @@
+"""Transforms that add, drop and rename fields, also nested ones."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+from msgspec import structs
+
+from moldau.connect.records import SameKeyRecords, Schema
+from moldau.connect.settings import BadSettings, Setting
+from moldau.connect.transforms.base import Record, Transform, TransformFailed
+from moldau.connect.transforms.data import fields_of, parsed, require_items
+from moldau.connect.transforms.logs.base import LogTransform
+from moldau.connect.transforms.logs.paths import Path, glob_matcher, path_of, place_for, taken, with_field
+from moldau.connect.transforms.schemas import SchemaCache, SchemaFitter
+
+_NESTING = (dict, list, tuple, msgspec.Raw)
+
+
+def complete_fields(data: Any, schema: Schema | None) -> dict[str, Any]:
+    """The fields of a value, with those that only its schema has. Do not change the result. Raises TransformFailed."""
+    fields = fields_of(data)
+    if schema is None or schema.fields.keys() <= fields.keys():
+        return fields
+    return {name: each.default for name, each in schema.fields.items()} | fields
+
+
+class AddFields(LogTransform):
+    """Adds fields: `fields.NAME` is a text, and `expressions.NAME` is computed."""
+
+    overwrite = Setting("overwrite", bool, True, doc="Whether a field that has a value gets the new one.")
+    prefixes = ("fields.", "expressions.")
+
+    def prepare(self) -> None:
+        if not self.named:
+            raise BadSettings({"fields.NAME": "set at least one fields.NAME or expressions.NAME"})
+        self._texts: dict[str, str] = {}
+        self._expressions = {}
+        for setting, text in self.named.items():
+            kind, _, name = setting.partition(".")
+            if kind == "fields":
+                self._texts[name] = text
+            elif f"fields.{name}" in self.named:
+                raise BadSettings({setting: f"fields.{name} is also set; remove one of them"})
+            else:
+                self._expressions[name] = self.expression(setting)
+        self._overwrite = self.overwrite
+        self._is_simple = self.overwrite and not any("." in name for name in (*self._texts, *self._expressions))
+        self._fitter = SchemaFitter()
+
+    def apply(self, record: Record) -> Record:
+        if record.value is not None:
+            record.value = self._added(record.value, record)
+            if record.value_schema is not None:
+                record.value_schema = self._fitter.fit(record.value_schema, record.value)
+        return record
+
+    def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords:
+        shared = Record(records.topic, None, records.key)
+        values = [None if each is None else self._added(each, shared) for each in records.values]
+        return SameKeyRecords(records.topic, records.key, values)
+
+    def _added(self, data: Any, record: Record) -> dict[str, Any]:
+        data = parsed(data)
+        fields = {"message": data} if type(data) is str else complete_fields(data, record.value_schema)
+        added: dict[str, Any] = self._texts.copy()
+        for name, expression in self._expressions.items():
+            if (result := expression(data, record)) is not None:
+                added[name] = result
+        if self._is_simple:
+            return fields | added
+        for name, value in added.items():
+            if self._overwrite or (path := path_of(fields, name)) is None or taken(fields, path)[1] is None:
+                fields = with_field(fields, place_for(fields, name), value)
+        return fields
+
+
+class DropFields(Transform):
+    """Removes the fields whose dotted names match a glob."""
+
+    fields = Setting("fields", list[str], doc="Globs of the fields to remove, such as kubernetes.labels.*.")
+    exceptions = Setting("except", list[str], [], doc="Globs of the fields that stay nevertheless.")
+
+    def prepare(self) -> None:
+        require_items(self.settings, "fields")
+        self._drops, self._stays = glob_matcher(self.fields), glob_matcher(self.exceptions)
+        self._has_exceptions = bool(self.exceptions)
+        self._schemas = SchemaCache(self._derive)
+        self._fitter = SchemaFitter()
+
+    def apply(self, record: Record) -> Record:
+        record.value = self._without(record.value)
+        if record.value_schema is not None:
+            record.value_schema = self._schemas.get(record.value_schema)
+            if self._has_exceptions and record.value is not None:  # whether a map stays depends on its keys
+                fields = complete_fields(record.value, record.value_schema) if record.value_schema.fields else None
+                record.value_schema = self._fitter.fit(record.value_schema, fields or record.value)
+        return record
+
+    def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords:
+        return SameKeyRecords(records.topic, records.key, list(map(self._without, records.values)))
+
+    def _without(self, data: Any, prefix: str = "", inside_dropped: bool = False) -> Any:
+        if isinstance(data, list | tuple):
+            return [self._without(each, prefix) for each in data]
+        if type(data) is msgspec.Raw:
+            fields = parsed(data)
+            rest = self._without(fields, prefix) if isinstance(fields, dict | list) else fields
+            if rest == fields:
+                return data
+            return msgspec.Raw(msgspec.json.encode(rest)) if prefix else rest  # a nested one may be a string's JSON
+        if not isinstance(data, dict):
+            return data
+        kept = {}
+        for name, value in data.items():
+            dotted = f"{prefix}{name}"
+            if self._has_exceptions and self._stays(dotted):
+                kept[name] = value
+            elif not (inside_dropped or self._drops(dotted)):
+                kept[name] = self._without(value, f"{dotted}.") if type(value) in _NESTING else value
+            elif self._has_exceptions and type(value) is dict and (rest := self._without(value, f"{dotted}.", True)):
+                kept[name] = rest
+        return kept
+
+    def _derive(self, schema: Schema, prefix: str = "", inside_dropped: bool = False) -> Schema:
+        if schema.type == "array" and schema.items is not None:
+            return structs.replace(schema, items=self._derive(schema.items, prefix))
+        kept = {}
+        for name, field in schema.fields.items():
+            dotted = prefix + name
+            if self._stays(dotted):
+                kept[name] = field
+            elif not (inside_dropped or self._drops(dotted)):
+                kept[name] = self._derive(field, f"{dotted}.")
+            elif (rest := self._derive(field, f"{dotted}.", True)).fields:
+                kept[name] = rest
+        return schema if kept == schema.fields else structs.replace(schema, fields=kept, default=None)
+
+
+class RenameFields(Transform):
+    """Renames or moves fields."""
+
+    renames = Setting("renames", list[str], doc="OLD:NEW pairs of dotted names, applied in order.")
+    overwrite = Setting("overwrite", bool, False, doc="Whether a field replaces one that has its new name.")
+
+    def prepare(self) -> None:
+        require_items(self.settings, "renames")
+        self._pairs = [[name.strip() for name in entry.split(":")] for entry in self.renames]
+        if bad := [":".join(pair) for pair in self._pairs if len(pair) != 2 or not all(pair)]:
+            raise BadSettings({"renames": f"{bad[0]} is not OLD:NEW"})
+        self._schemas = SchemaCache(_moved)
+        self._fitter = SchemaFitter()
+
+    def apply(self, record: Record) -> Record:
+        record.value, record.value_schema = self._renamed(record.value, record.value_schema)
+        return record
+
+    def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords:
+        return SameKeyRecords(records.topic, records.key, [self._renamed(each, None)[0] for each in records.values])
+
+    def _renamed(self, data: Any, schema: Schema | None) -> tuple[Any, Schema | None]:
+        if not isinstance(fields := parsed(data), dict):
+            return data, schema
+        fields = complete_fields(fields, schema)
+        for old, new in self._pairs:
+            if (source := path_of(fields, old)) is None:
+                continue
+            fields, value = taken(fields, source)
+            if not self.overwrite and path_of(fields, new):
+                raise TransformFailed(f"{old} cannot become {new}, which exists; overwrite=true replaces it")
+            target = place_for(fields, new)
+            fields = with_field(fields, target, value)
+            if schema is not None:
+                schema = self._schemas.get(schema, source, target)
+        return fields, None if schema is None else self._fitter.fit(schema, fields)
+
+
+def _moved(schema: Schema, source: Path, target: Path) -> Schema:
+    """The field keeps its type. One from a map is left to be inferred."""
+    field: Schema | None = schema
+    for name in source:
+        field = None if field is None else field.fields.get(name)
+    return _with_schema(_with_schema(schema, source, None), target, field)
+
+
+def _with_schema(schema: Schema, path: Path, field: Schema | None) -> Schema:
+    if schema.type != "struct" or (path[1:] and path[0] not in schema.fields):
+        return schema
+    own = _with_schema(schema.fields[path[0]], path[1:], field) if path[1:] else field
+    fields = {name: each for name, each in {**schema.fields, path[0]: own}.items() if each is not None}
+    return structs.replace(schema, fields=fields, default=None)

@@ -1,0 +1,175 @@
+"""What the operators and functions of expressions compute. None of them raises, whatever the types.
+
+A missing field is None. An operation that does not apply to its operands gives None, and such a comparison is false.
+"""
+
+from __future__ import annotations
+
+import math
+import operator
+import re
+from collections.abc import Callable
+from datetime import UTC, date, datetime, time, timedelta
+from decimal import Decimal
+from typing import Any
+
+import msgspec
+
+from moldau.connect.parsing import severity
+from moldau.connect.transforms.logs.paths import is_number, readable
+
+Binary = Callable[[Any, Any], Any]
+
+_NUMBER = re.compile(r"[-+]?(?:([0-9]{1,100})|(?:[0-9]{1,100}\.[0-9]{0,100}|\.?[0-9]{1,100})(?:[eE][-+]?[0-9]{1,3})?)")
+_BOOLEANS = {"true": True, "false": False}
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+# A line that states no level is an ordinary one.
+_RANKS = {
+    severity.DEBUG: 0,
+    severity.INFO: 1,
+    severity.PLAIN: 1,
+    severity.WARNING: 2,
+    severity.ERROR: 3,
+    severity.CRITICAL: 4,
+}
+
+
+def as_number(value: Any) -> Any:
+    """A number, the number that a text spells, or a timestamp's milliseconds. None for anything else."""
+    if is_number(value):
+        return value
+    if type(value) is str and (found := _NUMBER.fullmatch(value)):
+        return int(value) if found[1] else float(value)
+    if isinstance(value, datetime):
+        return (value.replace(tzinfo=value.tzinfo or UTC) - _EPOCH) // timedelta(milliseconds=1)
+    return None
+
+
+def as_text(value: Any) -> str | None:
+    """A text as it is, a time in ISO 8601, and anything else as JSON."""
+    if value is None or type(value) is str:
+        return value
+    if isinstance(value, date | time):
+        return value.isoformat()
+    try:
+        return str(value) if type(value) is Decimal else msgspec.json.encode(value).decode()
+    except (TypeError, ValueError):
+        return None
+
+
+def as_severity(value: Any) -> Any:
+    """The severity that a level such as "WARN" means. Anything else is unchanged."""
+    return (type(value) in (str, int) and severity.severity_of_level(value)) or value
+
+
+def severity_rank(value: Any) -> int | None:
+    return _RANKS.get(as_severity(value)) if type(value) in (str, int) else None
+
+
+def _alike(left: Any, right: Any) -> tuple[Any, Any]:
+    """Values of different types as one type. One is None if there is none."""
+    if type(left) is str:
+        return _alike(right, left)[::-1]
+    if type(left) is bool:
+        return left, _BOOLEANS.get(right.lower()) if type(right) is str else None
+    if isinstance(left, date | time) and type(right) is str:
+        try:
+            right = type(left).fromisoformat(right)
+        except ValueError:
+            return left, None
+        if not isinstance(left, datetime):
+            return left, right
+    left, right = as_number(left), as_number(right)
+    if {type(left), type(right)} == {Decimal, float}:  # 0.1 is written as a decimal number
+        return Decimal(str(left)), Decimal(str(right))
+    return left, right
+
+
+def comparison(compare: Binary) -> Binary:
+    """`compare` for values of any types."""
+
+    def compared(left: Any, right: Any) -> bool:
+        try:
+            if type(left) is not type(right):
+                left, right = _alike(left, right)
+                if left is None or right is None:
+                    return False
+            return bool(compare(left, right))
+        except (TypeError, ArithmeticError):
+            return False
+
+    return compared
+
+
+equal = comparison(operator.eq)
+
+
+def is_in(item: Any, whole: Any) -> bool:
+    """Whether it is an item of a list, a part of a text, or the name of a field."""
+    if isinstance(whole, list | tuple):
+        return any(equal(item, readable(each)) for each in whole)
+    return type(item) is str and isinstance(whole, str | dict) and item in whole
+
+
+def arithmetic(compute: Binary) -> Binary:
+    """`compute` for numbers, and for texts that spell them."""
+
+    def computed(left: Any, right: Any) -> Any:
+        left, right = as_number(left), as_number(right)
+        try:
+            if {type(left), type(right)} == {Decimal, float}:
+                left, right = _alike(left, right)
+            return compute(left, right)
+        except (TypeError, ArithmeticError):
+            return None
+
+    return computed
+
+
+_sum = arithmetic(operator.add)
+
+
+def add(left: Any, right: Any) -> Any:
+    return left + right if type(left) is type(right) is str else _sum(left, right)
+
+
+def item_of(whole: Any, index: int) -> Any:
+    return readable(whole[index]) if isinstance(whole, list | tuple) and -len(whole) <= index < len(whole) else None
+
+
+def _converter(kind: type) -> Callable[[Any], Any]:
+    def converted(value: Any) -> Any:
+        number = as_number(value)
+        try:
+            return kind(number) if number is not None and math.isfinite(number) else None
+        except (OverflowError, ValueError):
+            return None
+
+    return converted
+
+
+def _of_text(method: Callable[[str], str]) -> Callable[[Any], str | None]:
+    return lambda value: method(value) if type(value) is str else None
+
+
+def _has_affix(method: Callable[[str, str], bool]) -> Binary:
+    def has(value: Any, affixes: Any) -> bool:
+        text = as_text(value)
+        several = affixes if isinstance(affixes, list | tuple) else [affixes]
+        return text is not None and any(type(each) is str and method(text, each) for each in several)
+
+    return has
+
+
+# By name, with the number of their arguments.
+FUNCTIONS: dict[str, tuple[int, Callable[..., Any]]] = {
+    "endswith": (2, _has_affix(str.endswith)),
+    "float": (1, _converter(float)),
+    "int": (1, _converter(int)),
+    "len": (1, lambda value: len(value) if isinstance(value, str | list | tuple | dict) else None),
+    "lower": (1, _of_text(str.lower)),
+    "startswith": (2, _has_affix(str.startswith)),
+    "str": (1, as_text),
+    "strip": (1, _of_text(str.strip)),
+    "upper": (1, _of_text(str.upper)),
+}

@@ -1,0 +1,191 @@
+"""Replaces what detectors find, in values of any type. A value keeps its type, and is the same object if it is clean."""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from bisect import bisect_right
+from collections import Counter
+from collections.abc import Callable, Sequence
+from decimal import Decimal
+from itertools import accumulate
+from typing import Any, Protocol
+
+import msgspec
+
+from moldau.connect.records import Texts
+from moldau.connect.transforms.logs.detectors import SECRET_NAME, Detector, is_card, positions
+
+_PACK = msgspec.msgpack.Encoder().encode  # unlike JSON, it has texts and bytes as they are
+_IS_JSON = msgspec.json.Decoder(msgspec.Raw).decode
+_JSON_TOKEN = re.compile(r'("(?:[^"\\]++|\\.)*+")(\s*+:)?|(-?[0-9][0-9.eE+-]*+)|[{}\]]', re.DOTALL)
+_LEAST_CARD, _MOST_CARD = 4 * 10**12, 10**19
+_MOST_NAMES = 4096
+
+
+class Replacer(Protocol):
+    """What takes the place of a match of the detector `name`."""
+
+    def text(self, name: str, found: str) -> str: ...
+
+    def number(self, found: str) -> int: ...
+
+
+class Redactor:
+    """`found` counts the matches by detector."""
+
+    def __init__(self, detectors: Sequence[Detector], replacer: Replacer) -> None:
+        self.found: Counter[str] = Counter()
+        self._detectors = detectors
+        self._replacer = replacer
+        self._shortest = min(each.shortest for each in detectors)
+        self._cards = any(each.name == "card" for each in detectors)
+        self._secrets = any(each.name == "secret" for each in detectors)
+        self._clean_names: set[str] = set()
+
+    def suspects(self, values: Sequence[Any]) -> Sequence[int]:
+        """The indexes of the values that may have a match."""
+        searches = [each.hints for each in self._detectors if each.hints is not None]
+        if len(searches) < len(self._detectors):
+            return range(len(values))
+        try:
+            parts = values.utf8 if isinstance(values, Texts) else list(map(_PACK, values))
+        except (TypeError, ValueError, OverflowError, RecursionError):
+            return range(len(values))
+        content = b"\n".join(parts)
+        hints = [*positions(content, b"\\u")]  # JSON can escape any character
+        for search in searches:
+            hints += search(content)
+        if not hints:
+            return ()
+        ends = list(accumulate(len(each) + 1 for each in parts))
+        return sorted({bisect_right(ends, at) for at in hints})
+
+    def value(self, value: Any, is_secret: bool = False) -> Any:
+        """`is_secret`: the name of its field says so."""
+        if isinstance(value, str):
+            return self._secret(value) if is_secret else self.text(value)
+        if isinstance(value, dict):
+            return self.fields(value, self.field)
+        if isinstance(value, list | tuple):
+            items = [self.value(each, is_secret) for each in value]
+            return value if all(new is old for new, old in zip(items, value, strict=True)) else items
+        if isinstance(value, bytes | msgspec.Raw):
+            text = bytes(value).decode(errors="surrogateescape")
+            clean = self.value(text, is_secret) if isinstance(value, bytes) else self._json(text, is_secret)
+            return value if clean == text else type(value)(clean.encode(errors="surrogateescape"))
+        return self._number(value, is_secret) if type(value) in (int, float, Decimal) else value
+
+    def field(self, name: Any, value: Any) -> Any:
+        return self.value(value, self._secrets and self._is_secret_name(name))
+
+    def fields(self, fields: dict[Any, Any], redact: Callable[[Any, Any], Any], *, names: bool = True) -> Any:
+        """Apply `redact` to each name and value. Names can be data too: logfmt takes any word for one."""
+        result = fields
+        for name, value in fields.items():
+            if (clean := redact(name, value)) is not value:
+                if result is fields:
+                    result = fields.copy()
+                result[name] = clean
+        if not names or self._clean_names.issuperset(fields):
+            return result
+        renamed = {name: clean for name in fields if (clean := self._name(name)) is not name}
+        if not renamed:
+            return result
+        used: Counter[Any] = Counter(name for name in fields if name not in renamed)
+        return {_unused(renamed[name], used) if name in renamed else name: each for name, each in result.items()}
+
+    def text(self, text: str) -> str:
+        if len(text) < self._shortest:
+            return text
+        if text[0] in '{["' and _is_json(text):
+            return self._json(text, False)
+        spans = [
+            (start, -end, each.name)
+            for each in self._detectors
+            if len(text) >= each.shortest
+            for start, end in each.find(text)
+        ]
+        if not spans:
+            return text
+        parts, at = [], 0
+        for start, negated_end, name in sorted(spans):
+            if start >= at:
+                parts += (text[at:start], self._replacer.text(name, text[start:-negated_end]))
+                self.found[name] += 1
+            at = max(at, -negated_end)  # a match that overlaps the previous one goes with it
+        return "".join(parts) + text[at:]
+
+    def _name(self, name: Any) -> Any:
+        clean = self.value(name)
+        if clean is name and type(name) is str and len(name) <= 256:
+            if len(self._clean_names) >= _MOST_NAMES:
+                self._clean_names.clear()
+            self._clean_names.add(name)
+        return clean
+
+    def _is_secret_name(self, name: Any) -> bool:
+        return type(name) is str and SECRET_NAME.search(name[-20:]) is not None
+
+    def _secret(self, text: str) -> str:
+        if not text:
+            return text
+        self.found["secret"] += 1
+        return self._replacer.text("secret", text)
+
+    def _number(self, number: Any, is_secret: bool) -> Any:
+        if not is_secret:
+            is_finite = number.is_finite() if type(number) is Decimal else type(number) is int or math.isfinite(number)
+            if not (self._cards and is_finite and _LEAST_CARD <= number < _MOST_CARD and number == int(number)):
+                return number
+            if not is_card(str(int(number))):
+                return number
+        self.found["secret" if is_secret else "card"] += 1
+        return type(number)(self._replacer.number(str(number if is_secret else int(number))))
+
+    def _json(self, text: str, is_secret: bool) -> str:
+        """It changes only the tokens that have a match, so the rest keeps its layout and its digits."""
+        used: Counter[Any] = Counter()
+
+        def redact(token: re.Match[str]) -> str:
+            nonlocal is_secret
+            literal, colon, digits = token.groups()
+            if digits:
+                number = Decimal(digits) if len(digits) <= 40 and "e" not in digits.lower() else None
+                clean = number if number is None else self._number(number, is_secret)
+                return digits if clean is number else str(clean)
+            if not literal:
+                is_secret = False
+                return token[0]
+            before = json.loads(literal, strict=False) if "\\" in literal else literal[1:-1]
+            if colon:
+                is_secret = self._secrets and self._is_secret_name(before)
+                after = before if before in self._clean_names else self._name(before)
+            else:
+                after = self.value(before, is_secret)
+            if after is before:
+                return token[0]
+            after = _unused(after, used) if colon else after
+            return json.dumps(after, ensure_ascii="\\u" in literal) + (colon or "")
+
+        clean = _JSON_TOKEN.sub(redact, text)
+        return text if clean == text else clean
+
+
+def _is_json(text: str) -> bool:
+    try:
+        _IS_JSON(text)
+    except (ValueError, RecursionError, msgspec.DecodeError):
+        return False
+    return True
+
+
+def _unused(name: Any, used: Counter[Any]) -> Any:
+    """Names that became the same get a number, so that no value is lost."""
+    unique = name
+    while used[unique]:
+        used[name] += 1
+        unique = f"{name}{used[name]}"
+    used[unique] += 1
+    return unique

@@ -1,0 +1,226 @@
+"""Transforms that reduce the volume of logs: by sampling, without duplicates, and with a limit on the rate.
+
+They never drop a tombstone. Their state is in memory, and each run of a task begins without any, so records that are
+read again after a failure are not taken for duplicates.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from abc import abstractmethod
+from collections import OrderedDict
+from hashlib import blake2b
+from typing import Any
+
+import msgspec
+
+from moldau.connect.records import TOPIC_NAME, SameKeyRecords
+from moldau.connect.settings import BadSettings, Setting
+from moldau.connect.transforms.base import Record
+from moldau.connect.transforms.data import parsed
+from moldau.connect.transforms.logs.base import LogTransform
+from moldau.connect.transforms.logs.fields import complete_fields
+from moldau.connect.transforms.logs.operations import as_number
+from moldau.connect.transforms.logs.paths import readable
+from moldau.connect.transforms.schemas import SchemaFitter
+
+logger = logging.getLogger(__name__)
+
+_ENCODE = msgspec.json.Encoder(order="sorted").encode
+_EXCEPT = "An expression for the records that always pass, such as: severity >= 'error'."
+_LEAST_MS, _MOST_MS = 10**11, 10**14  # 1973 to 5138; a number outside is in another unit
+
+
+def _digest(value: Any) -> bytes:
+    """The same for equal values, in every process, and of bounded size."""
+    try:
+        content = _ENCODE(value)
+    except (TypeError, ValueError):  # such as half of a surrogate pair
+        content = ascii(value).encode()
+    return blake2b(content, digest_size=16).digest()
+
+
+def _is_missing(identity: Any) -> bool:
+    return identity is None or (type(identity) is list and all(each is None for each in identity))
+
+
+class Sample(LogTransform):
+    """Keeps one of `rate` records, chosen by a hash."""
+
+    rate = Setting("rate", int, least=1, doc="One of this many records is kept.")
+    by = Setting("by", str, None, doc="An expression, such as trace_id. Records with the same result stay together.")
+    exceptions = Setting("except", str, None, doc=_EXCEPT)
+    rate_field = Setting("rate.field", str, "sample_rate", doc="The field for the rate. If empty, none is added.")
+
+    def prepare(self) -> None:
+        self._by, self._is_exempt = self.expression("by"), self.expression("except")
+        self._rate, self._field = self.rate, self.rate_field
+        self._fitter = SchemaFitter()
+
+    def apply(self, record: Record) -> Record | None:
+        if (rate := self._rate_of(record.value, record)) is None:
+            self.counts["dropped"] += 1
+            return None
+        before, record.value = record.value, self._noted(record.value, rate, record)
+        if record.value_schema is not None and record.value is not before:
+            record.value_schema = self._fitter.fit(record.value_schema, record.value)
+        return record
+
+    def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords:
+        shared = Record(records.topic, None, records.key)
+        rates = ((each, self._rate_of(each, shared)) for each in records.values)
+        values = [self._noted(each, rate, shared) for each, rate in rates if rate is not None]
+        self.counts["dropped"] += len(records) - len(values)
+        return SameKeyRecords(records.topic, records.key, values)
+
+    def _rate_of(self, data: Any, record: Record) -> int | None:
+        """How many records this one stands for, or None to drop it."""
+        value = readable(data)
+        before = value.get(self._field) if type(value) is dict else None
+        before = before if type(before) is int and before > 0 else 1
+        if value is None or self._is_exempt(value, record):
+            return before
+        if _is_missing(identity := self._by(value, record)):
+            identity = [data, record.offset]
+        # With the earlier rate in the hash, a second sampling is independent of the first.
+        return before * self._rate if int.from_bytes(_digest([identity, before])) % self._rate == 0 else None
+
+    def _noted(self, data: Any, rate: int, record: Record) -> Any:
+        if not self._field or not isinstance(fields := parsed(data), dict):
+            return data
+        schema = record.value_schema
+        is_map = schema is not None and schema.type == "map"  # its values have one type
+        return data if is_map else {**complete_fields(fields, schema), self._field: rate}
+
+
+class _Windowed(LogTransform):
+    """Decides in two steps, so that a batch changes no state until all its expressions are evaluated."""
+
+    exceptions = Setting("except", str, None, doc=_EXCEPT)
+    clock = Setting(
+        "clock", str, "record", allowed=("record", "worker"), doc="Whose time counts: the record's own, or the present."
+    )
+    most_keys = Setting("max.keys", int, 100_000, least=1, doc="Beyond this many, the oldest is forgotten.")
+
+    def prepare(self) -> None:
+        self._by, self._is_exempt = self.expression("by"), self.expression("except")
+        self._own_time, self._most_keys = self.clock == "record", self.most_keys
+        self._window_ms: int = self.settings["window.ms"]
+        self._known: OrderedDict[Any, Any] = OrderedDict()
+        self.now_s = time.time
+
+    @abstractmethod
+    def _identity(self, data: Any, value: Any, record: Record) -> bytes | None:
+        """None if the record passes in any case."""
+
+    @abstractmethod
+    def _admits(self, identity: bytes, time_ms: float | None, record: Record) -> bool: ...
+
+    def apply(self, record: Record) -> Record | None:
+        facts = self._facts(record.value, record)
+        return record if facts is None or self._admits(*facts, record) else self._rejected(record)
+
+    def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords | None:
+        shared = Record(records.topic, None, records.key)
+        facts = [self._facts(each, shared) for each in records.values]
+        return self.kept(records, [each is None or self._admits(*each, shared) for each in facts])
+
+    def _rejected(self, record: Record) -> Record | None:
+        del record
+        self.counts["dropped"] += 1
+        return None
+
+    def _facts(self, data: Any, record: Record) -> tuple[bytes, float | None] | None:
+        value = readable(data)
+        if value is None or self._is_exempt(value, record) or (identity := self._identity(data, value, record)) is None:
+            return None
+        if not self._own_time:
+            return identity, self.now_s() * 1000
+        if type(value) is dict and not value.get("timestamp_missing"):
+            number = as_number(value.get("timestamp"))
+            if type(number) in (int, float) and _LEAST_MS <= number < _MOST_MS:
+                return identity, number
+        return identity, record.timestamp
+
+    def _remember(self, key: object, state: object) -> None:
+        self._known[key] = state
+        self._known.move_to_end(key)
+        if len(self._known) > self._most_keys:
+            self._known.popitem(last=False)
+
+
+class Deduplicate(_Windowed):
+    """Drops a record if an equal one was kept within the window."""
+
+    by = Setting("by", str, None, doc="What is compared, such as: host, message. By default topic, key and value.")
+    window_ms = Setting("window.ms", int, 60_000, least=1, doc="After this time, an equal record is kept again.")
+
+    def _identity(self, data: Any, value: Any, record: Record) -> bytes | None:
+        if self.by is None:
+            return _digest([record.topic, record.key, data if type(data) is bytes else value])
+        identity = self._by(value, record)
+        return None if _is_missing(identity) else _digest(identity)
+
+    def _admits(self, identity: bytes, time_ms: float | None, record: Record) -> bool:
+        time_ms = self.now_s() * 1000 if time_ms is None else time_ms
+        place = None if record.offset is None else (record.topic, record.partition, record.offset)
+        kept_ms, kept_place = self._known.get(identity, (math.inf, None))
+        # After a rebalance, a sink reads records again that it may not have written.
+        is_reread = place is not None and kept_place is not None and place[:2] == kept_place[:2] and place <= kept_place
+        if abs(time_ms - kept_ms) < self._window_ms and not is_reread:
+            return False
+        self._remember(identity, (time_ms, place))
+        return True
+
+
+class Throttle(_Windowed):
+    """Lets `limit` records of each key pass in each window, and drops the others. It never delays."""
+
+    limit = Setting("limit", int, least=1, doc="The records of one key that pass in one window.")
+    by = Setting("by", str, None, doc="The key, as an expression such as: namespace, pod. By default all share one.")
+    window_ms = Setting("window.ms", int, 1000, least=1, doc="The length of a window.")
+    overflow_topic = Setting("overflow.topic", str, None, doc="The topic for the other records, instead of a drop.")
+
+    def prepare(self) -> None:
+        super().prepare()
+        if self.overflow_topic is not None and not TOPIC_NAME.fullmatch(self.overflow_topic):
+            raise BadSettings({"overflow.topic": "use up to 249 letters, digits, '.', '_' and '-'"})
+        self._limit = self.limit
+        self._offsets: dict[tuple[str, int | None], int] = {}
+        self._has_warned = False
+
+    def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords | None:
+        return super().apply_same_key(records) if self.overflow_topic is None else None
+
+    def _identity(self, data: Any, value: Any, record: Record) -> bytes:
+        del data
+        key = self._by(value, record)
+        return b"" if key is None else _digest(key)
+
+    def _admits(self, identity: bytes, time_ms: float | None, record: Record) -> bool:
+        if time_ms is None:  # by the present time, a backlog would look like a flood
+            self.counts["without_time"] += 1
+            if not self._has_warned:
+                logger.warning("Throttle passes records that have no time; set a parser, or clock=worker")
+                self._has_warned = True
+            return True
+        if record.offset is not None:
+            if record.offset < self._offsets.get((record.topic, record.partition), 0):
+                self._known.clear()  # a sink reads records again, and they must not count twice
+            if len(self._offsets) >= self._most_keys:
+                self._offsets.clear()
+            self._offsets[record.topic, record.partition] = record.offset
+        # Each window has its own count, because the times of different files or partitions are far apart.
+        key = identity, time_ms // self._window_ms
+        number: int = self._known.get(key, 0) + 1
+        self._remember(key, number)
+        return number <= self._limit
+
+    def _rejected(self, record: Record) -> Record | None:
+        if self.overflow_topic is None:
+            return super()._rejected(record)
+        self.counts["overflowed"] += 1
+        record.topic = self.overflow_topic
+        return record
