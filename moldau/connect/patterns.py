@@ -65,7 +65,7 @@ class Pattern:
         try:
             self._plain, self._safe_match, self._safe_search = _compiled(source, flags)
         except (re.error, OverflowError, RecursionError, ValueError) as error:
-            raise BadSettings({setting: f"invalid regular expression: {error}"}) from None
+            raise BadSettings({setting: f"invalid regular expression: {getattr(error, 'msg', error)}"}) from None
         self.pattern = source
         self.groups = self._plain.groups
         self.groupindex = self._plain.groupindex

@@ -6,6 +6,7 @@ import logging
 from datetime import datetime
 from typing import Any, NamedTuple
 
+from moldau.connect.patterns import timeout_setting
 from moldau.connect.records import Schema
 from moldau.connect.settings import BadSettings, Setting
 from moldau.connect.transforms.base import Record, Transform, TransformFailed
@@ -96,9 +97,12 @@ class EventRouter(Transform):
     tombstones = Setting(
         "route.tombstone.on.empty.payload", bool, False, doc="Whether an empty payload becomes a tombstone."
     )
+    timeout_ms = timeout_setting()
 
     def prepare(self) -> None:
-        self._topics = Rewriter(("route.topic.regex", self.regex), ("route.topic.replacement", self.replacement))
+        self._topics = Rewriter(
+            ("route.topic.regex", self.regex), ("route.topic.replacement", self.replacement), self.timeout_ms
+        )
         self._placements = list(map(_placement, self.placements))
         self._has_envelope = any(each.place == "envelope" for each in self._placements)
         self._ignores_missing = self.missing == "ignore" or (self.missing is None and not self.old_missing)

@@ -6,6 +6,7 @@ import re
 
 from msgspec import structs
 
+from moldau.connect.patterns import timeout_setting
 from moldau.connect.records import Schema
 from moldau.connect.settings import BadSettings, Setting
 from moldau.connect.transforms.base import Record, Transform
@@ -36,14 +37,19 @@ class ByLogicalTableRouter(Transform):
     )
     cache_size = Setting("logical.table.cache.size", int, 16, least=1, doc="No effect.")
     new_cache_size = Setting("logical.destination.cache.size", int, 16, least=1, doc="No effect.")
+    timeout_ms = timeout_setting()
 
     def prepare(self) -> None:
         require_items(self.settings, "topic.regex", "topic.replacement")
         if self.key_regex and not self.key_replacement:
             raise BadSettings({"key.field.replacement": "key.field.regex needs it"})
-        self._topics = Rewriter(("topic.regex", self.topic_regex), ("topic.replacement", self.topic_replacement))
+        self._topics = Rewriter(
+            ("topic.regex", self.topic_regex), ("topic.replacement", self.topic_replacement), self.timeout_ms
+        )
         self._tables = Rewriter(
-            ("key.field.regex", self.key_regex), ("key.field.replacement", self.key_regex and self.key_replacement)
+            ("key.field.regex", self.key_regex),
+            ("key.field.replacement", self.key_regex and self.key_replacement),
+            self.timeout_ms,
         )
         self._key_schemas = SchemaCache(self._key_schema)
         self._envelope_schemas = SchemaCache(self._envelope_schema)

@@ -1,10 +1,10 @@
-"""Java's regular expressions and replacement strings, on Python's `re`."""
+"""Java's regular expressions and replacement strings, as a `Pattern`."""
 
 from __future__ import annotations
 
 import re
-import warnings
 
+from moldau.connect.patterns import Pattern
 from moldau.connect.settings import BadSettings
 
 _CLASSES = {
@@ -27,13 +27,12 @@ _REFERENCE = re.compile(r"\\(?P<escaped>.)|\$\{(?P<name>\w+)\}|\$(?P<number>[0-9
 _CACHE_SIZE = 10_000
 
 
-def compile_pattern(setting: str, pattern: str) -> re.Pattern[str]:
+def compile_pattern(setting: str, pattern: str, timeout_ms: int) -> Pattern:
     """Raises BadSettings for `setting`, also for Java syntax that Python would read differently."""
     try:
-        with warnings.catch_warnings(action="ignore", category=FutureWarning):
-            return re.compile(_translated(pattern), re.ASCII)
-    except (re.error, OverflowError, ValueError) as error:
-        raise BadSettings({setting: f"invalid regular expression: {getattr(error, 'msg', error)}"}) from None
+        return Pattern(setting, _translated(pattern), timeout_ms, re.ASCII)
+    except re.error as error:
+        raise BadSettings({setting: f"invalid regular expression: {error.msg}"}) from None
 
 
 def _translated(pattern: str) -> str:
@@ -63,9 +62,9 @@ def _translated(pattern: str) -> str:
 class Rewriter:
     """Rewrites the names that a pattern matches completely. The replacement refers to groups as `$1` and `${name}`."""
 
-    def __init__(self, pattern: tuple[str, str], replacement: tuple[str, str]) -> None:
-        """Each argument is a setting's name and its value. Raises BadSettings."""
-        self._pattern = compile_pattern(*pattern)
+    def __init__(self, pattern: tuple[str, str], replacement: tuple[str, str], timeout_ms: int) -> None:
+        """The pairs are a setting's name and its value. Raises BadSettings."""
+        self._pattern = compile_pattern(*pattern, timeout_ms)
         try:
             self._template = "".join(map(self._translated, _REFERENCE.finditer(replacement[1])))
         except ValueError as error:
@@ -73,7 +72,7 @@ class Rewriter:
         self._known: dict[str, str | None] = {}
 
     def rewrite(self, name: str) -> str | None:
-        """None if the pattern does not match."""
+        """None if the pattern does not match. Raises PatternTimeout."""
         if name not in self._known:
             if len(self._known) >= _CACHE_SIZE:
                 self._known.clear()

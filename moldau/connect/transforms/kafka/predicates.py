@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from moldau.connect.patterns import timeout_setting
 from moldau.connect.settings import Setting
 from moldau.connect.transforms.base import Predicate, Record
 from moldau.connect.transforms.data import require_items
@@ -32,10 +33,11 @@ class TopicNameMatches(Predicate):
     """Matches records by their topic, as earlier transforms left it."""
 
     pattern = Setting("pattern", str, doc="A regular expression for the whole topic name.")
+    timeout_ms = timeout_setting()
 
     def prepare(self) -> None:
         require_items(self.settings, "pattern")
-        self._match = compile_pattern("pattern", self.pattern).fullmatch
+        self._match = compile_pattern("pattern", self.pattern, self.timeout_ms).fullmatch
 
     def test(self, record: Record) -> bool:
         return self._match(record.topic) is not None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from moldau.connect.patterns import timeout_setting
 from moldau.connect.records import SameKeyRecords
 from moldau.connect.settings import BadSettings, Setting
 from moldau.connect.transforms.base import Record, Transform, TransformFailed
@@ -21,9 +22,10 @@ class RegexRouter(Transform):
 
     regex = Setting("regex", str, doc="A regular expression for the whole topic name.")
     replacement = Setting("replacement", str, doc="The new name, with groups as $1 or ${name}.")
+    timeout_ms = timeout_setting()
 
     def prepare(self) -> None:
-        self._rewrite = Rewriter(("regex", self.regex), ("replacement", self.replacement)).rewrite
+        self._rewrite = Rewriter(("regex", self.regex), ("replacement", self.replacement), self.timeout_ms).rewrite
 
     def apply(self, record: Record) -> Record:
         if (topic := self._rewrite(record.topic)) is not None:

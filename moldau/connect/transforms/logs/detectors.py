@@ -56,7 +56,7 @@ _AT = re.compile(r"@|%40|\\u0040")
 _DOMAIN = re.compile(r"(?:[\w-]{1,63}+\.){1,12}(xn--[\w-]{1,59}|[^\W\d_]{2,63})")
 _REVERSED_LOCAL_PART = re.compile(r"""[\w.%+'-]*[\w%+-]|"[^"]{1,64}\"""")
 # getty@tty1.service, logo@2x.png
-_NO_DOMAINS = frozenset("service socket slice scope timer mount png jpg jpeg gif svg webp".split())
+_NO_DOMAINS = {"service", "socket", "slice", "scope", "timer", "mount", "png", "jpg", "jpeg", "gif", "svg", "webp"}
 
 
 def _emails(text: str) -> Spans:

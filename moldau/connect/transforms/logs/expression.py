@@ -54,7 +54,7 @@ def compile_expression(setting: str, source: str, timeout_ms: int) -> Expression
         line, column = (error.lineno or 2) - 1, error.offset or 1
         if not 1 <= line <= len(lines):
             line, column = len(lines), len(lines[-1]) + 1
-        why = error.msg.partition(" (detected")[0].partition(". ")[0]
+        why = error.msg.partition(" (detected")[0].partition(". Perhaps")[0].replace(" or ':='", "")
         hint = "; the syntax is Python's, as in: status == 500 and not path.startswith('/health')"
         raise _mistake(setting, source, line, column, why + hint) from None
     except (ValueError, RecursionError, MemoryError):
@@ -115,7 +115,7 @@ class _Compiler:
                 return self._call(node, name, node.args)
             case ast.Call(func=ast.Attribute(value=first, attr=name), keywords=[]):
                 return self._call(node, name, [first, *node.args])
-        self._reject(node, "this is not supported; use fields, constants, comparisons, and, or, not, and functions")
+        return self._reject(node, "this is not supported; use fields, constants, comparisons, and, or, not, and functions")
 
     def _reference(self, node: ast.expr) -> tuple[Expression | None, str]:
         """What has the field, which is None for the record's value, and the field's dotted name."""

@@ -69,7 +69,7 @@ class Redact(LogTransform):
     exceptions = Setting("except", list[str], [], doc="Globs of the fields that stay as they are.")
     mode = Setting("mode", str, "mask", allowed=("mask", "hash"), doc="With hash, equal data stays recognizable.")
     replacement = Setting("replacement", str, None, doc="The mask, by default [REDACTED]. {pattern} is its name.")
-    hash_key = Setting("hash.key", Secret, None, doc="For mode=hash: a secret of at least 16 characters.")
+    hash_secret = Setting("hash.secret", Secret, None, doc="For mode=hash: a secret of at least 16 characters.")
     keys = Setting("keys", bool, None, doc="Whether to redact record keys. By default only with mode=hash.")
     headers = Setting("headers", bool, True, doc="Whether to redact the values of headers.")
     prefixes = ("regex.",)
@@ -182,14 +182,14 @@ class Redact(LogTransform):
 
     def _replacer(self) -> Replacer:
         if self.mode == "mask":
-            if self.hash_key is not None:
-                raise BadSettings({"hash.key": "it needs mode=hash"})
+            if self.hash_secret is not None:
+                raise BadSettings({"hash.secret": "it needs mode=hash"})
             return _Mask("[REDACTED]" if self.replacement is None else self.replacement)
         if self.replacement is not None:
             raise BadSettings({"replacement": "it needs mode=mask"})
-        if self.hash_key is None or len(self.hash_key.value) < 16:
-            raise BadSettings({"hash.key": "mode=hash needs a secret of at least 16 characters"})
-        return _KeyedHash(self.hash_key.value)
+        if self.hash_secret is None or len(self.hash_secret.value) < 16:
+            raise BadSettings({"hash.secret": "mode=hash needs a secret of at least 16 characters"})
+        return _KeyedHash(self.hash_secret.value)
 
 
 def _custom(name: str, pattern: Pattern) -> Detector:

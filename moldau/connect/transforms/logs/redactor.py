@@ -1,4 +1,4 @@
-"""Replaces what detectors find, in values of any type. A value keeps its type, and is the same object if it is clean."""
+"""Replaces what detectors find, in values of any type. A value keeps its type; a clean one is the same object."""
 
 from __future__ import annotations
 

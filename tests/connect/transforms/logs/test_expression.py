@@ -1,0 +1,135 @@
+"""The expression language, and the transforms that select and route by it."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from datetime import UTC, datetime
+from decimal import Decimal
+from random import Random
+from typing import Any
+
+import msgspec
+import pytest
+
+from moldau.connect import BadSettings
+from moldau.connect.transforms import Record
+from moldau.connect.transforms.chain import Chain
+from moldau.connect.transforms.logs.expression import compile_expression
+from moldau.connect.transforms.logs.paths import readable
+from moldau.connect.transforms.registry import build_steps
+from tests.support.apps.log_transforms import any_value, as_batch, chain_of, one_by_one, settings_of
+
+VALUE = {
+    "status": 503, "code": "404", "severity": "warning", "level": "ERROR", "cached": True, "none": None,
+    "http.method": "GET", "k8s": {"labels": {"app.io/name": "shop"}}, "user-agent": "curl/8", "tags": ["a", 2],
+    "price": Decimal("0.10"), "at": datetime(2024, 1, 2, tzinfo=UTC), "raw": msgspec.Raw(b'{"n":1}'), "key": 1,
+}
+TRUE = r"""
+status >= 500 and not status > 503 and 500 <= status < 600
+code == 404 and code > 99 and status == '503' and code in (403, 404) and code != '404.0'
+http.method == 'GET' and k8s.labels['app.io/name'] == 'shop' and raw.n == 1
+value['user-agent'].startswith(('wget', 'curl')) and 'url' in value['user-agent']
+severity >= 'warn' and severity < 'error' and level > 'warning' and severity in ['WARN'] and severity == 'WARN'
+cached == true and cached == 'true' and cached != 1 and cached is True and matches(cached, '^true$')
+missing is None and missing != 1 and missing not in [1] and not missing < 1 and not missing >= 1
+exists(none) and not exists(missing) and not exists(status.more) and exists(k8s.labels)
+tags[0] == 'a' and tags[-1] == 2 and tags[5] == null and len(tags) == 2 and '2' in tags
+topic == 'logs' and key.id == 7 and value.key == 1 and headers['x-id'] == 'é' and 'x-id' in headers
+price == 0.1 and at > '2024-01-01T00:00:00Z' and at == 1704153600000
+status // 100 == 5 and status / 0 is None and (missing or 'x') + str(status) == 'x503' and 'a' * 9 is None
+matches(http.method.lower(), r'\bg\w+') and not missing.matches('') and (1 if missing else int(code)) == 404
+""".strip().splitlines()
+
+
+@pytest.mark.parametrize("source", TRUE)
+def test_what_is_true(source: str) -> None:
+    record = Record("logs", VALUE, {"id": 7}, headers=[("x-id", "é".encode())])
+    assert compile_expression("e", source, 1000)(VALUE, record) is True
+
+
+@pytest.mark.parametrize(
+    ("source", "why"),
+    [
+        ("status = 500", "at column 1: invalid syntax"),
+        ("a and\n  b && c", "at line 2, column 6"),
+        ("'é' == a and open('x')", "at column 14: there is no function open"),
+        ("user-agent == 'x'", "value['user-agent']"),
+        ("severity > 'eror'", "at column 12: the severities are"),
+        ("matches(a, '(')", "at column 12: invalid regular expression"),
+        ("matches(a, b)", "must be a text in quotes"),
+        (r"matches(a, '\bx')", "backspace"),
+        ("[x for x in a]", "not supported"),
+        ("9 ** 9 ** 9", "not supported"),
+        ("a[b]", "expected a field"),
+        ("len(a, b)", "takes one argument"),
+        ("not " * 200 + "a", "nested"),
+        ("a" + "+a" * 20_000, "nested"),
+        (" ", "must not be empty"),
+    ],
+    ids=lambda text: text[:20],
+)
+def test_a_mistake_is_found_at_validation(source: str, why: str) -> None:
+    with pytest.raises(BadSettings) as raised:
+        chain_of("Keep", {"condition": source})
+    assert why in raised.value.problems["transforms.t.condition"]
+
+
+def test_attributes_are_only_fields() -> None:
+    assert compile_expression("e", "topic.__class__ or ''.__class__ or __builtins__", 1)({}, Record("t", {})) is None
+
+
+def test_any_text_is_rejected_or_works_for_any_value() -> None:
+    random, compiled = Random(2), 0
+    operands = [
+        "a",
+        "b",
+        "a.b",
+        "a[0]",
+        "value",
+        "-b",
+        "'5'",
+        "0.5",
+        "len(a)",
+        "int(b)",
+        "str(a)",
+        "severity",
+        "(",
+        ")",
+    ]
+    signs = ["==", "<", ">=", "in", "not in", "and", "or", "+", "*", "/", "%", ",", "\0", ""]
+    values = [readable(any_value(random)) for _ in range(40)]
+    for _ in range(300):
+        source = " ".join(random.choice(signs if index % 2 else operands) for index in range(random.choice([3, 5])))
+        with suppress(BadSettings):
+            expression = compile_expression("e", source, 1000)
+            compiled += 1
+            for value in values:
+                expression(value, Record("t", value))
+    assert compiled > 100
+
+
+@pytest.mark.parametrize("run", [one_by_one, as_batch])
+def test_keep_and_drop_read_fields_text_and_json(run: Any) -> None:
+    values = [{"severity": "error"}, "ERROR: disk", msgspec.Raw(b'{"severity":"fatal"}'), "hello", {}, None]
+    keep, drop = (chain_of(kind, {"condition": "severity >= 'error'"}) for kind in ("Keep", "Drop"))
+    assert (run(keep, values), run(drop, values)) == (values[:3], values[3:])
+    assert keep.counts["transforms.t.dropped"] == keep.counts["transform_records_dropped"] == 3
+
+
+def test_a_condition_is_a_predicate_of_any_transform() -> None:
+    predicate = {"predicates": "p", "predicates.p.type": "Condition", "predicates.p.condition": "n > 1"}
+    chain = Chain(build_steps(settings_of("MaskField$Value", {"fields": "n", "predicate": "p"}) | predicate))
+    assert one_by_one(chain, [{"n": 1}, {"n": 2}]) == [{"n": 1}, {"n": 0}]
+
+
+def test_route_leaves_a_record_for_which_it_has_no_good_topic() -> None:
+    chain = chain_of("Route", {"topic": "{app}", "condition": "app != 'skip'", "max.topics": "2"})
+    apps = ["a", None, "a b", "__consumer_offsets", "skip", 7, "third", "a"]
+    topics = [each.topic for each in chain.apply([Record("t", {"app": app}) for app in apps]).records]
+    assert topics == ["a", "t", "t", "t", "t", "7", "t", "a"]
+    assert (chain.counts["transforms.t.routed"], chain.counts["transforms.t.unrouted"]) == (3, 4)
+
+
+def test_route_copies() -> None:
+    chain = chain_of("Route", {"topic": "${topic}-{status // 100}xx", "copy": "true"})
+    assert [each.topic for each in chain.apply([Record("t", {"status": 503})]).records] == ["t", "t-5xx"]

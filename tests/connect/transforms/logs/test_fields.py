@@ -1,0 +1,77 @@
+"""AddFields, DropFields and RenameFields, and transforms for logs in running tasks."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import msgspec
+import pytest
+
+from moldau.connect import Schema
+from moldau.connect.converters.inference import infer_schema
+from moldau.connect.transforms import Record
+from tests.support.apps.connect_rig import ConnectRig
+from tests.support.apps.log_transforms import as_batch, chain_of, one_by_one, settings_of
+from tests.support.apps.transform_functions import Remembering
+
+VALUE = {"n": 503, "k": {"pod": "p", "labels": {"a": "1", "b": "2"}}, "x.y": 1, "l": [{"s": 1, "t": 2}]}
+
+
+@pytest.mark.parametrize(
+    ("kind", "own", "changed", "gone"),
+    [
+        (
+            "AddFields",
+            {"fields.env": "007", "expressions.c": "n // 100", "expressions.no": "z"},
+            {"env": "007", "c": 5},
+            "",
+        ),
+        (
+            "AddFields",
+            {"fields.n": "1", "fields.k.labels.c": "3", "overwrite": "false"},
+            {"k": {"pod": "p", "labels": {"a": "1", "b": "2", "c": "3"}}},
+            "",
+        ),
+        ("DropFields", {"fields": "k.labels,x.*,l.s"}, {"k": {"pod": "p"}, "l": [{"t": 2}]}, "x.y"),
+        ("DropFields", {"fields": "*", "except": "n,k.labels.a"}, {"k": {"labels": {"a": "1"}}}, "x.y l"),
+        ("RenameFields", {"renames": "k.labels:labels,z:n"}, {"k": {"pod": "p"}, "labels": {"a": "1", "b": "2"}}, ""),
+    ],
+)
+def test_values_and_schemas(kind: str, own: dict[str, str], changed: dict[str, Any], gone: str) -> None:
+    before = json.dumps(VALUE)
+    expected = {name: each for name, each in (VALUE | changed).items() if name not in gone.split()}
+    chain = chain_of(kind, own)
+    assert as_batch(chain, [VALUE, msgspec.Raw(before.encode()), None]) == [expected, expected, None]
+    schema = infer_schema(VALUE)
+    first, second = chain.apply([Record("t", VALUE, value_schema=schema) for _ in "12"]).records
+    assert (first.value, first.value_schema) == (expected, infer_schema(expected))
+    assert first.value_schema is second.value_schema
+    assert json.dumps(VALUE) == before
+
+
+def test_a_renamed_field_keeps_its_type_and_replaces_nothing() -> None:
+    chain, small = chain_of("RenameFields", {"renames": "a:b"}), Schema("int8")
+    result = chain.apply(
+        [Record("t", {"a": 1}, value_schema=Schema("struct", fields={"a": small})), Record("t", {"a": 1, "b": 2})]
+    )
+    assert [each.value_schema for each in result.records] == [Schema("struct", fields={"b": small})]
+    assert "overwrite=true" in result.rejected[1].why
+
+
+def test_a_text_becomes_the_message() -> None:
+    assert one_by_one(chain_of("AddFields", {"fields.a": "b"}), ["text"]) == [{"message": "text", "a": "b"}]
+
+
+def test_in_a_source_and_a_sink(rig: ConnectRig, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("OWNER", "ann@example.com")
+    rig.grow(2)
+    rig.once(rig.source() | settings_of("AddFields", {"fields.owner": "${env:OWNER}"}))
+    assert json.loads(rig.values()[0]) == {"message": "0", "owner": "ann@example.com"}
+    sink = rig.sink() | {"connector.class": f"{Remembering.__module__}:Remembering"}
+    try:
+        task = rig.once(sink | settings_of("Redact", {"patterns": "email,card"}))
+        assert [each.value["owner"] for each in Remembering.records] == ["[REDACTED]"] * 2
+    finally:
+        Remembering.records.clear()
+    assert task.counts["transforms.t.email"] == 2

@@ -1,0 +1,162 @@
+"""Redact: what it finds, where it looks, and that its shortcut for batches misses nothing."""
+
+from __future__ import annotations
+
+import json
+from decimal import Decimal
+from random import Random
+from typing import Any
+
+import msgspec
+import pytest
+
+from moldau.connect import BadSettings, Schema
+from moldau.connect.records import Texts
+from moldau.connect.transforms import Record
+from moldau.connect.transforms.logs.detectors import BUILT_IN
+from moldau.connect.transforms.logs.redactor import Redactor
+from tests.support.apps.log_transforms import any_value, as_batch, chain_of, one_by_one
+
+CARD, MAIL, X = "4111111111111111", "ann@example.com", "[REDACTED]"
+HASHED = {"mode": "hash", "hash.secret": "sixteen characters"}
+# What is between « and » must go, and nothing else.
+FOUND = {
+    "email": [
+        "to=<«a.b+c@mail.example.co.uk»>, '«o'neil@b.ie»'.",
+        "«jiří@příklad.cz» /?u=«ann%40example.com»&x",
+        "getty@tty1.service logo@2x.png root@host pkg@1.2.3",
+    ],
+    "card": [
+        f"«{CARD}», «4111 1111 1111 1111» 123 «5500-0000-0000-0004» «3782 822463 10005» «4222222222222»",
+        f"4000 «4111 1111 1111 1111» pan«{CARD}» q=a%20«4111%201111%201111%201111»",
+        f"4111111111111112 1700000000004 0.{CARD} 9{CARD} abcdef01{CARD}abcdef01",
+    ],
+    "ipv4": ["«10.0.0.1»:80 «192.168.1.255». 1.2.3.4.5 999.1.1.1"],
+    "ipv6": ["[«2001:db8::1»]:443 addr:«::ffff:1.2.3.4» «1:2:3:4:5:6:7:8»: 10:20:30 std::add 00:1a:2b:3c:4d:5e"],
+    "iban": ["«DE89 3704 0044 0532 0130 00» EUR «GB82WEST12345698765432» GB82WEST12345698765433"],
+    "phone": ["«+420 601 123 456», «(415) 555-2671» «415-555-2671» +0100 2024-10-10"],
+    "secret": [
+        """Password=«hunter2»&a=1 "api_key": "«a \\" b»" tokens=5""",
+        "Authorization: «Basic dXNlcg==» postgres://u:«p@ss»@db/x Bearer «abcdefghij»",
+        f"«eyJhbGciOiJub25lIn0.eyJhIjoxfQ.» «AKIA{'A' * 16}» «ghp_{'a' * 36}»",
+        "«-----BEGIN RSA PRIVATE" + " KEY-----\nabc\n-----END RSA PRIVATE KEY-----» end",
+    ],
+}
+CASES = [(name, text) for name, texts in FOUND.items() for text in texts]
+
+
+def unmarked(text: str) -> str:
+    return text.replace("«", "").replace("»", "")
+
+
+def redacted(value: Any, **own: str) -> Any:
+    return one_by_one(chain_of("Redact", own), [value])[0]
+
+
+@pytest.mark.parametrize(("name", "text"), CASES)
+def test_what_a_pattern_finds(name: str, text: str) -> None:
+    chain = chain_of("Redact", {"patterns": name})
+    assert one_by_one(chain, [unmarked(text)]) == [X.join(part.rpartition("»")[2] for part in text.split("«"))]
+    assert chain.counts[f"transforms.t.{name}"] == text.count("«")
+
+
+def test_all_types_are_searched_and_kept() -> None:
+    value = {"a": [{"b": MAIL}, b"\xff " + MAIL.encode()], "n": [int(CARD), float(CARD), Decimal(CARD), 17]}
+    before = repr(value)
+    assert repr(redacted(value)) == repr({"a": [{"b": X}, b"\xff " + X.encode()], "n": [0, 0.0, Decimal(0), 17]})
+    assert repr(value) == before
+    assert redacted({MAIL: 1, "bob@example.com": 2}) == {X: 1, f"{X}2": 2}
+    assert redacted({"db": {"Password": ["x", 5]}, "n": 5}, patterns="secret") == {"db": {"Password": [X, 0]}, "n": 5}
+
+
+@pytest.mark.parametrize("kind", [bytes.decode, bytes, msgspec.Raw])
+def test_json_stays_json(kind: Any) -> None:
+    given = rb'{"a": "x\n\u0061nn\u0040example.com", "n": 4111111111111111, "p": 1.10, "a": "{\"token\":\"t\"}"}'
+    clean = rb'{"a": "x\n[REDACTED]", "n": 0, "p": 1.10, "a": "{\"token\":\"[REDACTED]\"}"}'
+    assert redacted(kind(given), patterns="email,card,secret") == kind(clean)
+
+
+def test_fields_and_exceptions() -> None:
+    value = {"a": {"b": MAIL, "c": MAIL}, "a.d": MAIL, "e": [{"f": MAIL, "g": MAIL}]}
+    clean = {"a": {"b": X, "c": MAIL}, "a.d": X, "e": [{"f": X, "g": MAIL}]}
+    for given in (value, msgspec.Raw(json.dumps(value).encode())):
+        assert redacted(given, **{"fields": "a,a.*,e.f", "except": "a.c"}) == clean
+
+
+def test_own_patterns() -> None:
+    own = {"regex.id": r"id=(?<redact>\d+)", "replacement": "<{pattern}>", "patterns": "email"}
+    assert redacted(f"id=12 {MAIL}", **own) == "id=<id> <email>"
+
+
+def test_a_hash_is_the_same_for_the_same_data_and_secret() -> None:
+    first, second, third = redacted([CARD, "4111 1111 1111 1111", "5500000000000004"], **HASHED)
+    assert first == second != third
+    assert first.startswith("[card:")
+    assert first != redacted(CARD, **HASHED | {"hash.secret": "another long secret"})
+
+
+@pytest.mark.parametrize(
+    ("own", "key", "counter"),
+    [({}, MAIL, "keys_not_redacted"), ({"keys": "true"}, X, "keys_redacted"), (HASHED, "[email:", "keys_redacted")],
+)
+def test_keys_headers_and_schemas(own: dict[str, str], key: str, counter: str) -> None:
+    schema = Schema("struct", fields={"n": Schema("int64"), "absent": Schema("string", default="d")})
+    chain = chain_of("Redact", own)
+    (record,) = chain.apply([Record("t", {"n": int(CARD)}, MAIL, None, [("h", MAIL.encode())], schema)]).records
+    assert record.key.startswith(key)
+    assert chain.counts[f"transforms.t.{counter}"] == 1
+    assert MAIL not in str(record.headers)
+    assert record.value["n"] != int(CARD)
+    assert record.value_schema is schema
+
+
+@pytest.mark.parametrize(
+    ("own", "name"),
+    [({"patterns": "mail"}, "patterns"), ({"mode": "hash"}, "hash.secret"), ({"regex.a": "("}, "regex.a")],
+)
+def test_bad_settings(own: dict[str, str], name: str) -> None:
+    with pytest.raises(BadSettings, match=f"transforms.t.{name}"):
+        chain_of("Redact", own)
+
+
+@pytest.mark.parametrize("name", BUILT_IN)
+def test_the_prefilter_misses_nothing(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    random = Random(name)
+    pieces = [part.partition("»")[0] for text in FOUND[name] for part in text.split("«")] + ["token=a", "x", " "]
+
+    def text() -> str:
+        whole = "".join(random.choices(pieces, k=random.randint(1, 2)))
+        at = random.randrange(len(whole) + 1)
+        return whole[:at] + random.choice(["", "", "", " ", "0", "\n", '"', "é"]) + whole[at:]
+
+    def escaped() -> bytes:
+        return b'["%b"]' % "".join(f"\\u{ord(each):04x}" for each in text()).encode()
+
+    makers = [text, lambda: {"a": [text().encode()]}, lambda: {text(): 1}, lambda: msgspec.Raw(escaped())]
+    makers += [lambda: json.dumps([text()]), lambda: random.choice([int, float, Decimal])(CARD), lambda: {"token": 1}]
+    batches: list[Any] = [[random.choice(makers)() for _ in range(5)] for _ in range(40)]
+    batches += [Texts([text().encode() for _ in range(5)]) for _ in range(20)]
+    batches += [[any_value(random), text()] for _ in range(10)]
+    fast, plain = (chain_of("Redact", {"patterns": name}) for _ in "12")
+    results = [as_batch(fast, each) for each in batches]
+    monkeypatch.setattr(Redactor, "suspects", lambda _, values: range(len(values)))
+    assert results == [one_by_one(plain, each) for each in batches]
+    assert fast.counts == plain.counts
+    assert fast.counts[f"transforms.t.{name}"] > 30
+
+
+@pytest.mark.slow
+def test_long_and_malformed_values_end_in_linear_time() -> None:
+    """With quadratic time, these would exceed the test's timeout."""
+    chain = chain_of("Redact", {"patterns": ",".join(BUILT_IN)})
+    for unit in ("a", "@", "a@a.", "4", "4111 ", ":", "1.", "AA11 ", "eyJ", "://a:", 'token="\\', "[", '{"a":', "+1"):
+        (clean,) = as_batch(chain, [f"{unit * (200_000 // len(unit))} {MAIL}"])
+        assert MAIL not in clean
+
+
+def test_a_value_that_is_nested_too_deeply_is_rejected() -> None:
+    value: Any = MAIL
+    for _ in range(5000):
+        value = [value]
+    result = chain_of("Redact").apply([Record("t", value)])
+    assert (result.records, list(result.rejected)) == ([], [0])
