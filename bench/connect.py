@@ -1,8 +1,8 @@
-"""The rows of connectors: lines of a file into a topic, and a topic into PostgreSQL.
+"""The rows of connectors: lines of a file into a topic, as text and parsed, and a topic into PostgreSQL.
 
-Their peers are Kafka Connect's FileStreamSource, which writes to the same Moldau broker, and `\\copy` of psql from a
-file with the same rows. Connectors are measured after a part that warms them up: for lines three fifths, which is how
-long Kafka Connect's JVM compiles.
+Their peers are Kafka Connect's FileStreamSource and rsyslog, which write to the same Moldau broker, and `\\copy` of
+psql from a file with the same rows. Connectors are measured after a part that warms them up: for lines as text three
+fifths, which is how long Kafka Connect's JVM compiles.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator, Sequence
+from contextlib import closing
 from itertools import islice
 from pathlib import Path
 from typing import Any
@@ -23,6 +24,7 @@ from confluent_kafka import TopicPartition
 from bench.applications import PATIENCE_S, ROOT, running, steady
 from bench.figures import Better, Figure
 from bench.rows import Measured, Row, Scale
+from bench.rsyslog import file_input, kafka_output, nginx_json, rsyslog
 from bench.sides import ClientFailed, Side, Usage
 from tests.support import foreign
 from tests.support.apps.postgresql import PostgreSQL
@@ -100,6 +102,54 @@ class FileToTopic:
         return Measured({self.rate: lines / used.seconds, self.cpu: used.cpu_seconds / lines * 1e6}, used)
 
 
+class NginxToTopic:
+    """An access log, parsed into JSON, into one partition."""
+
+    name = "connect-nginx"
+    own_brokers = True
+
+    def __init__(self) -> None:
+        peer = "rsyslog with mmnormalize and omkafka"
+        self.rate = Figure("nginx to topic: rate per CPU second", "lines/s", "page-cache", Better.HIGHER, 3.0, peer)
+
+    @property
+    def figures(self) -> tuple[Figure, ...]:
+        return (self.rate,)
+
+    def warm_up(self, side: Side, scale: Scale) -> None:
+        """Write the file. Each round's first fifth warms up its own process."""
+        path = _place(side) / "nginx.log"
+        if not path.exists():
+            path.parent.mkdir(parents=True, exist_ok=True)
+            with path.open("w") as file:
+                file.writelines(_lines(_lines_of(scale) // 2))
+
+    def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
+        place, topic = _place(side), f"nginx-{side.name}-{round_number}"
+        path = place / "nginx.log"
+        with MoldauBroker(place, {"moldau.durability": "page-cache"}) as broker:
+            make_topic(broker.bootstrap, topic)
+            if side.name == "peer":
+                program = rsyslog(place, file_input(path), nginx_json(place), kafka_output(broker.bootstrap, topic))
+            else:
+                worker = {"bootstrap.servers": broker.bootstrap, "listeners": f"http://127.0.0.1:{free_port()}"}
+                source = {"connector.class": "FileStreamSource", "file": str(path), "parser": "nginx", "topic": topic}
+                program = running(_moldau_connect(place, worker, {"name": topic, **source}), place / f"{topic}.log")
+            settings = {"bootstrap.servers": broker.bootstrap, "group.id": "ends"}
+            with program as process, closing(confluent_kafka.Consumer(settings)) as consumer:
+                first = TopicPartition(topic, 0, 0)
+                lines, used = steady(
+                    process, lambda: consumer.get_watermark_offsets(first, 30)[1], _lines_of(scale) // 2
+                )
+                consumer.assign([first])
+                record = consumer.poll(PATIENCE_S)
+                if record is None or json.loads(record.value() or b"{}").get("method") != "GET":
+                    raise ClientFailed(f"the first record of {topic} is not a parsed line")
+        if not used.cpu_seconds:
+            raise ClientFailed("the lines arrived too quickly to be measured; use a larger scale")
+        return Measured({self.rate: lines / used.cpu_seconds}, used)
+
+
 class TopicToSql:
     """Orders in JSON from one partition into a table of PostgreSQL."""
 
@@ -175,7 +225,7 @@ class TopicToSql:
 
 
 def connect_rows() -> list[Row]:
-    return [FileToTopic(), TopicToSql()]
+    return [FileToTopic(), NginxToTopic(), TopicToSql()]
 
 
 def _lines_of(scale: Scale) -> int:

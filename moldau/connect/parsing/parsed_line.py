@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from typing import Any, NamedTuple
 
 from moldau.connect.parsing.severity import stated_severity
@@ -22,6 +22,17 @@ class ParsedLine(NamedTuple):
 LineParser = Callable[[str], ParsedLine | None]  # None: the line is of another format
 
 
+def renamed(fields: dict[str, Any], taken: Container[str]) -> dict[str, Any]:
+    """The fields, with underscores after each name that is taken."""
+    found: dict[str, Any] = {}
+    for name, value in fields.items():
+        free = name
+        while free in taken or (free is not name and (free in fields or free in found)):
+            free += "_"
+        found[free] = value
+    return found
+
+
 def value_of(
     parsed: ParsedLine, own: Mapping[str, Any], read_ms: int, time_ms: int | None = None, severity: str | None = None
 ) -> dict[str, Any]:
@@ -31,7 +42,7 @@ def value_of(
     """
     timestamp, stated, message, fields = parsed
     if not (COMMON.isdisjoint(fields) and fields.keys().isdisjoint(own)):
-        fields = {f"{name}_" if name in COMMON or name in own else name: value for name, value in fields.items()}
+        fields = renamed(fields, COMMON.union(own))
     value = {
         "timestamp": time_ms if timestamp is None else timestamp,
         "severity": stated or severity or stated_severity(message.encode(errors="replace")),

@@ -1,7 +1,4 @@
-"""Selects a parser by name, and implements those with free-form fields: JSON lines, logfmt and a user's regex.
-
-A field with one of the names below supplies the timestamp, the severity or the message.
-"""
+"""The parsers that need no settings: JSON lines, logfmt, the formats of common programs, and `auto`."""
 
 from __future__ import annotations
 
@@ -13,39 +10,36 @@ from typing import Any
 
 import msgspec
 
+from moldau.connect.parsing.common_fields import CommonFields
+from moldau.connect.parsing.layouts import LayoutParser, after_time
 from moldau.connect.parsing.parsed_line import LineParser, ParsedLine
 from moldau.connect.parsing.severity import severity_of_level, without_colours
 from moldau.connect.parsing.syslog import SyslogParser
 from moldau.connect.parsing.timestamps import CTIME, ISO, TimestampParser
 from moldau.connect.parsing.web_logs import WebLogParser
 
-_TIMES = ("timestamp", "@timestamp", "time", "ts", "t", "datetime", "date", "asctime")
-_LEVELS = ("severity", "level", "lvl", "levelname", "loglevel", "log.level", "log_level", "priority")
-_MESSAGES = ("message", "msg", "event", "text")
-
-_PAIR = re.compile(r'([^\s="]+)(?:=("(?:[^"\\]|\\.)*"|\S*))?')
+_PAIR = re.compile(r'([^\s="]+)(?:=("(?:[^"\\]++|\\.)*"|\S*))?')
 _ESCAPED = re.compile(r"\\.", re.DOTALL)
 _IS_LOGFMT = re.compile(r"\s*[\w.@/-]+=")
-_TIMED = re.compile(rf"\[?(?:{ISO}|{CTIME.replace('?P<', '?P<c_')})\]?(?:[\s,|:]|-(?!\w))*(?P<message>.*)", re.DOTALL)
+_TIMED = re.compile(rf"\[?(?:{ISO}|{CTIME.replace('?P<', '?P<c_')})\]?(?:[\s,|:]++|-(?!\w))*(?P<message>.*)", re.DOTALL)
 
 _LONGEST_PREFIX = 256
 
-NAMES = ("auto", "json", "logfmt", "nginx", "apache", "syslog", "regex")
+NAMES = ("auto", "json", "logfmt", "nginx", "apache", "syslog")
 
 
 class LineParsers:
-    """All parsers, for one time zone."""
+    """These parsers, for one time zone."""
 
-    def __init__(self, times: TimestampParser) -> None:
+    def __init__(self, times: TimestampParser, common: CommonFields | None = None) -> None:
         self._times = times
+        self._named = (common or CommonFields(times)).extract
         self._web = WebLogParser(times)
         self._syslog = SyslogParser(times)
+        self._layouts = LayoutParser(times)
 
-    def get(self, name: str, pattern: str | None = None) -> LineParser:
-        """The parser with one of NAMES. `pattern` is the expression of `regex`. Raises re.error."""
-        if name == "regex":
-            own = self._expression(re.compile(pattern or "", re.DOTALL))
-            return lambda line: own(without_colours(line)) or own(line) if "\x1b" in line else own(line)
+    def get(self, name: str) -> LineParser:
+        """The parser with one of NAMES."""
         parsers: Mapping[str, LineParser] = {
             "auto": self._auto,
             "json": self._json,
@@ -58,7 +52,7 @@ class LineParsers:
         return lambda line: parse(without_colours(line) if "\x1b" in line else line)
 
     def _auto(self, line: str) -> ParsedLine | None:
-        """The first format that matches, or else a line that begins with a timestamp."""
+        """The first format that matches."""
         if line.startswith("{"):
             return self._json(line)
         if _IS_LOGFMT.match(line):
@@ -66,7 +60,7 @@ class LineParsers:
         found = self._syslog.parse(line)
         if found is not None and _is_surely_syslog(found, line):
             return found
-        return self._web.apache(line) or self._web.nginx(line) or self._timed(line)
+        return self._web.apache(line) or self._web.nginx(line) or self._timed(line) or self._layouts.parse(line)
 
     def _timed(self, line: str) -> ParsedLine | None:
         found = _TIMED.fullmatch(line)
@@ -75,7 +69,7 @@ class LineParsers:
         parts = {name.removeprefix("c_"): text for name, text in found.groupdict().items() if text is not None}
         message = parts.pop("message")
         timestamp = self._times.of(**parts)
-        return None if timestamp is None else ParsedLine(timestamp, None, message, {})
+        return None if timestamp is None else after_time(timestamp, message)
 
     def _json(self, line: str) -> ParsedLine | None:
         try:
@@ -89,30 +83,11 @@ class LineParsers:
             return None
         return self._named({name: _unquoted(text) for name, text in _PAIR.findall(line)}, line)
 
-    def _expression(self, pattern: re.Pattern[str]) -> LineParser:
-        def parse(line: str) -> ParsedLine | None:
-            found = pattern.match(line)
-            return None if found is None else self._named(found.groupdict(), line)
-
-        return parse
-
-    def _named(self, fields: dict[str, Any], line: str) -> ParsedLine:
-        """Extract the common fields from `fields`. Without a message field, the message is the line."""
-        timestamp = severity = None
-        for name in _TIMES:
-            if name in fields and (timestamp := self._times.read(str(fields[name]))) is not None:
-                del fields[name]
-                break
-        for name in _LEVELS:
-            if name in fields and (severity := severity_of_level(fields[name])) is not None:
-                del fields[name]
-                break
-        message = next((name for name in _MESSAGES if isinstance(fields.get(name), str)), None)
-        return ParsedLine(timestamp, severity, line if message is None else fields.pop(message), fields)
-
 
 def _is_surely_syslog(found: ParsedLine, line: str) -> bool:
     """Other programs also write a time, and then a word with a colon."""
+    if "msgid" in found.fields:  # RFC 5424
+        return True
     host, app = found.fields["host"], found.fields["app"]
     if app is None or severity_of_level(host) is not None or (host is None and severity_of_level(app) is not None):
         return False

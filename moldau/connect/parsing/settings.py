@@ -2,24 +2,67 @@
 
 from __future__ import annotations
 
-import re
 import time
 from collections import Counter
+from collections.abc import Callable, Mapping
+from typing import Any, ClassVar, TypeVar
 from zoneinfo import ZoneInfo
 
-from moldau.connect.parsing import parsers
+from moldau.connect.parsing import expressions, parsers
+from moldau.connect.parsing.access_batches import AccessBatches
+from moldau.connect.parsing.common_fields import CommonFields
+from moldau.connect.parsing.csv_lines import CsvFormat
+from moldau.connect.parsing.nginx_format import NginxFormat
+from moldau.connect.parsing.time_formats import time_reader
 from moldau.connect.parsing.timestamps import TimestampParser
 from moldau.connect.parsing.values import ValueParser
-from moldau.connect.settings import Setting
+from moldau.connect.patterns import timeout_setting
+from moldau.connect.settings import BadSettings, Setting, declared
+
+T = TypeVar("T")
+
+NAMES = (*parsers.NAMES, "regex", "grok", "csv")
+# The parsers that the settings with each prefix apply to. The first prefix that fits counts.
+_APPLIES_TO = {
+    "parser.regex.timeout.ms": ("regex", "grok"),
+    "parser.timestamp.": ("auto", "json", "logfmt", "regex", "grok", "csv"),
+    **{f"parser.{name}": (name,) for name in ("regex", "grok", "csv", "nginx")},
+}
 
 
 class ParserSettings:
     """A mixin for a connector or a transform. Add `parser_problems` to those of its own check."""
 
-    parser = Setting(
-        "parser", str, None, allowed=parsers.NAMES, doc="The format of the lines. Without it they are text."
+    settings: Mapping[str, Any]
+    has_header_lines: ClassVar[bool] = False  # whether it passes each file's first line to `ValueParser.with_header`
+
+    parser = Setting("parser", str, None, allowed=NAMES, doc="The format of the lines. Without it they are text.")
+    parser_regex = Setting("parser.regex", str, None, doc="For parser=regex: (?<name>...) gives the field `name`.")
+    parser_alternatives = Setting(
+        "parser.regex.alternatives", str, None, doc="More regular expressions to try in turn, one per line."
     )
-    parser_regex = Setting("parser.regex", str, None, doc="For parser=regex: (?P<name>...) gives the field `name`.")
+    parser_timeout_ms = timeout_setting("parser.regex.timeout.ms")
+    parser_grok = Setting("parser.grok", str, None, doc="For parser=grok: the patterns to try in turn, one per line.")
+    parser_definitions = Setting(
+        "parser.grok.definitions", str, None, doc="More named patterns for grok, one per line: NAME pattern."
+    )
+    parser_columns = Setting(
+        "parser.csv.columns", list[str], None, doc="The columns, as name or name:type. By default a file's first line."
+    )
+    parser_header = Setting(
+        "parser.csv.header", bool, False, doc="Whether to skip each file's first line, though the columns are given."
+    )
+    parser_delimiter = Setting("parser.csv.delimiter", str, ",", doc="One character, or the word tab or space.")
+    parser_quote = Setting("parser.csv.quote", str, '"', doc="The quote character, or the word none.")
+    parser_log_format = Setting(
+        "parser.nginx.log_format", str, None, doc="For parser=nginx: the log_format directive of its configuration."
+    )
+    parser_time_field = Setting(
+        "parser.timestamp.field", str, None, doc="The field with the time. By default one with a usual name."
+    )
+    parser_time_format = Setting(
+        "parser.timestamp.format", str, None, doc="A strftime or Java pattern, or UNIX, UNIX_MS, UNIX_US or UNIX_NS."
+    )
     timezone = Setting(
         "timezone", str, None, doc="For times without a zone, such as Europe/Prague. By default local time."
     )
@@ -27,25 +70,84 @@ class ParserSettings:
     def parser_problems(self) -> dict[str, str]:
         """What is wrong with these settings, by name."""
         problems = {}
+        for name, setting in declared(ParserSettings).items():
+            users = next((users for prefix, users in _APPLIES_TO.items() if name.startswith(prefix)), None)
+            if users and self.parser not in users and self.settings[name] != setting.default:
+                problems[name] = f"it applies only with parser={' or '.join(users)}"
+        for kind in ("regex", "grok"):
+            if (self.parser == kind) != (self.settings[f"parser.{kind}"] is not None):
+                problems[f"parser.{kind}"] = f"parser.{kind} and parser={kind} must be set together"
         try:
-            re.compile(self.parser_regex or "")
-        except re.error as error:
-            problems["parser.regex"] = f"invalid regular expression: {error}"
-        if (self.parser == "regex") != (self.parser_regex is not None):
-            problems["parser.regex"] = "parser.regex and parser=regex must be set together"
-        try:
-            self.timestamp_parser()
+            times = self.timestamp_parser()
         except (KeyError, ValueError, OSError):
             problems["timezone"] = f"unknown time zone {self.timezone!r}; an example is Europe/Prague"
+            times = TimestampParser(None, _now_ms)
+        try:
+            self._value_parser(times, Counter())
+        except BadSettings as bad:
+            return bad.problems | problems
         return problems
 
     def timestamp_parser(self) -> TimestampParser:
         """A parser of times in `timezone`."""
-        zone = None if self.timezone is None else ZoneInfo(self.timezone)
-        return TimestampParser(zone, lambda: time.time_ns() // 1_000_000)
+        return TimestampParser(None if self.timezone is None else ZoneInfo(self.timezone), _now_ms)
 
     def value_parser(self, counts: Counter[str]) -> ValueParser:
         """A new parser, for one thread. Without the setting `parser`, each line is just the message."""
+        return self._value_parser(self.timestamp_parser(), counts)
+
+    def _value_parser(self, times: TimestampParser, counts: Counter[str]) -> ValueParser:
+        """Raises BadSettings."""
         if self.parser is None:
             return ValueParser(None, counts)
-        return ValueParser(parsers.LineParsers(self.timestamp_parser()).get(self.parser, self.parser_regex), counts)
+        if self.parser == "nginx" and self.parser_log_format is not None:
+            own = _checked("parser.nginx.log_format", NginxFormat, self.parser_log_format, times)
+            return ValueParser(own.parse, counts)
+        formats = self.parser_time_format
+        read_time = None if formats is None else _checked("parser.timestamp.format", time_reader, formats, times)
+        common = CommonFields(times, self.parser_time_field, read_time)
+        if self.parser == "csv":
+            return self._csv_parser(common, counts)
+        if self.parser in ("regex", "grok"):
+            parse = expressions.expression_parser(self._parser_expressions(), common)
+            return ValueParser(parse, counts, spans_lines=self.parser == "grok")
+        return ValueParser(
+            parsers.LineParsers(times, common).get(self.parser),
+            counts,
+            spans_lines=self.parser in ("auto", "json"),
+            batches=AccessBatches(times) if self.parser in ("auto", "nginx", "apache") else None,
+        )
+
+    def _parser_expressions(self) -> list[expressions.Expression]:
+        limit_ms = self.parser_timeout_ms
+        if self.parser == "regex":
+            sources = [("parser.regex", self.parser_regex or "")]
+            sources += [("parser.regex.alternatives", line) for line in _lines(self.parser_alternatives)]
+            return [expressions.regular_expression(setting, source, limit_ms) for setting, source in sources]
+        known = expressions.grok_definitions(_lines(self.parser_definitions))
+        if not _lines(self.parser_grok):
+            raise BadSettings({"parser.grok": "must not be empty"})
+        return [expressions.grok_expression(line, known, limit_ms) for line in _lines(self.parser_grok)]
+
+    def _csv_parser(self, common: CommonFields, counts: Counter[str]) -> ValueParser:
+        form = CsvFormat(self.parser_delimiter, self.parser_quote, self.parser_columns, common)
+        has_header = self.parser_header or self.parser_columns is None
+        if has_header and not self.has_header_lines:
+            name = "parser.csv.header" if self.parser_header else "parser.csv.columns"
+            raise BadSettings({name: "only files have a header line; set parser.csv.columns, and no parser.csv.header"})
+        return ValueParser(form.parser(), counts, spans_lines=True, of_header=form.parser if has_header else None)
+
+
+def _checked(setting: str, build: Callable[[str, TimestampParser], T], text: str, times: TimestampParser) -> T:
+    try:
+        return build(text, times)
+    except ValueError as error:
+        raise BadSettings({setting: str(error)}) from None
+
+
+def _lines(text: str | None) -> list[str]:
+    return [line.strip() for line in (text or "").split("\n") if line.strip()]
+
+
+def _now_ms() -> int:
+    return time.time_ns() // 1_000_000

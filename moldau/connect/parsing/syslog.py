@@ -9,11 +9,12 @@ from moldau.connect.parsing.parsed_line import ParsedLine
 from moldau.connect.parsing.severity import severity_of_priority
 from moldau.connect.parsing.timestamps import NAMED_ZONES, TimestampParser
 
-_ELEMENT = r'\[(?:[^"\]]|"(?:[^"\\]|\\.)*")*\]'
+_ELEMENT = r'\[(?:[^"\]]++|"(?:[^"\\]++|\\.)*")*\]'
 _RFC_5424 = re.compile(
     rf"<(\d{{1,3}})>1 (\S+) (\S+) (\S+) (\S+) (\S+) (-|(?:{_ELEMENT})+)(?: (?:\ufeff)?(.*))?", re.DOTALL
 )
-_PARAMETER = re.compile(r'\[(\S+?)(?=[ \]])|([^\s="\]]+)="((?:[^"\\]|\\.)*)"')
+# An element's id is repeated in the name of each field, so it is bounded. The last choice skips a word only once.
+_PARAMETER = re.compile(r'\[(\S[^\s\]]{0,127}+)[^\s\]]*+|([^\s="\]]++)="((?:[^"\\]++|\\.)*)"|[^\s="\]]++')
 _RFC_3164 = re.compile(
     r"(?:<(\d{1,3})>)?(\w{3} [ \d]\d \d\d:\d\d:\d\d|\d{4}-\d\d-\d\dT\S+) "
     r"(?!std(?:out|err) [FP](?: |$)|(?:[AP]M|(?:19|20)\d\d) )"
@@ -49,12 +50,16 @@ class SyslogParser:
             name: None if value == "-" else value
             for name, value in (("host", host), ("app", app), ("pid", pid), ("msgid", message_id))
         }
-        element = ""
+        element, repeated = "", dict[str, list[str]]()
         for started, name, value in _PARAMETER.findall(data):
             if started:
                 element = started
-            else:
-                fields[f"{element}.{name}"] = _ESCAPED.sub(r"\1", value)
+            elif name:
+                field, unescaped = f"{element}.{name}", _ESCAPED.sub(r"\1", value)
+                if field in fields:
+                    repeated.setdefault(f"{field}_all", [fields[field]]).append(unescaped)
+                fields[field] = unescaped
+        fields |= repeated
         return ParsedLine(self._time(time), _severity(priority, fields), text or "", fields)
 
 

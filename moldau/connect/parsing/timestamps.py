@@ -17,7 +17,7 @@ from zoneinfo import ZoneInfo
 
 _DAY_MS = 86_400_000
 _MONTH_NAMES = "Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec"
-_MONTHS = {name: number for number, name in enumerate(_MONTH_NAMES.split(), 1)}
+MONTHS = {name: number for number, name in enumerate(_MONTH_NAMES.split(), 1)}
 # Abbreviations in minutes east of UTC. None: ambiguous or rare, so only the configured zone can settle it.
 NAMED_ZONES: dict[str, int | None] = {
     name: minutes
@@ -106,6 +106,15 @@ class TimestampParser:
             return None
         return minute + int(second or 0) * 1000 + (int(fraction[:3].ljust(3, "0")) if fraction else 0)
 
+    def of_parts(self, year: str | None, month: int, day: str, clock: str, *more: str | None) -> int | None:
+        """`of` for a date in numbers. A year of two digits is in this century, and must not be in the future."""
+        if not 1 <= month <= 12:
+            return None
+        if year is None:
+            return self.of(f"{_MONTH_NAMES[4 * month - 4 : 4 * month]:4}{day}", clock, *more)
+        found = self.of(f"{year if len(year) == 4 else '20' + year}-{month:02}-{day}", clock, *more)
+        return None if len(year) < 4 and found is not None and found > self._now_ms() + _DAY_MS else found
+
     def _latest(self, day: str, clock: str, zone: str | None) -> int:
         """With a day of grace for clocks that differ."""
         now_ms = self._now_ms()
@@ -118,9 +127,9 @@ class TimestampParser:
 
     def _minute_of(self, day: str, clock: str, zone: str | None, year: str | None) -> int:
         if year is not None:
-            date = int(year), _MONTHS[day[:3]], int(day[4:])
+            date = int(year), MONTHS[day[:3]], int(day[4:])
         elif day[2] == "/":
-            date = int(day[7:]), _MONTHS[day[3:6]], int(day[:2])
+            date = int(day[7:]), MONTHS[day[3:6]], int(day[:2])
         else:
             date = int(day[:4]), int(day[5:7]), int(day[8:])
         moment = datetime(*date, int(clock[:-3]), int(clock[-2:]), tzinfo=self._zone)

@@ -2,39 +2,71 @@
 
 from __future__ import annotations
 
+import logging
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 import msgspec
 
+from moldau.connect.parsing.access_batches import AccessBatches
 from moldau.connect.parsing.parsed_line import LineParser, ParsedLine, value_of
+from moldau.connect.patterns import PatternTimeout
+
+logger = logging.getLogger("moldau.connect")
+
+_SMALLEST_BATCH = 8  # for fewer lines, the fast path costs more than it saves
+_SKIPPED_BATCHES = 20  # after the fast path found no line of its format
+_encode = msgspec.json.Encoder().encode
 
 
 class ValueParser:
-    """A line parser and its counters. `own` are the caller's fields, such as {"file": path}."""
+    """A line parser and its counters, for one thread. `own` are the caller's fields, such as {"file": path}."""
 
-    needs_header = False  # whether each file needs its own parser, from `with_header`
-
-    def __init__(self, parse: LineParser | None, counts: Counter[str]) -> None:
+    def __init__(
+        self,
+        parse: LineParser | None,
+        counts: Counter[str],
+        *,
+        spans_lines: bool = False,
+        of_header: Callable[[str], LineParser] | None = None,
+        batches: AccessBatches | None = None,
+    ) -> None:
+        """`spans_lines`: whether a text is parsed as a whole if its first line has another format."""
+        self.needs_header = of_header is not None  # whether each file needs its own parser, from `with_header`
         self._parse = parse
         self._counts = counts
+        self._spans_lines = spans_lines
+        self._of_header = of_header
+        self._batches = batches
+        self._batches_to_skip = 0
+        self._has_warned = False
 
     def with_header(self, line: str) -> ValueParser:
         """The parser for a file that begins with `line`. The caller does not pass that line on as a record."""
-        del line
-        return self
+        if self._of_header is None:
+            return self
+        return ValueParser(self._of_header(line), self._counts, spans_lines=self._spans_lines)
 
     def parse(self, text: str) -> ParsedLine | None:
         """Parse the first line, and add the others to its message. None, and counted, if it has another format."""
         if self._parse is None:
             return ParsedLine(None, None, text, {})
         first, _, more = text.partition("\n")
-        found = self._parse(first)
+        try:
+            found = self._parse(first)
+            if more and found is not None:
+                return found._replace(message=f"{found.message}\n{more}")
+            if more and self._spans_lines:
+                found = self._parse(text)
+        except PatternTimeout as error:
+            found = None
+            self._counts["pattern_timeouts"] += 1
+            if not self._has_warned:
+                self._has_warned = True
+                logger.warning("A line is not parsed: %s. The counter pattern_timeouts has further ones.", error)
         if found is None:
             self._counts["unparsed_lines"] += 1
-        elif more:
-            return found._replace(message=f"{found.message}\n{more}")
         return found
 
     def value(
@@ -45,8 +77,34 @@ class ValueParser:
 
     def values(self, texts: Sequence[str], own: Mapping[str, Any], read_ms: int) -> list[dict[str, Any]]:
         """One value for each text."""
-        return [self.value(text, own, read_ms) for text in texts]
+        return self._all(texts, own, _as_dicts, lambda text: self.value(text, own, read_ms))
 
     def encoded(self, texts: Sequence[str], own: Mapping[str, Any], read_ms: int) -> list[bytes]:
-        """`values` as JSON. For some formats this is several times as fast, most of all with `Texts`."""
-        return list(map(msgspec.json.encode, self.values(texts, own, read_ms)))
+        """`values` as JSON, which for access logs is faster than `values` itself."""
+        return self._all(texts, own, _as_json, lambda text: _encode(self.value(text, own, read_ms)))
+
+    def _all(
+        self,
+        texts: Sequence[str],
+        own: Mapping[str, Any],
+        of_structs: Callable[[Iterable[Any]], list[Any]],
+        of_text: Callable[[str], Any],
+    ) -> list[Any]:
+        if self._batches is not None and len(texts) >= _SMALLEST_BATCH:
+            if self._batches_to_skip:
+                self._batches_to_skip -= 1
+            else:
+                values, others = self._batches.convert(texts, own, of_structs)
+                for index in others:
+                    values.insert(index, of_text(texts[index]))
+                self._batches_to_skip = _SKIPPED_BATCHES if len(others) == len(texts) else 0
+                return values
+        return list(map(of_text, texts))
+
+
+def _as_dicts(structs: Iterable[Any]) -> list[Any]:
+    return list(map(msgspec.to_builtins, structs))
+
+
+def _as_json(structs: Iterable[Any]) -> list[Any]:
+    return list(map(_encode, structs))

@@ -14,17 +14,19 @@ _QUOTED = r'"([^"]*(?:(?<=\\)"[^"]*)*)"'
 _ACCESS = re.compile(
     r"(?:([^ :]+:\d+) )?([\w.:%\[\]-]++)((?:, ?[\w.:%\[\]-]++)*) (?:- (?!- )([^\[]+?)|[\w-]++ ([^ ]+)) "
     r"\[(\d\d/\w{3}/\d{4}):(\d\d:\d\d):(\d\d) ([+-]\d{4})\] "
-    rf"{_QUOTED} (\d{{3}}) (\d+|-)(?: {_QUOTED} {_QUOTED})?(?: (.+))?",
+    rf"{_QUOTED} (\d{{3}}) (\d{{1,20}}|-)(?: {_QUOTED} {_QUOTED})?(?: (.+))?",
     re.DOTALL,
 )
-_NGINX_ERROR = re.compile(r"(\d{4}/\d\d/\d\d) (\d\d:\d\d):(\d\d) \[(\w+)\] (\d+)#(\d+): (?:\*(\d+) )?(.*)", re.DOTALL)
+_NGINX_ERROR = re.compile(
+    r"(\d{4}/\d\d/\d\d) (\d\d:\d\d):(\d\d) \[(\w+)\] (\d{1,20})#(\d{1,20}): (?:\*(\d{1,20}) )?(.*)", re.DOTALL
+)
 _NGINX_CONTEXT = re.compile(r', (client|server|request|subrequest|upstream|host|referrer): ("[^"]*"|[^,]*)')
 _APACHE_ERROR = re.compile(
     r"\[\w{3} (\w{3} \d\d) (\d\d:\d\d):(\d\d)(?:\.(\d+))? (\d{4})\] \[(?:([^:\]]*):)?(\w+?)\d?\] "
-    r"(?:\[pid (\d+)(?::tid (\d+))?\] )?(.*)",
+    r"(?:\[pid (\d{1,20})(?::tid (\d{1,20}))?\] )?(.*)",
     re.DOTALL,
 )
-_APACHE_CLIENT = re.compile(r"\[client ([^\]]+)\] ")
+_APACHE_CLIENT = re.compile(r"\[client ([^\]]{1,300}+)\] ")
 
 
 class WebLogParser:

@@ -19,3 +19,15 @@ def test_the_common_fields_come_first_and_keep_their_names() -> None:
 
 def test_a_line_without_a_time_has_that_of_its_reading() -> None:
     assert value_of(ParsedLine(None, "info", "", {}), {"file": "/log"}, 9)["timestamp"] == 9
+    assert value_of(ParsedLine(None, "info", "", {}), {}, 9)["timestamp_missing"] is True
+
+
+def test_the_envelope_supplies_what_the_line_lacks() -> None:
+    expected = {"timestamp": 7, "severity": "error", "message": "x"}
+    assert value_of(ParsedLine(None, None, "x", {}), {}, 9, 7, "error") == expected
+    assert value_of(ParsedLine(7, "error", "x", {}), {}, 9, 8, "info") == expected
+
+
+def test_a_renamed_field_replaces_no_other() -> None:
+    value = value_of(ParsedLine(5, "info", "", {"pod": 1, "pod_": 2}), {"pod": "web"}, 9)
+    assert (value["pod"], value["pod_"], value["pod__"]) == ("web", 2, 1)

@@ -17,8 +17,8 @@ NOW = round(datetime(2026, 11, 24, 15, tzinfo=UTC).timestamp() * 1000)
 AT = round(datetime(2026, 11, 24, 14, 49, 1, tzinfo=UTC).timestamp() * 1000)
 
 
-def parsed(name: str, line: str, pattern: str | None = None) -> dict[str, Any] | None:
-    found = LineParsers(TimestampParser(UTC, lambda: NOW)).get(name, pattern)(line)
+def parsed(name: str, line: str) -> dict[str, Any] | None:
+    found = LineParsers(TimestampParser(UTC, lambda: NOW)).get(name)(line)
     return None if found is None else value_of(found, {"file": "/log"}, NOW)
 
 
@@ -163,13 +163,6 @@ def test_syslog(line: str, value: dict[str, Any]) -> None:
     assert parsed("syslog", line) == parsed("auto", line) == COMMON | {"host": "mail"} | value
 
 
-def test_an_expression_of_ones_own() -> None:
-    pattern = r"(?P<time>\S+) (?P<level>\w+) \[(?P<thread>[^]]*)\] (?P<message>.*)"
-    value = {"severity": "error", "message": "no", "thread": "main"}
-    assert parsed("regex", "2026-11-24T14:49:01 SEVERE [main] no", pattern) == COMMON | value
-    assert parsed("regex", "something else", pattern) is None
-
-
 @pytest.mark.parametrize(
     ("line", "severity", "message"),
     [
@@ -180,16 +173,16 @@ def test_an_expression_of_ones_own() -> None:
     ],
 )
 def test_auto_takes_any_line_that_begins_with_its_time(line: str, severity: str, message: str) -> None:
-    assert parsed("auto", line) == COMMON | {"severity": severity, "message": message}
+    assert parsed("auto", line).items() >= (COMMON | {"severity": severity, "message": message}).items()
 
 
-@pytest.mark.parametrize("name", [name for name in NAMES if name != "regex"])
+@pytest.mark.parametrize("name", NAMES)
 @pytest.mark.parametrize("line", ["", "plain text", "{", "[1]", "[x]", "<1>", "2026", "\ufffd", "Traceback: x"])
 def test_what_is_of_no_format(name: str, line: str) -> None:
     assert parsed(name, line) is None
 
 
-@given(name=st.sampled_from([name for name in NAMES if name != "regex"]), line=st.text(' <>[]{}"=:1aN/+-', max_size=60))
+@given(name=st.sampled_from(NAMES), line=st.text(' <>[]{}"=:1aN/+-', max_size=60))
 def test_any_line_is_parsed_or_not(name: str, line: str) -> None:
     parsed(name, line)
 

@@ -1,0 +1,106 @@
+"""The fast path for access logs in the combined format: a batch is matched at once, and converted column by column.
+
+It takes only the usual lines and leaves the others to WebLogParser, whose results it must equal.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import lru_cache
+from itertools import compress, repeat
+from typing import Any
+
+import msgspec
+
+from moldau.connect.parsing.severity import severity_of_status
+from moldau.connect.parsing.timestamps import TimestampParser
+from moldau.connect.records import Texts
+
+# Sets of one excluded character are several times as fast as others, but also match line feeds. A match that spans
+# lines is noticed by the number of matches. Any other line matches the last choice, which has no groups.
+_LINE = re.compile(
+    r"(?:([0-9a-f.:]+) - ([\w.@-]+) \[([^\]]{26})\] "
+    r'"(([A-Z]+) ([^ ]+) (HTTP/[0-9.]+))" ([1-5][0-9][0-9]) ([0-9]{1,18}|-) "([^"]*)" "([^"]*)"'
+    r"(?:\n| (.*[!-~])\n)|.*\n)",
+    re.ASCII,
+)
+_TIME = re.compile(r"(\d\d/\w{3}/\d{4}):(\d\d:\d\d):(\d\d) ([+-]\d{4})")
+_COMMON = ("timestamp", "severity", "message")
+_FIELDS = ("client", "user", "method", "path", "protocol", "status", "size", "referrer", "agent", "rest")
+_TAKEN = frozenset((*_COMMON, *_FIELDS))
+_STATUSES = {str(status): status for status in range(100, 600)}
+_SEVERITIES = {status: severity_of_status(status) for status in _STATUSES}
+_NULL, _ZERO, _ABSENT = {"-": None}, {"-": "0"}, {None: msgspec.UNSET}
+_ORDINARY_NAME = re.compile(r"[\w.@-]+")
+
+
+class AccessBatches:
+    """Converts batches for one time zone."""
+
+    def __init__(self, times: TimestampParser) -> None:
+        self._time = times.of
+
+    def convert(
+        self, texts: Sequence[str], own: Mapping[str, Any], finish: Callable[[Iterable[Any]], list[Any]]
+    ) -> tuple[list[Any], Sequence[int]]:
+        """What `finish` makes of the usual lines, as structs, and the indexes of the other lines."""
+        kind = _struct(tuple(own))
+        columns = None if kind is None else _columns(texts)
+        if kind is None or columns is None:
+            return [], range(len(texts))
+        times = {text: self._timestamp(text or "") for text in set(columns[2])}
+        others = []
+        if None in times.values() or '"' in "".join(columns[5]):
+            usual = [
+                times[time] is not None and '"' not in path for time, path in zip(columns[2], columns[5], strict=True)
+            ]
+            others = [index for index, is_usual in enumerate(usual) if not is_usual]
+            columns = [list(compress(column, usual)) for column in columns]
+        client, user, time, request, method, path, protocol, status, size, referrer, agent, rest = columns
+        structs = map(
+            kind,
+            map(times.__getitem__, time),
+            map(_SEVERITIES.__getitem__, status),
+            request,
+            *map(repeat, own.values()),
+            *(client, _replaced(user, _NULL), method, path, protocol),
+            map(_STATUSES.__getitem__, status),
+            map(int, _replaced(size, _ZERO)),
+            *(_replaced(referrer, _NULL), _replaced(agent, _NULL), _replaced(rest, _ABSENT)),
+        )
+        return finish(structs), others
+
+    def _timestamp(self, text: str) -> int | None:
+        found = _TIME.fullmatch(text)
+        return None if found is None else self._time(found[1], found[2], found[3], None, found[4])
+
+
+def _columns(texts: Sequence[str]) -> list[list[Any]] | None:
+    """For each group, its value in each text. None if the texts are not single lines."""
+    whole = b"\n".join([*texts.utf8, b""]).decode() if isinstance(texts, Texts) else "\n".join([*texts, ""])
+    if whole.count("\n") != len(texts):
+        return None
+    if "\x1b" in whole or ("\\" in whole and '\\"' in whole):
+        whole = "\n".join(["" if "\x1b" in line or '\\"' in line else line for line in whole.split("\n")])
+    # Unlike `findall`, this builds no tuple for each line. Before the groups of each match is an empty text.
+    groups, width = _LINE.split(whole), _LINE.groups + 1
+    if len(groups) // width != len(texts):
+        groups = [group for line in whole.split("\n")[:-1] for group in _LINE.split(f"{line}\n")[:width]]
+    return [groups[index::width] for index in range(1, width)]
+
+
+def _replaced(column: Sequence[Any], replacements: Mapping[Any, Any]) -> Iterable[Any]:
+    """Comparing is cheaper than hashing, and often all or none of a column are replaced."""
+    ((old, new),) = replacements.items()
+    count = column.count(old)
+    return column if not count else repeat(new) if count == len(column) else map(replacements.get, column, column)
+
+
+@lru_cache(64)
+def _struct(own: tuple[str, ...]) -> type[msgspec.Struct] | None:
+    """None if the caller's fields are many or have unusual names."""
+    if len(own) > 20 or not _TAKEN.isdisjoint(own) or not all(map(_ORDINARY_NAME.fullmatch, own)):
+        return None
+    names = {f"field_{index}": name for index, name in enumerate((*_COMMON, *own, *_FIELDS))}
+    return msgspec.defstruct("Access", [(name, Any) for name in names], rename=names, gc=False)

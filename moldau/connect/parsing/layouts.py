@@ -1,0 +1,132 @@
+"""The text layouts of common programs and logging libraries, which `auto` recognizes.
+
+A date without a century or a year is read only in a layout that fixes the order of its numbers. Repeats are bounded
+or possessive, so the time for a line is linear in its length. Groups are never possessive: Python matches those wrongly
+before 3.11.5.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+from moldau.connect.parsing.parsed_line import ParsedLine
+from moldau.connect.parsing.severity import CRITICAL, DEBUG, ERROR, INFO, WARNING, severity_of_level
+from moldau.connect.parsing.timestamps import ISO, MONTHS, TimestampParser
+
+_LEVEL = r"(?P<level>TRACE|DEBUG|INFO|NOTICE|WARNING|WARN|ERROR|SEVERE|FATAL|CRITICAL|CONFIG|FINE(?:R|ST)?)"
+_LOGGER = r"(?P<logger>[A-Za-z_][\w.$/-]{0,255}+)"
+_THREAD = r"\[ *+(?P<thread>(?:[^\[\]]|\[[^\[\]]{0,99}+\]){1,200})\]"
+_PID = r"(?P<pid>\d{1,10})"
+_CLOCK = r"(?P<clock>\d\d:\d\d):(?P<second>[0-5]\d|60)(?:[.,](?P<fraction>\d{1,9}))?"
+_DAY = r"(?P<month>\d\d)-(?P<day>\d\d)"
+_LETTER = r"(?P<level>[VDIWEFA])"
+_EPOCH = r"(?P<epoch>1\d{9})"
+_ISO = "(?P<time>" + re.sub(r"\?P<\w+>", "?:", ISO) + ")"
+_OPENSTACK = rf"{_PID} {_LEVEL} {_LOGGER} (?:\[(?:(?P<request_id>req-[\w-]{{1,64}}+)|None|-)[^\]]{{0,500}}+\] )?"
+_CLUSTER = rf"(?:-|(?P<alert>[A-Z][A-Z0-9_]{{0,30}})) {_EPOCH} \d{{4}}\.\d\d\.\d\d (?P<host>\S{{1,255}}+) "
+
+_BY_LETTER = {"V": DEBUG, "D": DEBUG, "I": INFO, "W": WARNING, "E": ERROR, "F": CRITICAL, "A": CRITICAL}
+_NUMBERS = ("pid", "tid", "line")
+
+
+def _compiled(*layouts: str) -> tuple[re.Pattern[str], ...]:
+    return tuple(re.compile(layout, re.ASCII) for layout in layouts)
+
+
+# What follows a time in ISO's or ctime's form.
+_AFTER_TIME = _compiled(
+    # Spring Boot
+    rf"{_LEVEL} {_PID} --- (?:\[(?P<app>[^\]]{{1,99}}+)\] (?=\[))?{_THREAD} (?:\[[^\]]{{0,99}}+\] )?{_LOGGER} *+: ",
+    # Logback and Log4j 2
+    rf"{_THREAD} {_LEVEL} ++{_LOGGER}(?::(?P<line>\d{{1,9}}))? ++(?:--?|:) ",
+    # ZooKeeper
+    rf"(?:\[myid:\d*+\] - )?{_LEVEL} ++\[(?P<thread>.{{1,200}}):{_LOGGER}@(?P<line>\d{{1,9}})\] - ",
+    # Hadoop, and others with Log4j
+    rf"{_LEVEL} ++{_THREAD} {_LOGGER}(?::| -) ",
+    rf"{_LEVEL} ++{_LOGGER}(?::| -) ",
+    # Kafka
+    rf"{_LEVEL} .* \((?P<logger>[a-z]\w{{0,30}}+\.[\w.$]{{1,255}}+)\)$",
+    # Python
+    rf"{_LOGGER} - {_LEVEL} - ",
+    rf"{_LEVEL}(?: - |:){_LOGGER}(?: - |:)",
+    _OPENSTACK,
+    # PostgreSQL
+    rf"\[{_PID}(?:-\d++)?\]:? (?:(?P<user>[^\s@]{{0,63}}+)@(?P<database>\S{{0,63}}+) )?"
+    r"(?P<level>LOG|INFO|NOTICE|WARNING|ERROR|FATAL|PANIC|DEBUG|DETAIL|HINT|CONTEXT|STATEMENT|QUERY):  ",
+    # Windows' component-based servicing
+    r"(?P<level>Info|Warning|Error) {2,}+(?P<logger>[A-Z]{2,8}) {2}",
+)
+
+# What precedes the message, in lines that begin in another way.
+_PREFIXES = _compiled(
+    # klog and glog
+    rf"(?P<level>[IWEF])(?P<year>\d{{4}})?(?P<month>\d\d)(?P<day>\d\d) {_CLOCK} ++(?P<tid>\d{{1,19}}) "
+    r"(?P<source>[^\s:]{1,255}+):(?P<line>\d{1,9})\] ?",
+    # Android's logcat: threadtime, time and brief
+    rf"{_DAY} {_CLOCK} ++{_PID} ++(?P<tid>\d{{1,10}}) {_LETTER} (?P<logger>.{{0,99}}?) {{0,30}}+:(?: |$)",
+    rf"(?:{_DAY} {_CLOCK} )?{_LETTER}/(?P<logger>[^(]{{0,99}}?) {{0,30}}+\( *+{_PID}\):(?: |$)",
+    # Spark and Hadoop's command line
+    rf"(?P<year>\d\d)/(?P<month>\d\d)/(?P<day>\d\d) {_CLOCK} {_LEVEL} ++{_LOGGER}:(?: |$)",
+    # HDFS
+    r"(?P<year>\d\d)(?P<month>\d\d)(?P<day>\d\d) (?P<hour>\d\d)(?P<minute>\d\d)(?P<second>[0-5]\d) "
+    rf"(?P<tid>\d{{1,10}}) {_LEVEL} {_LOGGER}: ",
+    # Python's default, and Logback's and Log4j 2's, which have no date
+    rf"{_LEVEL}:{_LOGGER}:",
+    rf"\d\d:\d\d:\d\d[.,]\d{{3}} {_THREAD} {_LEVEL} ++{_LOGGER} --? ",
+    # Cassandra, and other layouts with the level first
+    rf"\[?{_LEVEL} *+\]? *+(?:{_THREAD} )?\[?{_ISO}\]? ++(?:- )?",
+    # Tomcat
+    rf"(?P<day>\d\d)-(?P<month>[A-Z][a-z]{{2}})-(?P<year>\d{{4}}) {_CLOCK} {_LEVEL} {_THREAD} {_LOGGER} ",
+    # OpenStack, after the name of its file
+    rf"(?P<source>[\w.:/-]{{1,255}}+) {_ISO} {_OPENSTACK}",
+    # Huawei's health app, whose milliseconds have no leading zeros
+    r"(?P<year>20\d\d)(?P<month>\d\d)(?P<day>\d\d)-(?P<hour>\d\d?):(?P<minute>\d\d?):(?P<second>[0-5]?\d):"
+    rf"(?P<milliseconds>\d{{1,3}})\|(?P<logger>[^|]{{0,99}}+)\|{_PID}\|",
+    # Proxifier
+    rf"\[(?P<month>\d\d)\.(?P<day>\d\d) {_CLOCK}\] (?P<app>\S.{{0,99}}?\.(?:exe|EXE))(?: \*64)? - ",
+    # The supercomputers Blue Gene/L, Thunderbird, and those of Los Alamos
+    rf"{_CLUSTER}[\d.-]{{26}} \S++ \w++ (?P<logger>\w{{1,30}}+) (?P<level>[A-Z]{{1,10}})(?: |$)",
+    rf"{_CLUSTER}[A-Z][a-z]{{2}} ++\d\d? \d\d:\d\d:\d\d \S++ (?:(?P<app>[^\s\[:]{{1,255}}+)(?:\[{_PID}\])?: )?",
+    rf"\d{{1,10}} (?P<host>\S{{1,255}}+) (?P<logger>[a-z_.]{{1,50}}+) (?P<state>[a-z][\w.-]{{0,50}}+) {_EPOCH} -?[01] ",
+)
+
+
+def after_time(timestamp: int, text: str) -> ParsedLine:
+    """A line that begins with its time. The message is all of the `text` after it, whatever the layout."""
+    for layout in _AFTER_TIME:
+        if found := layout.match(text):
+            fields = found.groupdict()
+            return ParsedLine(timestamp, severity_of_level(fields.pop("level")), text, _present(fields))
+    return ParsedLine(timestamp, None, text, {})
+
+
+class LayoutParser:
+    def __init__(self, times: TimestampParser) -> None:
+        self._times = times
+
+    def parse(self, line: str) -> ParsedLine | None:
+        """Parse a line that does not begin with a time in ISO's or ctime's form."""
+        for layout in _PREFIXES:
+            if found := layout.match(line):
+                fields = found.groupdict()
+                timestamp, level = self._pop_time(fields), fields.pop("level", "")
+                severity = _BY_LETTER.get(level) or severity_of_level(level)
+                return ParsedLine(timestamp, severity, line[found.end() :], _present(fields))
+        return None
+
+    def _pop_time(self, fields: dict[str, Any]) -> int | None:
+        pop = fields.pop
+        if text := pop("time", None) or pop("epoch", None):
+            return self._times.read(text)
+        year, month, day, second = pop("year", None), pop("month", None), pop("day", None), pop("second", None)
+        clock = pop("clock", None) or f"{pop('hour', '')}:{pop('minute', ''):0>2}"
+        fraction = pop("fraction", None) or pop("milliseconds", "").zfill(3)
+        if month is None:
+            return None
+        number = int(month) if month.isdigit() else MONTHS.get(month, 0)
+        return self._times.of_parts(year, number, day, clock, second, fraction)
+
+
+def _present(fields: dict[str, Any]) -> dict[str, Any]:
+    return {name: int(text) if name in _NUMBERS else text for name, text in fields.items() if text is not None}

@@ -1,0 +1,123 @@
+"""Reads times in a user's format: strftime's, Java's, or a unit since 1970.
+
+Both kinds of pattern become one regular expression. `strptime` depends on the locale, and Java's SimpleDateFormat reads
+30 February as a day in March and a missing year as 1970. Here a time is right, or not read at all.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from datetime import date, timedelta
+from functools import partial
+
+from moldau.connect.parsing.timestamps import MONTHS, NAMED_ZONES, TimestampParser
+
+TimeReader = Callable[[str], int | None]
+
+_NANOSECONDS = {"UNIX": 10**9, "%s": 10**9, "UNIX_MS": 10**6, "UNIX_US": 10**3, "UNIX_NS": 1}
+_NUMBER = re.compile(r"([0-9]{1,21})(?:\.([0-9]{1,9})[0-9]*+)?")
+_YEAR_10000_MS = 253_402_300_800_000
+
+_ZONE = rf"(?P<zone>(?:UTC|GMT)?[+-]\d\d(?::?[0-5]\d)?|[A-Z][a-z]{{1,15}}/[\w/+-]{{1,60}}|{'|'.join(NAMED_ZONES)})"
+# By strftime's letter. A number has one digit only if no digit can follow it.
+_PARTS = {
+    "Y": r"(?P<year>\d{4})",
+    "y": r"(?P<year>\d\d)",
+    "m": r"(?P<month>\d\d?+)",
+    "b": r"(?P<month>[A-Za-z]{3,9})",
+    "d": r" ?(?P<day>\d\d?+)",
+    "j": r"(?P<day_of_year>\d{1,3}+)",
+    "a": r"[A-Za-z]{3,9}",
+    "H": r" ?(?P<hour>\d\d?+)",
+    "I": r" ?(?P<hour>1[0-2]|0?[1-9](?!\d))",
+    "p": r"(?P<half>[AaPp][Mm])",
+    "M": r"(?P<minute>\d\d?+)",
+    "S": r"(?P<second>[0-5]\d|60|\d(?!\d))",
+    "f": r"(?P<fraction>\d{1,9})",
+    "z": _ZONE,
+}
+_STRFTIME_ALIASES = dict(zip("BheAklPLNZ", "bbdaHIpffz", strict=True))
+_STRFTIME_SHORTHANDS = {"%F": "%Y-%m-%d", "%T": "%H:%M:%S", "%R": "%H:%M", "%D": "%m/%d/%y"}
+_STRFTIME = re.compile(r"%[-_:]?[369]?(.?)|[^%]+", re.DOTALL)
+_JAVA_LETTERS = dict(zip("yYuMLdDEHhamsSzZXxV", "YYYmmdjaHIpMSfzzzzz", strict=True))
+_JAVA = re.compile(r"(?P<field>([a-zA-Z])\2*)|''|'(?P<quoted>(?:[^']|'')+)'|(?P<text>[^a-zA-Z']+)|'")
+
+
+def time_reader(formats: str, times: TimestampParser) -> TimeReader:
+    """A reader that tries the format on each line of `formats`. Raises ValueError."""
+    readers = [_reader(line.strip(), times) for line in formats.splitlines() if line.strip()]
+    if not readers:
+        raise ValueError("must not be empty")
+    return lambda text: next((found for read in readers if (found := read(text.strip())) is not None), None)
+
+
+def _reader(form: str, times: TimestampParser) -> TimeReader:
+    if form in _NANOSECONDS:
+        return partial(_since_1970, _NANOSECONDS[form])
+    if form == "ISO8601":
+        return lambda text: times.read(text) if text[4:5] == "-" else None
+    parts = list(_strftime_parts(form) if "%" in form else _java_parts(form))
+    try:
+        pattern = re.compile("".join(parts), re.ASCII)
+    except re.error:
+        raise ValueError(f"{form} has a part of the time twice") from None
+    names = pattern.groupindex.keys()
+    if not ({"month", "day"} <= names or {"year", "day_of_year"} <= names):
+        raise ValueError(
+            f"{form} has no month and day; examples are %Y-%m-%d %H:%M:%S, yyyy-MM-dd HH:mm:ss and UNIX_MS"
+        )
+    if (_PARTS["I"] in parts) != ("half" in names):
+        raise ValueError(f"{form} must have both or neither of a 12-hour clock (%I, hh) and AM or PM (%p, a)")
+    return partial(_read, pattern, times)
+
+
+def _strftime_parts(form: str) -> Iterator[str]:
+    for token in _STRFTIME.finditer(re.sub("%.", lambda found: _STRFTIME_SHORTHANDS.get(found[0], found[0]), form)):
+        letter = token[1]
+        if letter is None or letter == "%":
+            yield re.escape(letter or token[0])
+        elif part := _PARTS.get(_STRFTIME_ALIASES.get(letter, letter)):
+            yield part
+        else:
+            raise ValueError(f"{token[0]} is not supported in a time format")
+
+
+def _java_parts(form: str) -> Iterator[str]:
+    for token in _JAVA.finditer(form):
+        field = token["field"]
+        if token[0] == "'":
+            raise ValueError(f"a single quote in {form} is not closed")
+        if field is None:
+            yield re.escape(token["text"] or (token["quoted"] or "'").replace("''", "'"))
+            continue
+        letter = _JAVA_LETTERS.get(field[0])
+        if letter is None:
+            raise ValueError(f"{field} is not supported in a time format; put literal text in single quotes")
+        yield _PARTS["y" if letter == "Y" and len(field) == 2 else "b" if letter == "m" and len(field) > 2 else letter]
+
+
+def _read(pattern: re.Pattern[str], times: TimestampParser, text: str) -> int | None:
+    found = pattern.fullmatch(text)
+    if found is None:
+        return None
+    part = found.groupdict().get
+    year, month, day = part("year"), part("month", ""), part("day", "")
+    if day_of_year := part("day_of_year"):
+        try:
+            first = date(int(year or 0) + (2000 if len(year or "") == 2 else 0), 1, 1)
+            moment = first + timedelta(int(day_of_year) - 1)
+        except (ValueError, OverflowError):
+            return None
+        month, day = str(moment.month if moment.year == first.year else 0), str(moment.day)
+    number = int(month) if month.isdigit() else MONTHS.get(month[:3].title(), 0)
+    clock = f"{part('hour', '0')}:{part('minute', '0'):0>2}"
+    return times.of_parts(year, number, day, clock, part("second"), part("fraction"), part("zone"), None, part("half"))
+
+
+def _since_1970(unit_ns: int, text: str) -> int | None:
+    found = _NUMBER.fullmatch(text)
+    if found is None:
+        return None
+    milliseconds = int(found[1] + (found[2] or "").ljust(9, "0")) * unit_ns // 10**15
+    return milliseconds if milliseconds < _YEAR_10000_MS else None

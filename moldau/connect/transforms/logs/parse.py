@@ -1,0 +1,88 @@
+"""Parse: applies a parser of the sources to a record's value, or to one of its fields."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from moldau.connect.parsing.parsed_line import ParsedLine, renamed
+from moldau.connect.parsing.settings import ParserSettings
+from moldau.connect.parsing.severity import PLAIN, stated_severity
+from moldau.connect.settings import BadSettings, Setting
+from moldau.connect.transforms.base import Record, Transform, TransformFailed
+from moldau.connect.transforms.data import parsed
+from moldau.connect.transforms.schemas import SchemaFitter
+
+
+class Parse(ParserSettings, Transform):
+    """Turns a text into fields."""
+
+    field = Setting("field", str, "message", doc="The field with the text. A value that is text counts as `message`.")
+    target = Setting("target.field", str, None, doc="The field for the result. By default it is merged into the value.")
+    on_failure = Setting(
+        "on.failure", str, "keep", allowed=("keep", "drop", "reject"), doc="What happens if the text is not parsed."
+    )
+
+    def prepare(self) -> None:
+        problems = self.parser_problems()
+        if self.parser is None:
+            problems["parser"] = "missing required setting. It names the format of the text, such as json or auto."
+        problems |= {name: "must not be empty" for name in ("field", "target.field") if self.settings[name] == ""}
+        if problems:
+            raise BadSettings(problems)
+        self._parse = self.value_parser(self.counts).parse
+        self._schemas = SchemaFitter()
+        self._field, self._target = self.field, self.target
+
+    def apply(self, record: Record) -> Record | None:
+        if record.value is None:
+            return record
+        value = parsed(record.value)
+        if isinstance(value, str | bytes):
+            value = {"message": _text(value)}
+        text = _text(_at(value, self._field))
+        if text is None:
+            self.counts["missing_fields"] += 1
+        if text is None or (found := self._parse(text)) is None:
+            why = "is missing, or is not text" if text is None else f"does not have the format of parser={self.parser}"
+            if self.on_failure == "reject":
+                raise TransformFailed(f"the field {self._field} {why}; with on.failure=keep such records pass")
+            return record if self.on_failure == "keep" else None
+        if self._target is None:
+            record.value = _merged(value, found, text, self._field)
+        else:
+            record.value = value | {self._target: _merged({"message": text}, found, text, "message")}
+        if record.value_schema is not None:
+            record.value_schema = self._schemas.fit(record.value_schema, record.value)
+        return record
+
+
+def _merged(value: dict[str, Any], found: ParsedLine, text: str, field: str) -> dict[str, Any]:
+    """The text's time and severity replace the value's, and its message the one that was parsed. Nothing else does."""
+    merged, fields = dict(value), found.fields
+    if found.timestamp is not None:
+        merged["timestamp"] = found.timestamp
+        merged.pop("timestamp_missing", None)
+    severity = found.severity or stated_severity(found.message.encode(errors="replace"))
+    if severity != PLAIN or "severity" not in merged:
+        merged["severity"] = severity
+    if field == "message":
+        merged["message"] = found.message
+    elif found.message != text:
+        fields = renamed(fields, ("message",)) | {"message": found.message}
+    return merged | renamed(fields, {"timestamp", *merged})
+
+
+def _at(value: Any, path: str) -> Any:
+    """A field with this whole name comes before a nested one, because parsers write names with dots."""
+    while isinstance(value, dict):
+        if path in value:
+            return value[path]
+        name, _, path = path.partition(".")
+        value = value.get(name)
+    return None
+
+
+def _text(data: Any) -> str | None:
+    if isinstance(data, bytes):
+        return data.decode(errors="backslashreplace")
+    return data if isinstance(data, str) else None
