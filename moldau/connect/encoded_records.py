@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import overload
+
+import msgspec
 
 from moldau.connect.converters.base import Converter
 from moldau.connect.converters.json_converter import JsonConverter
@@ -12,7 +15,32 @@ from moldau.connect.records import SameKeyRecords
 class EncodedSameKeyRecords(SameKeyRecords):
     """The key and the values are already the bytes that `SourceConnector.converters` would write."""
 
-    __slots__ = ()
+    __slots__ = ("plain_key",)
+
+    def __init__(self, topic: str, key: bytes | None, values: Sequence[bytes], plain_key: str) -> None:
+        super().__init__(topic, key, values)
+        self.plain_key = plain_key  # for transforms
+
+
+class JsonValues(Sequence[msgspec.Raw]):
+    """Values that are held as JSON, for the transforms that can work on it."""
+
+    __slots__ = ("utf8",)
+
+    def __init__(self, utf8: Sequence[bytes]) -> None:
+        self.utf8 = utf8
+
+    def __len__(self) -> int:
+        return len(self.utf8)
+
+    @overload
+    def __getitem__(self, index: int) -> msgspec.Raw: ...
+
+    @overload
+    def __getitem__(self, index: slice) -> JsonValues: ...
+
+    def __getitem__(self, index: int | slice) -> msgspec.Raw | JsonValues:
+        return JsonValues(self.utf8[index]) if isinstance(index, slice) else msgspec.Raw(self.utf8[index])
 
 
 def writes_plain_json(converters: tuple[Converter, Converter] | None) -> bool:
@@ -27,4 +55,4 @@ def encoded_same_key(
 ) -> EncodedSameKeyRecords:
     """Records of JSON values, if `writes_plain_json`. Raises ConversionFailed for the key."""
     assert converters is not None
-    return EncodedSameKeyRecords(topic, converters[0].for_topic(topic).encode(key, None), values)
+    return EncodedSameKeyRecords(topic, converters[0].for_topic(topic).encode(key, None), values, key)

@@ -9,6 +9,7 @@ from operator import attrgetter
 from typing import Any, NamedTuple
 
 from moldau.connect.converters import ConversionFailed, Converter
+from moldau.connect.encoded_records import EncodedSameKeyRecords, JsonValues
 from moldau.connect.records import TOPIC_NAME, EncodedRecords, SameKeyRecords, SourceRecord
 from moldau.connect.runtime.config import ConnectorConfig
 from moldau.connect.runtime.tasks import WorkerTask
@@ -47,13 +48,17 @@ class SourceConversion:
 
     @property
     def direct_converters(self) -> tuple[Converter, Converter] | None:
-        """The key and value converters, if nothing else touches the records."""
-        return None if self._chain else (self._config.key_converter, self._config.value_converter)
+        """The key and value converters, if nothing else touches the records, or the transforms can work on JSON."""
+        if self._chain and not (self._chain.takes_json and getattr(self._config.kind, "gives_same_keys", False)):
+            return None
+        return self._config.key_converter, self._config.value_converter
 
     def convert(self, records: Sequence[SourceRecord]) -> tuple[Sequence[SourceRecord], list[FailedRecord]]:
         """Raises RegistryUnavailable, after which the same records come again. Transforms see them only once."""
         if isinstance(records, EncodedRecords):
             assert not self._chain or not records, "a source must not encode its records while `converters` is None"
+            return records, []
+        if isinstance(records, EncodedSameKeyRecords) and not self._chain:
             return records, []
         if not self._chain or not records:
             return self._encoded(_Transformed(records, range(len(records)), ()))
@@ -64,6 +69,8 @@ class SourceConversion:
         return result
 
     def _transformed(self, given: Sequence[SourceRecord]) -> _Transformed:
+        if isinstance(given, EncodedSameKeyRecords):
+            given = SameKeyRecords(given.topic, given.plain_key, JsonValues(given.values))
         if isinstance(given, SameKeyRecords):
             given, result = self._chain.apply_same_key(given)
             if result is None:
@@ -82,7 +89,8 @@ class SourceConversion:
         if isinstance(records, SameKeyRecords):
             with suppress(ConversionFailed):  # retry record by record
                 key_converter, value_converter = self._converters(records.topic)
-                key, values = key_converter.encode(records.key, None), value_converter.encode_all(records.values)
+                key, given = key_converter.encode(records.key, None), records.values
+                values = given.utf8 if isinstance(given, JsonValues) else value_converter.encode_all(given)
                 return SameKeyRecords(records.topic, key, values), list(batch.failed)
         converted: list[Any] = []
         failed: dict[int, FailedRecord] = {}  # by origin

@@ -24,7 +24,6 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.diagnostics.authorization_errors import TRANSACTIONAL_ID, explain_authorization
 from moldau.connect.connector import SourceConnector
-from moldau.connect.encoded_records import EncodedSameKeyRecords
 from moldau.connect.records import Partition, Position, SameKeyRecords, SourceBatch, SourceRecord
 from moldau.connect.runtime.acls import require_source_rights
 from moldau.connect.runtime.config import ConnectorConfig, SourceSettings
@@ -314,8 +313,6 @@ class SourceTask:
 
     def _converted(self, records: Sequence[SourceRecord]) -> Sequence[SourceRecord]:
         """It skips none if it raises RegistryUnavailable."""
-        if isinstance(records, EncodedSameKeyRecords):
-            return records
         converted, failed = self._conversion.convert(records)
         for what, given in failed:
             self._skip(what, given)

@@ -57,6 +57,8 @@ class Transform(_Configured, ABC):
     Each run of a task has its own instance, which sees each record of that run once, in order.
     """
 
+    takes_json = False  # whether `apply_same_key` is faster for `JsonValues` than for dicts, with the same result
+
     def __init__(self, settings: Mapping[str, str], *, on_key: bool = False) -> None:
         super().__init__(settings)
         self.on_key = on_key  # whether its type ends with $Key

@@ -67,6 +67,11 @@ class Chain:
     def __bool__(self) -> bool:
         return bool(self.steps)
 
+    @property
+    def takes_json(self) -> bool:
+        """Whether a source should pass its values as JSON, if that is how they are written."""
+        return all(step.transform.takes_json and step.predicate is None for step in self.steps)
+
     def apply(self, records: list[Record]) -> Transformed:
         """Transform records, which it may change."""
         return self._apply(self.steps, records)

@@ -116,7 +116,8 @@ def _card_length(found: re.Match[str]) -> int:
 
 
 def _card_hints(content: bytes) -> Iterator[int]:
-    for found in _CARD_OUTLINE.finditer(content.translate(_OUTLINE)):
+    # No card begins with 1, but the timestamp in each value of JSON does.
+    for found in _CARD_OUTLINE.finditer(content.replace(b'":1', b'":x').translate(_OUTLINE)):
         yield from (found.start(), found.end() - 1)
     if b"\xcf" in content:
         for found in _LARGE_INTEGER.finditer(content):

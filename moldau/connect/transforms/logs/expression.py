@@ -115,7 +115,7 @@ class _Compiler:
                 return self._call(node, name, node.args)
             case ast.Call(func=ast.Attribute(value=first, attr=name), keywords=[]):
                 return self._call(node, name, [first, *node.args])
-        return self._reject(node, "this is not supported; use fields, constants, comparisons, and, or, not, and functions")
+        return self._reject(node, "this is not supported; use fields, constants, operators and functions")
 
     def _reference(self, node: ast.expr) -> tuple[Expression | None, str]:
         """What has the field, which is None for the record's value, and the field's dotted name."""

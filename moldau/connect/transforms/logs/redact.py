@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
+from moldau.connect.encoded_records import JsonValues
 from moldau.connect.patterns import Match, Pattern
 from moldau.connect.records import SameKeyRecords, Schema, Texts
 from moldau.connect.settings import BadSettings, Secret, Setting
@@ -78,6 +79,7 @@ class Redact(LogTransform):
         self._redactor = Redactor(self._detectors(), self._replacer())
         self._is_chosen, self._is_exempt = glob_matcher(self.fields), glob_matcher(self.exceptions)
         self._takes_all = not self.fields and not self.exceptions
+        self.takes_json = self._takes_all and not self.named
         # A mask would give different entities one key, and compaction or an upsert would then keep only one of them.
         self._redacts_keys = self.mode == "hash" if self.keys is None else self.keys
         self._checks_keys = self.keys is None
@@ -118,6 +120,11 @@ class Redact(LogTransform):
             for index in suspects:
                 utf8[index] = self._redactor.value(utf8[index])
             return Texts(utf8)
+        if isinstance(values, JsonValues) and self._takes_all:
+            utf8 = list(values.utf8)
+            for index, hints in suspects.items():
+                utf8[index] = self._redactor.hinted_json(utf8[index], hints)
+            return JsonValues(utf8)
         result = list(values)
         for index in suspects:
             result[index] = self._value(result[index])

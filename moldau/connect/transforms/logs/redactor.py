@@ -7,13 +7,14 @@ import math
 import re
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from decimal import Decimal
 from itertools import accumulate
 from typing import Any, Protocol
 
 import msgspec
 
+from moldau.connect.encoded_records import JsonValues
 from moldau.connect.records import Texts
 from moldau.connect.transforms.logs.detectors import SECRET_NAME, Detector, is_card, positions
 
@@ -22,6 +23,7 @@ _IS_JSON = msgspec.json.Decoder(msgspec.Raw).decode
 _JSON_TOKEN = re.compile(r'("(?:[^"\\]++|\\.)*+")(\s*+:)?|(-?[0-9][0-9.eE+-]*+)|[{}\]]', re.DOTALL)
 _LEAST_CARD, _MOST_CARD = 4 * 10**12, 10**19
 _MOST_NAMES = 4096
+_MOST_HINTS = 32  # each costs a pass over its value
 
 
 class Replacer(Protocol):
@@ -44,23 +46,38 @@ class Redactor:
         self._secrets = any(each.name == "secret" for each in detectors)
         self._clean_names: set[str] = set()
 
-    def suspects(self, values: Sequence[Any]) -> Sequence[int]:
-        """The indexes of the values that may have a match."""
+    def suspects(self, values: Sequence[Any]) -> Mapping[int, Sequence[int]]:
+        """The indexes of the values that may have a match, with the positions of the hints if they are known."""
         searches = [each.hints for each in self._detectors if each.hints is not None]
         if len(searches) < len(self._detectors):
-            return range(len(values))
+            return dict.fromkeys(range(len(values)), ())
         try:
-            parts = values.utf8 if isinstance(values, Texts) else list(map(_PACK, values))
+            parts = values.utf8 if isinstance(values, Texts | JsonValues) else list(map(_PACK, values))
         except (TypeError, ValueError, OverflowError, RecursionError):
-            return range(len(values))
+            return dict.fromkeys(range(len(values)), ())
         content = b"\n".join(parts)
         hints = [*positions(content, b"\\u")]  # JSON can escape any character
         for search in searches:
             hints += search(content)
         if not hints:
-            return ()
-        ends = list(accumulate(len(each) + 1 for each in parts))
-        return sorted({bisect_right(ends, at) for at in hints})
+            return {}
+        starts = list(accumulate(map((1).__add__, map(len, parts)), initial=0))
+        found: dict[int, list[int]] = {}
+        for at in hints:
+            index = bisect_right(starts, at) - 1
+            found.setdefault(index, []).append(at - starts[index])
+        return found
+
+    def hinted_json(self, content: bytes, hints: Sequence[int]) -> bytes:
+        """`value` for JSON. In the usual case, it reads only the strings that have a hint."""
+        strings = None if self._secrets or b"\\" in content else _strings_at(content, hints)
+        if not strings:
+            return bytes(self.value(msgspec.Raw(content)))
+        for start, end in strings:
+            text = content[start:end].decode()
+            if (clean := self.text(text)) is not text:
+                content = content[: start - 1] + msgspec.json.encode(clean) + content[end + 1 :]
+        return content
 
     def value(self, value: Any, is_secret: bool = False) -> Any:
         """`is_secret`: the name of its field says so."""
@@ -171,6 +188,21 @@ class Redactor:
 
         clean = _JSON_TOKEN.sub(redact, text)
         return text if clean == text else clean
+
+
+def _strings_at(content: bytes, hints: Sequence[int]) -> list[tuple[int, int]] | None:
+    """The string values at these positions of JSON without escapes, from the last. None if one is somewhere else."""
+    if len(hints) > _MOST_HINTS:
+        return None
+    strings: list[tuple[int, int]] = []
+    for at in sorted(hints, reverse=True):
+        if strings and at >= strings[-1][0]:
+            continue
+        end = content.find(b'"', at)
+        if content.count(b'"', 0, at) % 2 == 0 or content[end + 1 : end + 2] not in b",]}":
+            return None
+        strings.append((content.rfind(b'"', 0, at) + 1, end))
+    return strings
 
 
 def _is_json(text: str) -> bool:

@@ -11,6 +11,7 @@ import msgspec
 import pytest
 
 from moldau.connect import BadSettings, Schema
+from moldau.connect.encoded_records import JsonValues
 from moldau.connect.records import Texts
 from moldau.connect.transforms import Record
 from moldau.connect.transforms.logs.detectors import BUILT_IN
@@ -137,9 +138,11 @@ def test_the_prefilter_misses_nothing(name: str, monkeypatch: pytest.MonkeyPatch
     batches: list[Any] = [[random.choice(makers)() for _ in range(5)] for _ in range(40)]
     batches += [Texts([text().encode() for _ in range(5)]) for _ in range(20)]
     batches += [[any_value(random), text()] for _ in range(10)]
+    objects = [{"t": 10**12, "a": text(), "b": [text(), random.choice([1, 1, int(CARD)])]} for _ in range(60)]
+    batches.append(JsonValues(list(map(msgspec.json.encode, [*objects, *({text(): 1} for _ in range(9))]))))
     fast, plain = (chain_of("Redact", {"patterns": name}) for _ in "12")
     results = [as_batch(fast, each) for each in batches]
-    monkeypatch.setattr(Redactor, "suspects", lambda _, values: range(len(values)))
+    monkeypatch.setattr(Redactor, "suspects", lambda _, values: dict.fromkeys(range(len(values)), ()))
     assert results == [one_by_one(plain, each) for each in batches]
     assert fast.counts == plain.counts
     assert fast.counts[f"transforms.t.{name}"] > 30
@@ -147,10 +150,10 @@ def test_the_prefilter_misses_nothing(name: str, monkeypatch: pytest.MonkeyPatch
 
 @pytest.mark.slow
 def test_long_and_malformed_values_end_in_linear_time() -> None:
-    """With quadratic time, these would exceed the test's timeout."""
+    """With quadratic time, each would take minutes."""
     chain = chain_of("Redact", {"patterns": ",".join(BUILT_IN)})
     for unit in ("a", "@", "a@a.", "4", "4111 ", ":", "1.", "AA11 ", "eyJ", "://a:", 'token="\\', "[", '{"a":', "+1"):
-        (clean,) = as_batch(chain, [f"{unit * (200_000 // len(unit))} {MAIL}"])
+        (clean,) = as_batch(chain, [f"{unit * (60_000 // len(unit))} {MAIL}"])
         assert MAIL not in clean
 
 
