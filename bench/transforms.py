@@ -1,10 +1,12 @@
-"""What transforms cost: parsed lines of an access log into a topic, with three transforms and with none.
+"""What transforms cost: parsed lines of an access log into a topic, with transforms and with none.
 
 Both sides are Moldau. The records have fields, as the transforms need; for unparsed lines, which are otherwise never
 decoded, any transform costs far more.
 """
 
 from __future__ import annotations
+
+from itertools import count
 
 import confluent_kafka
 from confluent_kafka import TopicPartition
@@ -30,16 +32,19 @@ CHAIN = {
     "transforms.origin.static.value": "shop",
 }
 
+REDACT = {"transforms": "redact", "transforms.redact.type": "Redact", "transforms.redact.patterns": "email,card"}
 
-class ThreeTransforms:
-    """Each record has a field masked, one removed, one renamed and one added."""
 
-    name = "connect-transforms"
+class Transforms:
+    """A chain against none. One line of 50 has an email address, and another a card number."""
+
     own_brokers = True
 
-    def __init__(self) -> None:
+    def __init__(self, name: str, label: str, chain: dict[str, str]) -> None:
+        self.name = name
+        self._chain = chain
         against = "the same without transforms"
-        self.rate = Figure("parsed lines, three transforms: rate", "lines/s", "page-cache", Better.HIGHER, 0.5, against)
+        self.rate = Figure(f"parsed lines, {label}: rate", "lines/s", "page-cache", Better.HIGHER, 0.5, against)
 
     @property
     def figures(self) -> tuple[Figure, ...]:
@@ -51,17 +56,17 @@ class ThreeTransforms:
         if not path.exists():
             path.parent.mkdir(parents=True, exist_ok=True)
             with path.open("w") as file:
-                file.writelines(_lines(_lines_of(scale)))
+                file.writelines(map(_with_personal_data, _lines(_lines_of(scale)), count()))
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
-        place, topic = _place(side), f"parsed-{side.name}-{round_number}"
+        place, topic = _place(side), f"{self.name}-{side.name}-{round_number}"
         connector = {
             "name": topic,
             "connector.class": "FileStreamSource",
             "file": str(place / "parsed.log"),
             "topic": topic,
             "parser": "nginx",
-            **({} if side.name == "peer" else CHAIN),
+            **({} if side.name == "peer" else self._chain),
         }
         with MoldauBroker(place, {"moldau.durability": "page-cache"}) as broker:
             make_topic(broker.bootstrap, topic)
@@ -80,7 +85,15 @@ class ThreeTransforms:
 
 
 def transform_rows() -> list[Row]:
-    return [ThreeTransforms()]
+    return [
+        Transforms("connect-transforms", "three transforms", CHAIN),
+        Transforms("connect-redact", "redacted", REDACT),
+    ]
+
+
+def _with_personal_data(line: str, number: int) -> str:
+    query = {0: f"?to=user{number}@example.com", 25: "?card=4111111111111111"}.get(number % 50, "")
+    return line.replace(" HTTP/", f"{query} HTTP/")
 
 
 def _lines_of(scale: Scale) -> int:

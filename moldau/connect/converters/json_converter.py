@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from itertools import repeat
+from contextlib import suppress
+from itertools import chain, repeat
 from typing import Any, NamedTuple
 
 import msgspec
@@ -74,6 +75,11 @@ class JsonConverter(Converter):
     def encode_all(self, values: Sequence[Any]) -> Sequence[bytes | None]:
         if isinstance(values, Texts) and not self._with_schemas:
             return list(map(msgspec.json.encode, values))
+        if not self._with_schemas and set(map(type, values)) == {dict}:
+            types = set(map(type, chain.from_iterable(map(dict.values, values))))
+            if types <= PLAIN and float not in types:  # msgspec writes null for NaN
+                with suppress(TypeError, ValueError):  # `encode` reports it
+                    return list(map(msgspec.json.encode, values))
         return super().encode_all(values)
 
     def _filler(self, schema: Schema) -> Filler | None:

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from datetime import date, datetime, time
 from decimal import Decimal
+from itertools import groupby, repeat
+from operator import itemgetter
 from typing import Any
 
 import msgspec
@@ -37,6 +40,10 @@ _EMPTY: dict[type, Any] = {
     date: EPOCH.date(),
     time: time(),
 }
+
+
+def _are_dicts(values: Sequence[Any]) -> bool:
+    return set(map(type, values)) == {dict}
 
 
 class InsertField(ReadsStructs):
@@ -82,7 +89,8 @@ class InsertField(ReadsStructs):
             return SameKeyRecords(records.topic, key, records.values)
         added: dict[str, Any] = {}
         self._insert(added, Record(records.topic, None), False)
-        return SameKeyRecords(records.topic, records.key, [each | added for each in map(fields_of, records.values)])
+        values = records.values if _are_dicts(records.values) else map(fields_of, records.values)
+        return SameKeyRecords(records.topic, records.key, [each | added for each in values])
 
     def _insert(self, fields: dict[str, Any], record: Record, has_schema: bool) -> None:
         for source, name, schema in self._inserted:
@@ -116,6 +124,15 @@ class MaskField(ReadsStructs, DataTransform):
         for name in self._names:
             fields[name] = self._masked(name, fields.get(name), "")
         return fields
+
+    def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords | None:
+        values = records.values
+        if self.on_key or not _are_dicts(values):
+            return super().apply_same_key(records)
+        if any(set(map(type, map(dict.get, values, repeat(name)))) != {str} for name in self._names):
+            return super().apply_same_key(records)
+        masks = dict.fromkeys(self._names, self._text or "")
+        return SameKeyRecords(records.topic, records.key, [each | masks for each in values])
 
     def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]:
         fields = self.read_struct(data, schema)
@@ -170,6 +187,18 @@ class ReplaceField(ReadsStructs, DataTransform):
         for name in self._excluded:
             fields.pop(name, None)
         return {renames.get(name, name): each for name, each in fields.items()} if renames else fields
+
+    def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords | None:
+        if self.on_key or not _are_dicts(records.values):
+            return super().apply_same_key(records)
+        values: list[dict[str, Any]] = []
+        for names, alike in groupby(records.values, tuple):
+            sources = self.without_schema(dict(zip(names, names, strict=True)))  # the old name of each new one
+            if len(sources) < 2:
+                values += map(self.without_schema, alike)
+            else:
+                values += map(dict, map(zip, repeat(tuple(sources)), map(itemgetter(*sources.values()), alike)))
+        return SameKeyRecords(records.topic, records.key, values)
 
     def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]:
         return self.without_schema(self.read_struct(data, schema)), self._schemas.get(schema)

@@ -87,7 +87,6 @@ _CARD = (
     r"(?:[0-9]{9,15}|(?:[ +-]|%20)[0-9]{4,6}(?:(?:[ +-]|%20)[0-9]{1,6}){1,3})(?![0-9])"
 )
 _OUTLINE = bytes.maketrans(b"123456789+-", b"000000000  ")
-_CARD_OUTLINE = re.compile(rb"0000(?:0{9}| 0000|%000000)")
 _LARGE_INTEGER = re.compile(rb"\xcf(?!\x00\x00[\x00-\x02])")
 _LARGE_FLOAT = _hints_by(rb"\xcb[\x42\x43]")
 
@@ -117,8 +116,10 @@ def _card_length(found: re.Match[str]) -> int:
 
 def _card_hints(content: bytes) -> Iterator[int]:
     # No card begins with 1, but the timestamp in each value of JSON does.
-    for found in _CARD_OUTLINE.finditer(content.replace(b'":1', b'":x').translate(_OUTLINE)):
-        yield from (found.start(), found.end() - 1)
+    outline = content.replace(b'":1', b'":x').translate(_OUTLINE)
+    yield from positions(outline, b"0" * 13)
+    yield from positions(outline, b"0000 0000")
+    yield from positions(outline, b"%000000")
     if b"\xcf" in content:
         for found in _LARGE_INTEGER.finditer(content):
             if is_card(str(int.from_bytes(content[found.end() : found.end() + 8]))):

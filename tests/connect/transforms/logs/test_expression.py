@@ -20,9 +20,20 @@ from moldau.connect.transforms.registry import build_steps
 from tests.support.apps.log_transforms import any_value, as_batch, chain_of, one_by_one, settings_of
 
 VALUE = {
-    "status": 503, "code": "404", "severity": "warning", "level": "ERROR", "cached": True, "none": None,
-    "http.method": "GET", "k8s": {"labels": {"app.io/name": "shop"}}, "user-agent": "curl/8", "tags": ["a", 2],
-    "price": Decimal("0.10"), "at": datetime(2024, 1, 2, tzinfo=UTC), "raw": msgspec.Raw(b'{"n":1}'), "key": 1,
+    "status": 503,
+    "code": "404",
+    "severity": "warning",
+    "level": "ERROR",
+    "cached": True,
+    "none": None,
+    "http.method": "GET",
+    "k8s": {"labels": {"app.io/name": "shop"}},
+    "user-agent": "curl/8",
+    "tags": ["a", 2],
+    "price": Decimal("0.10"),
+    "at": datetime(2024, 1, 2, tzinfo=UTC),
+    "raw": msgspec.Raw(b'{"n":1}'),
+    "key": 1,
 }
 TRUE = r"""
 status >= 500 and not status > 503 and 500 <= status < 600

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import json
+import math
+from pathlib import Path
+from random import Random
 from typing import Any
 
 import msgspec
@@ -10,6 +13,7 @@ import pytest
 
 from moldau.connect import Schema
 from moldau.connect.converters.inference import infer_schema
+from moldau.connect.converters.json_converter import JsonConverter
 from moldau.connect.transforms import Record
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.log_transforms import as_batch, chain_of, one_by_one, settings_of
@@ -75,3 +79,26 @@ def test_in_a_source_and_a_sink(rig: ConnectRig, monkeypatch: pytest.MonkeyPatch
     finally:
         Remembering.records.clear()
     assert task.counts["transforms.t.email"] == 2
+
+
+@pytest.mark.parametrize(
+    ("kind", "own"),
+    [("ReplaceField$Value", {"exclude": "c", "renames": "a:x,b:d"}), ("MaskField$Value", {"fields": "a"})],
+)
+def test_the_shortcuts_of_kafkas_transforms_and_the_converter_change_nothing(kind: str, own: dict[str, str]) -> None:
+    random, converter = Random(4), JsonConverter({"schemas.enable": "false"})
+    for _ in range(100):
+        choices = random.choice([["s"], ["s", 1, None], ["s", math.nan]])
+        values = [{name: random.choice(choices) for name in random.sample("abcd", 3)} for _ in range(3)]
+        plain = [converter.encode(each, None) for each in one_by_one(chain_of(kind, own), values)]
+        assert converter.encode_all(as_batch(chain_of(kind, own), values)) == plain
+
+
+@pytest.mark.parametrize("own", [{}, {"regex.address": r"\w+@example\.com"}])
+def test_parsed_lines_of_a_file_are_redacted(rig: ConnectRig, tmp_path: Path, own: dict[str, str]) -> None:
+    line = '10.0.0.1 - - [10/Oct/2024:13:55:36 +0000] "GET /?to=ann@example.com HTTP/1.1" 200 5 "-" "curl"\n'
+    (tmp_path / "access.log").write_text(line * 10)
+    source = {"name": "access", "connector.class": "FileStreamSource", "file": str(tmp_path / "access.log")}
+    rig.once(source | {"topic": "lines", "parser": "nginx"} | settings_of("Redact", own))
+    assert [json.loads(each)["path"] for each in rig.values()] == ["/?to=[REDACTED]"] * 10
+    assert not any(b"ann@" in each for each in rig.values())
