@@ -60,6 +60,7 @@ TRANSFORMS: tuple[TransformPlugin, ...] = (
     TransformPlugin("io.debezium.transforms.outbox.EventRouter", "debezium.outbox"),
     *_logs("conditions", "Drop", "Keep", "Route"),
     *_logs("fields", "AddFields", "DropFields", "RenameFields"),
+    *_logs("parse", "Parse"),
     *_logs("redact", "Redact"),
     *_logs("volume", "Deduplicate", "Sample", "Throttle"),
 )
