@@ -192,7 +192,11 @@ def _compare(
 
 
 def _connect_client(url: str | None, connection: Connection) -> ConnectClient | None:
-    return ConnectClient.for_user(url, connection.settings) if url else None
+    if not url:
+        return None
+    client = ConnectClient.for_user(url, connection.settings)
+    client.on_warning = lambda text: message(f"warning: {text}")
+    return client
 
 
 def _is_ours(key: ItemKey, made: dict[ItemKey, str], ids: dict[str, str]) -> bool:

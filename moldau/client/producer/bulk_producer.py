@@ -93,6 +93,12 @@ class BulkProducer:
         self._keyless_runs = 0  # each goes to the next partition
         self._known_s = self._used_s = time.monotonic()
 
+    def connect(self, topic: str) -> None:
+        """Connect to the leaders of an existing topic now, instead of in the first transaction."""
+        self._leaders.refresh([topic])
+        for leader in self._leaders.all(topic):
+            self._leaders.link(leader.address)
+
     def open(self) -> None:
         """Initialize the transactional id, which aborts any transaction left open under it."""
 

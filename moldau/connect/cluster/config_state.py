@@ -7,8 +7,9 @@
     tasks-fencing-NAME        {"task-count": 2}                               the tasks before that commit are fenced
     restart-connector-NAME    {"include-tasks": true, "only-failed": false}   with our "moldau.task": only that task
     logger-cluster-LOGGER     {"level": "DEBUG"}
-    moldau-assignment         {"members": {MEMBER: [[NAME, INDEX], ...]}}     ours; Kafka Connect skips it
+    moldau-assignment         {"members": {MEMBER: [[NAME, INDEX], ...]}}     ours, with "group"; Kafka Connect skips it
 
+A connector record may have our "moldau.passwords": the names of its secret settings, for a worker without the class.
 Compaction never changes which tasks may run.
 """
 
@@ -26,7 +27,7 @@ from moldau.connect.runtime.tasks import TaskState
 logger = logging.getLogger("moldau.connect")
 
 ASSIGNMENT_KEY = "moldau-assignment"
-_SHARE, _ONE_TASK = "moldau.share", "moldau.task"
+_SHARE, _ONE_TASK, _PASSWORDS = "moldau.share", "moldau.task", "moldau.passwords"
 _TARGETS = {"STARTED": TaskState.RUNNING, "PAUSED": TaskState.PAUSED, "STOPPED": TaskState.STOPPED}
 _EVERY_TASK, _FAILED_TASKS, _NO_TASK = "every", "failed", "none"
 
@@ -52,6 +53,7 @@ class StoredConnector:
     commit_offset: int = -1
     is_fenced: bool = True  # no task from before the last commit can write
     restarts: Mapping[str | int, int] = field(default_factory=dict)  # the last request's offset, by what it restarts
+    passwords: Sequence[str] = ()  # the settings that its class declares as secret
 
     @property
     def tasks(self) -> int:
@@ -78,6 +80,7 @@ class ConfigState:
         self.connectors: dict[str, StoredConnector] = {}
         self.fencing_counts: dict[str, int] = {}  # tasks that may have a producer, also of deleted connectors
         self.assignment: dict[TaskId, str] = {}
+        self.group = ""  # whose leader wrote the assignment
         self.levels: dict[str, tuple[int, str]] = {}  # offset and level, by logger
         self._targets: dict[str, TaskState] = {}  # a target state may come before its connector
         self._uncommitted: dict[str, dict[int, Mapping[str, str | None]]] = {}
@@ -119,6 +122,7 @@ class ConfigState:
         elif key == ASSIGNMENT_KEY:
             members = msgspec.convert(value["members"], dict[str, list[TaskId]])
             self.assignment = {task: member for member, tasks in members.items() for task in tasks}
+            self.group = msgspec.convert(value.get("group", ""), str)
 
     def _set_target(self, name: str, value: dict[str, Any] | None) -> None:
         if value is None:
@@ -133,10 +137,12 @@ class ConfigState:
             self._uncommitted.pop(name, None)
             return
         given = {setting: text for setting, text in _properties(value).items() if text is not None} | {"name": name}
+        passwords = msgspec.convert(value.get(_PASSWORDS, ()), tuple[str, ...])
         if name in self.connectors:
-            self._update(name, given=given, config_offset=offset, shares=None)
+            self._update(name, given=given, config_offset=offset, shares=None, passwords=passwords)
         else:
-            self.connectors[name] = StoredConnector(name, given, offset, self._targets.get(name, TaskState.RUNNING))
+            state = self._targets.get(name, TaskState.RUNNING)
+            self.connectors[name] = StoredConnector(name, given, offset, state, passwords=passwords)
 
     def _commit(self, offset: int, name: str, count: int) -> None:
         tasks = self._uncommitted.pop(name, {})
@@ -165,8 +171,8 @@ def _record(key: str, value: object) -> TopicRecord:
     return key, msgspec.json.encode(value)
 
 
-def connector_record(name: str, given: Mapping[str, str]) -> TopicRecord:
-    return _record(f"connector-{name}", {"properties": dict(given)})
+def connector_record(name: str, given: Mapping[str, str], passwords: Sequence[str] = ()) -> TopicRecord:
+    return _record(f"connector-{name}", {"properties": dict(given), **({_PASSWORDS: passwords} if passwords else {})})
 
 
 def deletion_records(name: str) -> list[TopicRecord]:
@@ -200,8 +206,8 @@ def level_record(name: str, level: str) -> TopicRecord:
     return _record(f"logger-cluster-{name}", {"level": level})
 
 
-def assignment_record(assignment: Mapping[TaskId, str]) -> TopicRecord:
+def assignment_record(assignment: Mapping[TaskId, str], group: str = "") -> TopicRecord:
     members: dict[str, list[TaskId]] = {}
     for task, member in sorted(assignment.items()):
         members.setdefault(member, []).append(task)
-    return _record(ASSIGNMENT_KEY, {"members": members})
+    return _record(ASSIGNMENT_KEY, {"members": members, **({"group": group} if group else {})})

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import threading
 
 from moldau.client.admin.admin_client import Admin
@@ -16,6 +17,8 @@ from moldau.connect.runtime.tasks import TaskState
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.base.errors import ConfigError
 
+logger = logging.getLogger("moldau.connect")
+
 _TRACE_MAX = 16_000  # characters; its end names the error
 # Kafka Connect does not report a failure over a status of a later generation. Ours name their writer instead.
 _GENERATION = 0
@@ -29,9 +32,15 @@ class ClusterContext:
         self.connection = connection
         self.worker_id = worker_id
         self.changed = threading.Event()
-        self.configs = TopicLog(connection, settings.config_topic, ConfigState, self.changed.set)
-        self.statuses = TopicLog(connection, settings.status_topic, StatusState, self.changed.set)
-        self.membership = Membership(connection, settings, worker_id, self.changed.set)
+        self.configs = TopicLog(
+            connection, settings.config_topic, ConfigState, self.changed.set, self._report_lost_configs
+        )
+        self.statuses = TopicLog(
+            connection, settings.status_topic, StatusState, self.changed.set, self._ensure_status_topic
+        )
+        self.membership = Membership(
+            connection, settings, worker_id, self.changed.set, lambda: self.configs.state.group
+        )
         self.store = ConfigStore(connection, settings.group, self.configs, self.membership)
 
     def prepare(self) -> None:
@@ -53,9 +62,29 @@ class ClusterContext:
                 f"config.storage.topic: topic {settings.config_topic} has {partitions} partitions, but its records "
                 "need one order: name a topic with one partition, or one that does not exist yet"
             )
+        self._ensure_status_topic()
+
+    def _ensure_status_topic(self) -> None:
+        """If it was deleted, the workers write their statuses again."""
+        settings, cluster = self.settings, Admin(self.connection)
         ensure_topic(
             cluster, "status.storage.topic", settings.status_topic, settings.status_partitions, settings.status_replicas
         )
+
+    @property
+    def config_topic_problem(self) -> str:
+        return self._lost_configs() if self.configs.is_missing else ""
+
+    def _lost_configs(self) -> str:
+        return (
+            f"topic {self.configs.name} was deleted, and with it the cluster's connectors. Running tasks continue "
+            "until a worker starts, which creates the topic empty; then create the connectors again, and they continue "
+            "from their offsets"
+        )
+
+    def _report_lost_configs(self) -> None:
+        if not self.configs.is_missing:
+            logger.error("%s. They were: %s", self._lost_configs(), ", ".join(self.configs.state.connectors) or "none")
 
     def status(self, state: TaskState, trace: str, details: StatusDetails) -> Status:
         """A status of this worker."""

@@ -36,6 +36,7 @@ from moldau.connect.runtime.views import (
     TaskView,
     UnknownConnector,
     connector_class,
+    given_passwords,
     not_stopped,
     task_view,
 )
@@ -61,10 +62,9 @@ class ClusterHerder:
     @property
     def problem(self) -> str:
         """Why this worker can run no tasks now; empty if it can."""
-        membership = self._membership
-        return (
-            "" if membership.is_member else f"this worker is not in group {self._settings.group}: {membership.problem}"
-        )
+        if not self._membership.is_member:
+            return f"this worker is not in group {self._settings.group}: {self._membership.problem}"
+        return self._context.config_topic_problem
 
     @property
     def workers(self) -> int:
@@ -91,7 +91,7 @@ class ClusterHerder:
                 raise ConnectorExists(f"Connector {name} already exists")
             return self._creation(name, given, state)
 
-        self._write(decide)
+        self._write(decide, name)
 
     def change(self, given: Mapping[str, str]) -> bool:
         """Update or create a connector. Returns whether it is new. Raises BadSettings, ConnectorExists."""
@@ -102,9 +102,9 @@ class ClusterHerder:
             is_new = name not in now.connectors
             if is_new:
                 return self._creation(name, given, TaskState.RUNNING)
-            return [config_state.connector_record(name, given)]
+            return [self._connector_record(name, given)]
 
-        self._write(decide)
+        self._write(decide, name)
         return is_new
 
     def delete(self, name: str) -> None:
@@ -154,17 +154,22 @@ class ClusterHerder:
         self.member.apply_levels()
 
     def _validated_name(self, given: Mapping[str, str]) -> str:
-        return validate_config(given, self._settings).name
+        """Also reads the statuses, for the names that connectors from files have reserved."""
+        name = validate_config(given, self._settings).name
+        self._read()
+        return name
 
     def _creation(self, name: str, given: Mapping[str, str], state: TaskState) -> list[TopicRecord]:
-        with _reading():
-            owner = self._context.statuses.read_to_end().file_owner(name, self._membership.members)
+        owner = self._context.statuses.state.file_owner(name, self._membership.members)
         if owner is not None:
             raise ConnectorExists(f"Connector {name} already exists: worker {owner} runs it from a file")
-        return [config_state.target_record(name, state), config_state.connector_record(name, given)]
+        return [config_state.target_record(name, state), self._connector_record(name, given)]
+
+    def _connector_record(self, name: str, given: Mapping[str, str]) -> TopicRecord:
+        return config_state.connector_record(name, given, given_passwords(given, self._settings))
 
     def _write_for(self, name: str, decide: Callable[[StoredConnector], Sequence[TopicRecord]]) -> None:
-        self._write(lambda state: decide(_existing(state, name)))
+        self._write(lambda state: decide(_existing(state, name)), name)
 
     def _read(self) -> tuple[ConfigState, StatusState]:
         if problem := self.problem:
@@ -187,6 +192,7 @@ class ClusterHerder:
             topics=statuses.topics(stored.name),
             trace="" if failed is None else failed.trace or "",
             failure="" if failed is None else failed.moldau.failure,
+            stored_passwords=stored.passwords,
         )
 
     def _task(self, stored: StoredConnector, number: int, state: ConfigState, statuses: StatusState) -> TaskView:

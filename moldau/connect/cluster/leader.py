@@ -12,7 +12,7 @@ import logging
 import math
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 
@@ -135,19 +135,13 @@ class Leader:
             job.is_running = True
             threading.Thread(target=run, name=f"lead-{name}", daemon=True).start()
 
-    def _write(self, decide: Decision) -> None:
-        """The group is described after the previous writer was fenced, so the description is not outdated either."""
-
-        def as_leader(state: ConfigState) -> Sequence[TopicRecord]:
-            self._membership.describe()
-            return decide(state) if self._membership.leads else []
-
-        self._context.store.write(as_leader)
+    def _write(self, decide: Decision, connector: str = "") -> None:
+        self._context.store.write(decide, connector, as_leader=True)
 
     def _assign(self) -> float:
         def decide(state: ConfigState) -> list[TopicRecord]:
             new = assign(state.tasks(), self._membership.members, state.assignment)
-            return [] if new == state.assignment else [assignment_record(new)]
+            return [] if new == state.assignment else [assignment_record(new, self._context.settings.group)]
 
         self._write(decide)
         return 0.0
@@ -177,7 +171,7 @@ class Leader:
             return division_records(stored.name, division.shares) if is_current else []
 
         if division.shares != stored.shares:
-            self._write(decide)
+            self._write(decide, stored.name)
         return division.interval_s
 
     def _fence(self, name: str) -> None:
@@ -198,7 +192,7 @@ class Leader:
 
         if connection is not None and is_pending(context.configs.read_to_end()):
             fence_tasks(name, context.settings, connection, context.configs.state.fencing_counts.get(name, 0))
-        self._write(lambda state: [fencing_record(name, stored.task_count)] if is_pending(state) else [])
+        self._write(lambda state: [fencing_record(name, stored.task_count)] if is_pending(state) else [], name)
 
     def _fence_deleted(self, name: str) -> None:
         """A frozen worker's task must not write after its connector was deleted."""
@@ -207,7 +201,7 @@ class Leader:
         is_file = context.statuses.state.file_owner(name, self._membership.members) is not None
         if name not in context.configs.read_to_end().connectors and not is_file:
             fence_tasks(name, context.settings, context.connection, context.configs.state.fencing_counts.get(name, 0))
-        self._write(lambda state: [] if name in state.connectors else [fencing_record(name, 0)])
+        self._write(lambda state: [] if name in state.connectors else [fencing_record(name, 0)], name)
 
     def _await_release(self, name: str, commit_offset: int) -> None:
         """Tasks that stop by themselves commit their work, and repeat nothing where there are no transactions."""

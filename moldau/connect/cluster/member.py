@@ -46,12 +46,12 @@ class ClusterMember:
         """Returns as a member, or when a stop is requested. Raises ConfigError, KafkaException, Unreachable."""
         context, membership = self._context, self._context.membership
         context.prepare()
-        with suppress(KafkaError):  # the coordinator of a new cluster is not ready, and so has no members
-            membership.describe()
         context.configs.start()
         context.statuses.start()
         state = context.configs.read_to_end(_FIRST_READ_S)
         context.statuses.read_to_end(_FIRST_READ_S)
+        with suppress(KafkaError):  # the coordinator of a new cluster is not ready, and so has no members
+            membership.describe()
         if both := sorted(state.connectors.keys() & set(files)):
             raise ConfigError(
                 f"the cluster already has a connector {both[0]}, and the file's would share its offsets: "

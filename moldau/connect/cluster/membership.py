@@ -25,6 +25,7 @@ from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.connect.runtime.tasks import summary
 from moldau.connect.runtime.worker_settings import WorkerSettings
+from moldau.core.base import errors
 from moldau.core.base.errors import ConfigError, ErrorCode, MoldauError
 from moldau.core.protocol.messages.describe_groups import DescribeGroupsRequest, DescribeGroupsResponse
 
@@ -42,10 +43,18 @@ def worker_of(member: str) -> str:
 
 
 class Membership:
-    """`name` is this process's client id in the group. Names sort by start time, and the first member leads."""
+    """`name` is this process's client id in the group. Names sort by start time, and the first member leads.
+
+    `topic_group` returns the group that last assigned the tasks of the config topic.
+    """
 
     def __init__(
-        self, connection: Connection, settings: WorkerSettings, worker_id: str, on_change: Callable[[], None]
+        self,
+        connection: Connection,
+        settings: WorkerSettings,
+        worker_id: str,
+        on_change: Callable[[], None],
+        topic_group: Callable[[], str],
     ) -> None:
         # Other consumers of the group, and workers of another config topic, would be given tasks and not run them.
         self._prefix = f"moldau-connect-{zlib.crc32(settings.config_topic.encode()):08x}-"
@@ -55,12 +64,13 @@ class Membership:
         self._connection = connection
         self._settings = settings
         self._on_change = on_change
+        self._topic_group = topic_group
         # The last heartbeat may be one interval older than the last description.
         self._lease_s = (settings.session_ms - settings.heartbeat_ms) / 1000
         self._member_until_s = -math.inf
         self._describing = threading.Lock()
         self._brokers = BrokerPool(connection)
-        self._coordinator: BrokerConnection | None = None
+        self._coordinators: dict[str, BrokerConnection] = {}  # by group
         self._stops = threading.Event()
         self._thread = threading.Thread(target=self._run, name="membership", daemon=True)
 
@@ -91,16 +101,17 @@ class Membership:
                 self._brokers.close()
 
     def describe(self) -> frozenset[str]:
-        """The members now. Raises Unreachable, KafkaError, and ConfigError if they are Kafka Connect's."""
+        """The members now. Raises Unreachable, KafkaError, and ConfigError if another cluster is in the way."""
         with self._describing:
             if self._stops.is_set():
                 raise Unreachable("this worker is leaving its group")
             asked_s, before = time.monotonic(), (self.members, self.is_member)
             try:
-                members = self.members = self._ask()
+                self._check_topic_group()
+                members = self.members = self._ask(self._settings.group)
             except MoldauError as error:
                 self._brokers.close()
-                self._brokers, self._coordinator = BrokerPool(self._connection), None
+                self._brokers, self._coordinators = BrokerPool(self._connection), {}
                 self.problem = str(error)
                 raise
             self._member_until_s = asked_s + self._lease_s if self.name in members else -math.inf
@@ -110,11 +121,28 @@ class Membership:
             self._on_change()
         return members
 
-    def _ask(self) -> frozenset[str]:
-        name = self._settings.group
-        if self._coordinator is None:
-            self._coordinator, _ = coordinator_of(self._brokers, name)
-        (group,) = self._coordinator.ask(DescribeGroupsRequest([name]), DescribeGroupsResponse).groups
+    def _check_topic_group(self) -> None:
+        """The leaders of two groups would take the tasks from each other forever, and fence the wrong producers."""
+        other = self._topic_group()
+        if other in ("", self._settings.group):
+            return
+        try:
+            workers = sorted(map(worker_of, self._ask(other)))
+        except errors.KafkaError as error:
+            if error.code != ErrorCode.GROUP_AUTHORIZATION_FAILED:
+                raise
+            return  # it cannot be told from a group that was renamed
+        if workers:
+            self._member_until_s = -math.inf
+            raise ConfigError(
+                f"topic {self._settings.config_topic} belongs to the cluster with group.id={other}, which runs on "
+                f"{', '.join(workers)}: use that group.id to join it, or other config, status and offset topics"
+            )
+
+    def _ask(self, name: str) -> frozenset[str]:
+        if name not in self._coordinators:
+            self._coordinators[name], _ = coordinator_of(self._brokers, name)
+        (group,) = self._coordinators[name].ask(DescribeGroupsRequest([name]), DescribeGroupsResponse).groups
         if group.error_code != ErrorCode.GROUP_ID_NOT_FOUND:
             raise_for_error(group.error_code, group.error_message, resource=f"group {name}")
         if group.protocol_type == _KAFKA_CONNECT and group.members:

@@ -39,6 +39,7 @@ class StatusWriter:
                 "enable.idempotence": False,  # it has fatal errors; one request at a time keeps the order
                 "max.in.flight": 1,
                 "acks": "all",
+                "allow.auto.create.topics": False,  # the broker would create it without compaction
                 "linger.ms": 0,
                 "message.timeout.ms": _DELIVERY_TIMEOUT_MS,
                 "reconnect.backoff.max.ms": 1000,

@@ -14,7 +14,7 @@ from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.errors import Unreachable
 from moldau.client.model import EARLIEST, LATEST, PartitionKey
-from moldau.core.base.errors import ConfigError, ErrorCode, MoldauError
+from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, MoldauError
 
 logger = logging.getLogger("moldau.connect")
 
@@ -50,12 +50,19 @@ def ensure_topic(cluster: Admin, setting: str, name: str, partitions: int, repli
 
 
 class TopicLog(Generic[S]):
-    """`state` is empty until the topic has been read to its end once. `on_change` runs on the reading thread."""
+    """`state` is empty until the topic has been read to its end once. The callbacks run on the reading thread."""
 
     def __init__(
-        self, connection: Connection, name: str, new_state: Callable[[], S], on_change: Callable[[], None]
+        self,
+        connection: Connection,
+        name: str,
+        new_state: Callable[[], S],
+        on_change: Callable[[], None],
+        on_missing: Callable[[], None],
     ) -> None:
         self.name = name
+        self.is_missing = False
+        self._on_missing = on_missing
         self.state = new_state()
         self._connection = connection
         self._new_state = new_state
@@ -119,10 +126,20 @@ class TopicLog(Generic[S]):
             try:
                 self._read()
             except MoldauError as error:
-                self._report(str(error))
+                self._failed(error)
             except Exception:
                 logger.exception("topic %s is read again from the beginning", self.name)
             self._stops.wait(_RETRY_S)
+
+    def _failed(self, error: MoldauError) -> None:
+        self._positions = {}  # they may be those of a deleted topic
+        self._report(str(error))
+        if isinstance(error, KafkaError) and error.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            try:
+                self._on_missing()
+            except (MoldauError, KafkaException) as failure:
+                logger.debug("topic %s is still missing: %s", self.name, failure)
+            self.is_missing = True
 
     def _report(self, problem: str) -> None:
         if problem and not self._problem and not self._stops.is_set():
@@ -134,6 +151,7 @@ class TopicLog(Generic[S]):
         state = self._new_state()
         with BulkReader(self._connection, max_wait_ms=_FETCH_WAIT_MS) as reader:
             partitions = self._partitions_of(reader)
+            self.is_missing = False
             ends = reader.offsets(partitions, LATEST)
             reader.seek(reader.offsets(partitions, EARLIEST))
             while not self._stops.is_set():

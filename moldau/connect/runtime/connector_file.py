@@ -1,6 +1,6 @@
 """The file in which a worker without a cluster keeps the connectors that were created over REST.
 
-    {"version": 1, "worker": {...}, "connectors": {NAME: {"config": {...}, "state": "PAUSED"}}}
+    {"version": 1, "worker": {...}, "connectors": {NAME: {"config": {...}, "state": "PAUSED", "passwords": []}}}
 
 A change writes a new file, syncs it and renames it, before it takes effect. Only the owner may read the file, because
 settings can be literal secrets. A worker locks PATH.lock while it uses the file.
@@ -36,6 +36,7 @@ logger = logging.getLogger("moldau.connect")
 class KeptConnector(msgspec.Struct, frozen=True):
     config: dict[str, str]
     state: Annotated[str, msgspec.Meta(pattern="^(RUNNING|PAUSED|STOPPED)$")] = "RUNNING"
+    passwords: list[str] = []  # the names of the settings in `config` that its class declares as secret
 
 
 class _Content(msgspec.Struct):

@@ -61,6 +61,7 @@ class ConnectorView:
     topics: Collection[str] = ()
     trace: str = ""
     failure: str = ""
+    stored_passwords: Collection[str] = ()  # named by the worker that stored it, which had the class
 
     @property
     def type(self) -> str:
@@ -68,7 +69,7 @@ class ConnectorView:
 
     @property
     def passwords(self) -> list[str]:
-        return [] if self.kind is None else password_names(self.kind)
+        return [*self.stored_passwords, *([] if self.kind is None else password_names(self.kind))]
 
 
 def task_view(task: WorkerTask, worker_id: str = "") -> TaskView:
@@ -86,6 +87,12 @@ def connector_class(name: str, worker: WorkerSettings) -> type[Connector] | None
         return find(worker.resolve({"connector.class": name})["connector.class"])
     except MoldauError:
         return None
+
+
+def given_passwords(given: Mapping[str, str], worker: WorkerSettings) -> list[str]:
+    """The given settings that the class declares as secret. They are stored, for a worker that lacks the class."""
+    kind = connector_class(given.get("connector.class", ""), worker)
+    return [] if kind is None else [name for name in password_names(kind) if name in given]
 
 
 class Herder(Protocol):

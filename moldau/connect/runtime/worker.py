@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from moldau.client.config import Connection
@@ -25,6 +25,7 @@ from moldau.connect.runtime.views import (
     ConnectorView,
     UnknownConnector,
     connector_class,
+    given_passwords,
     not_stopped,
     task_view,
 )
@@ -129,9 +130,9 @@ class ConnectWorker:
                 if name in self._connectors:
                     logger.warning("%s runs as its file says, not as it was once created over REST", name)
                 else:
-                    self._restore(name, {**kept.config, "name": name}, TaskState(kept.state))
+                    self._restore(name, {**kept.config, "name": name}, TaskState(kept.state), kept.passwords)
 
-    def _restore(self, name: str, given: Mapping[str, str], state: TaskState) -> None:
+    def _restore(self, name: str, given: Mapping[str, str], state: TaskState, passwords: Collection[str]) -> None:
         try:
             config = validate_config(given, self.settings)
         except (Exception, SystemExit) as error:  # noqa: BLE001 - a connector may raise anything
@@ -139,7 +140,9 @@ class ConnectWorker:
             why = str(error) if isinstance(error, BadSettings) else redactor(summary(error))
             logger.warning("%s cannot start: %s", name, why)
             kind = connector_class(given.get("connector.class", ""), self.settings)
-            self._invalid[name] = ConnectorView(name, given, kind, state, trace=why, failure=type(error).__name__)
+            self._invalid[name] = ConnectorView(
+                name, given, kind, state, trace=why, failure=type(error).__name__, stored_passwords=passwords
+            )
         else:
             self._run(WorkerConnector(config, state, is_kept=True))
 
@@ -149,9 +152,10 @@ class ConnectWorker:
         self._start(running)
         return running
 
-    def _keep(self, name: str, given: Mapping[str, str], state: TaskState) -> None:
+    def _keep(self, name: str, given: Mapping[str, str], state: TaskState, passwords: Collection[str] = ()) -> None:
         if self._file is not None:
-            self._file.set(name, KeptConnector(dict(given), state.value))
+            names = list(passwords) or given_passwords(given, self.settings)
+            self._file.set(name, KeptConnector(dict(given), state.value, names))
 
     def change(self, given: Mapping[str, str]) -> bool:
         """Update or create a connector. Returns whether it is new. Raises BadSettings, StorageUnavailable."""
@@ -186,8 +190,8 @@ class ConnectWorker:
         """Set the target state. A paused connector keeps its tasks. Raises UnknownConnector, StorageUnavailable."""
         with self._changing:
             if (invalid := self._invalid.get(name)) is not None:
-                self._keep(name, invalid.given, state)
-                self._restore(name, invalid.given, state)
+                self._keep(name, invalid.given, state, invalid.stored_passwords)
+                self._restore(name, invalid.given, state, invalid.stored_passwords)
                 return
             running = self.get(name)
             if running.is_kept:
@@ -227,7 +231,7 @@ class ConnectWorker:
         """As in Kafka Connect, tasks restart only if `tasks` is set. Raises UnknownConnector."""
         with self._changing:
             if (invalid := self._invalid.get(name)) is not None:
-                self._restore(name, invalid.given, invalid.state)
+                self._restore(name, invalid.given, invalid.state, invalid.stored_passwords)
                 return
             running = self.get(name)
             for index, task in enumerate(running.tasks):

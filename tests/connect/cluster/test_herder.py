@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import logging
+import threading
 import time
 from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -15,10 +16,11 @@ from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
-from moldau.connect import BadSettings
-from moldau.connect.cluster.config_state import ConfigState, TopicRecord, connector_record
+from moldau.connect import BadSettings, Secret, Setting
+from moldau.connect.cluster.config_state import ConfigState, TopicRecord, connector_record, target_record
 from moldau.connect.cluster.herder import ClusterHerder
 from moldau.connect.runtime.rest import RestApi
+from moldau.connect.runtime.tasks import TaskState
 from moldau.connect.runtime.worker import ConnectWorker
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.base.errors import ConfigError
@@ -26,7 +28,7 @@ from moldau.worker.rest_server import RestServer
 from tests.support.apps.connect_cluster import CLUSTER, ConnectApi, committed_records, eventually
 from tests.support.apps.connect_rig import QUICK, ConnectRig
 from tests.support.apps.connectors import written
-from tests.support.apps.divided_source import Files
+from tests.support.apps.divided_source import Directory, Files
 from tests.support.security.limited_user import advised, team_in
 
 pytestmark = pytest.mark.slow
@@ -37,8 +39,8 @@ class Member(ConnectApi):
 
 
 @contextmanager
-def member(connection: Connection, *files: Mapping[str, str]) -> Iterator[Member]:
-    settings = WorkerSettings({**QUICK, **CLUSTER})
+def member(connection: Connection, *files: Mapping[str, str], group: str = "team") -> Iterator[Member]:
+    settings = WorkerSettings({**QUICK, **CLUSTER, "group.id": group})
     worker = ConnectWorker(settings, connection)
     api = RestApi(worker, lambda: found.address)
     listener = RestServer("127.0.0.1", 0, api.routes())
@@ -158,6 +160,78 @@ def test_writers_do_not_overwrite_each_other(rig: ConnectRig) -> None:
         with pytest.raises(ConfigError, match="larger than a record"):
             one.herder.add(rig.source(name="large", file="x" * 2_000_000))
     assert (b"logger-cluster-of.the.cluster", b'{"level":"ERROR"}') in committed_records(rig.connection, "team-configs")
+
+
+def test_waiting_changes_share_a_transaction_but_not_their_errors(rig: ConnectRig) -> None:
+    with member(rig.connection) as one, ThreadPoolExecutor(6) as pool:
+        store = one.herder._context.store
+        is_writing, may_end = threading.Event(), threading.Event()
+
+        def hold(_state: ConfigState) -> list[TopicRecord]:
+            is_writing.set()
+            may_end.wait(60)
+            return []
+
+        def create(name: str, size: int = 1) -> str:
+            def decide(state: ConfigState) -> list[TopicRecord]:
+                if name in state.connectors:
+                    raise LookupError(name)
+                return [target_record(name, TaskState.STOPPED), connector_record(name, {"x": "x" * size})]
+
+            try:
+                store.write(decide, name)
+            except (LookupError, ConfigError) as error:
+                return type(error).__name__
+            return "created"
+
+        def together(*changes: tuple[str, int]) -> list[str]:
+            is_writing.clear()
+            may_end.clear()
+            pool.submit(store.write, hold)
+            assert is_writing.wait(60)
+            results = [pool.submit(create, *each) for each in changes]
+            eventually("all wait", lambda: len(store._waiting) == len(changes) + 1)
+            may_end.set()
+            return sorted(each.result() for each in results)
+
+        assert together(("a", 1), ("b", 1), ("a", 1)) == ["LookupError", "created", "created"]
+        offsets = sorted(each.config_offset for each in one.herder._context.configs.state.connectors.values())
+        assert offsets[1] - offsets[0] == 2  # no commit marker between them
+        assert together(("c", 1), ("huge", 2_000_000)) == ["ConfigError", "created"]
+        assert sorted(one("GET", "/connectors")[1]) == ["a", "b", "c"]
+
+
+def test_another_group_on_the_same_topics_and_deleted_topics(rig: ConnectRig) -> None:
+    cluster = Admin(rig.connection)
+    with member(rig.connection) as one:
+        one.put(rig.source())
+        one.await_states("lines", "RUNNING", "RUNNING")
+        with pytest.raises(ConfigError, match=r"group\.id=team, which runs on"), member(rig.connection, group="copy"):
+            pass
+    with member(rig.connection, group="renamed") as one:
+        one.await_states("lines", "RUNNING", "RUNNING")
+        cluster.delete_topic("team-status")
+        eventually("it is created again", lambda: cluster.has_topic("team-status"))
+        eventually("statuses are written again", lambda: bool(committed_records(rig.connection, "team-status")))
+        assert {each.name: each.value for each in cluster.topic_configs("team-status")}["cleanup.policy"] == "compact"
+        cluster.delete_topic("team-configs")
+        eventually("it is unhealthy", lambda: "team-configs was deleted" in one("GET", "/health")[1]["message"])
+
+
+class WithPin(Directory):
+    pin = Setting("pin", Secret, doc="A secret whose name does not suggest one.")
+
+
+def test_a_worker_without_the_class_hides_its_secrets(
+    rig: ConnectRig, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    config = Files(tmp_path / "files").config("lines", 1) | {"connector.class": f"{__name__}:WithPin", "pin": "1234"}
+    with member(rig.connection) as one:
+        assert one("POST", "/connectors", {"config": config, "initial_state": "STOPPED"})[0] == 201
+    monkeypatch.delitem(globals(), "WithPin")
+    with member(rig.connection) as two:
+        shown = two("GET", "/connectors/files")[1]
+        assert (shown["type"], shown["config"]["pin"]) == ("unknown", "[hidden]")
 
 
 def test_stored_connectors_that_cannot_run_and_late_statuses(rig: ConnectRig, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -62,13 +62,16 @@ def test_a_kept_connector_that_is_invalid_fails_alone(rig: ConnectRig, tmp_path:
     path = tmp_path / "connectors.json"
     path.write_text(
         '{"version": 1, "worker": {}, "connectors": {"lines": {"state": "PAUSED", '
-        '"config": {"connector.class": "gone:Source", "password": "literal"}}}}'
+        '"config": {"connector.class": "gone:Source", "password": "literal", "pin": "1234"}, "passwords": ["pin"]}}}'
     )
     with started(rig, path) as api:
         status = api("GET", "/connectors/lines/status")[1]
         assert (status["connector"]["state"], status["type"]) == ("FAILED", "unknown")
         assert "module gone was not found" in status["connector"]["trace"]
-        assert api("GET", "/connectors/lines/config")[1]["password"] == "[hidden]"
+        assert api("PUT", "/connectors/lines/pause")[0] == 202
+        shown = api("GET", "/connectors/lines/config")[1]
+        assert (shown["password"], shown["pin"]) == ("[hidden]", "[hidden]")
+        assert '"pin"\n' in path.read_text()  # still in the list
         assert create(api, rig.source())[0] == 409
         assert api("PUT", "/connectors/lines/config", rig.source())[0] == 200
         assert states(api) == {"lines": "PAUSED"}
@@ -87,7 +90,9 @@ def test_the_default_file_is_optional(rig: ConnectRig, tmp_path: Path, caplog: p
     with started(rig, obstacle / "connectors.json", is_optional=True) as api:
         assert [create(api, rig.source(name=name))[0] for name in "ab"] == [201, 201]
         trace = api("GET", "/connectors/a/status")[1]["connector"]["trace"]
-        assert "will not survive a restart" in trace and "moldau.connectors.file" in trace and trace in caplog.text
+        assert "will not survive a restart" in trace
+        assert "moldau.connectors.file" in trace
+        assert trace in caplog.text
         assert api("DELETE", "/connectors/b")[0] == 204
         obstacle.unlink()
         create(api, rig.source(name="c"))
