@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -57,8 +57,9 @@ def preview(files: tuple[str, ...], count: int, wait: float, output: str, connec
         traces = _traces(config, settings, connection, count, wait)
         if not traces:
             message(f"{config.name}: no records are available")
+        redactor = settings.redactor(config.given, connection.settings)
         for number, trace in enumerate(traces, 1):
-            rows.append(_trace_row(config.name, trace))
+            rows.append(_trace_row(config.name, trace, redactor.without_known))
             if output == "text":
                 click.echo("\n".join(_lines(number, rows[-1])))
     if output != "text":
@@ -105,7 +106,7 @@ def _traces(
 
     try:
         return list(trace_records(config, connection, count, wait_s))
-    except Exception as error:
+    except (Exception, SystemExit) as error:
         if not config.is_source and describe_error(error) is not None:
             raise
         # A connector may raise anything, and its message may quote a password.
@@ -113,15 +114,21 @@ def _traces(
         raise CliError(f"{config.name} failed: {redactor(summary(error))}") from None
 
 
-def _trace_row(connector: str, trace: Trace) -> dict[str, Any]:
+def _trace_row(connector: str, trace: Trace, redact: Callable[[str], str]) -> dict[str, Any]:
     steps = [
-        {"name": step.name, "type": step.type, "records": list(map(_record_row, step.records)), "error": step.error}
+        {
+            "name": step.name,
+            "type": step.type,
+            "records": [_record_row(each, redact) for each in step.records],
+            "error": _readable(step.error, redact),
+        }
         for step in trace.steps
     ]
-    return {"connector": connector, "input": _record_row(trace.record), "error": trace.error, "steps": steps}
+    record, error = _record_row(trace.record, redact), _readable(trace.error, redact)
+    return {"connector": connector, "input": record, "error": error, "steps": steps}
 
 
-def _record_row(record: Record) -> dict[str, Any]:
+def _record_row(record: Record, redact: Callable[[str], str]) -> dict[str, Any]:
     from moldau.connect.converters.json_envelope import schema_to_json
 
     schemas = {"key_schema": record.key_schema, "value_schema": record.value_schema}
@@ -130,25 +137,25 @@ def _record_row(record: Record) -> dict[str, Any]:
         "headers": record.headers,
         **{name: schema and schema_to_json(schema, True) for name, schema in schemas.items()},
     }
-    return {name: _readable(value) for name, value in row.items()}
+    # Schemas are not redacted: a password such as `type` would destroy them.
+    return {name: _readable(value, str if name in schemas else redact) for name, value in row.items()}
 
 
-def _readable(value: Any) -> Any:
-    """JSON for people: bytes, decimals and times are text."""
+def _readable(value: Any, redact: Callable[[str], str]) -> Any:
+    """JSON for people: bytes, decimals and times are text. A transform may have copied a secret into any text."""
     import math
 
     import msgspec
 
     if isinstance(value, msgspec.Raw):
-        return json.loads(bytes(value))
+        value = json.loads(bytes(value))
     if isinstance(value, dict):
-        return {str(name): _readable(each) for name, each in value.items()}
+        return {str(name): _readable(each, redact) for name, each in value.items()}
     if isinstance(value, list | tuple):
-        return list(map(_readable, value))
-    if isinstance(value, bytes):
-        return value.decode(errors="backslashreplace")
-    is_json = isinstance(value, str | int | None) or (isinstance(value, float) and math.isfinite(value))
-    return value if is_json else str(value)
+        return [_readable(each, redact) for each in value]
+    if isinstance(value, int | None) or (isinstance(value, float) and math.isfinite(value)):
+        return value
+    return redact(value.decode(errors="backslashreplace") if isinstance(value, bytes) else str(value))
 
 
 def _lines(number: int, row: Mapping[str, Any]) -> Iterator[str]:

@@ -37,6 +37,7 @@ HEADER_CONVERTERS = (
 )
 _CLIENTS = ("producer.override.", "consumer.override.", "admin.override.")
 _PLUGIN_VERSION = re.compile(r"(connector|(key|value|header)\.converter|(transforms|predicates)\..+)\.plugin\.version")
+_COMMENT = re.compile(r"_+comment.*")  # JSON has no comments, so many connector files use such keys
 
 _QUOTED_VALUE = re.compile(r"Invalid value .*(?<=['\"\d]): ", re.DOTALL)
 
@@ -190,7 +191,12 @@ def _validated(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorCon
     if not given.get("name"):
         raise BadSettings({"name": "missing required setting"})
     # There is one version of each plugin, and the numbers of Java's say nothing about it.
-    resolved = {name: value for name, value in worker.resolve(given).items() if not _PLUGIN_VERSION.fullmatch(name)}
+    used = {
+        name: value
+        for name, value in given.items()
+        if not (_PLUGIN_VERSION.fullmatch(name) or _COMMENT.fullmatch(name))
+    }
+    resolved = worker.resolve(used)
     kind = find(resolved["connector.class"])
     is_source = issubclass(kind, SourceConnector)
     group: type[SourceSettings | SinkSettings] = SourceSettings if is_source else SinkSettings

@@ -60,6 +60,8 @@ class DeadLetterQueue:
 
     def take(self, message: Message, failure: Failure) -> None:
         """Skip a record if errors.tolerance allows it. Raises ConnectorTaskFailed otherwise."""
+        redact = self._task.redactor.without_known  # a transform may have put a secret into what its error quotes
+        failure = failure._replace(why=redact(failure.why))
         why = failure.why
         place = f"{message.topic()}-{message.partition()}, offset {message.offset()}"
         record = RecordPosition(message.topic() or "", message.partition() or 0, message.offset() or 0)
@@ -69,7 +71,7 @@ class DeadLetterQueue:
         self._task.recent_errors.append(reported_error(why, record))
         if self._settings.log_errors:
             shown = f": {message.key()!r} {message.value()!r}" if self._settings.log_records else ""
-            logger.error("%s: %s: %s%s", self._config.name, place, why, shown)
+            logger.error("%s: %s: %s%s", self._config.name, place, why, redact(shown))
         elif self._task.skipped == 1:
             # Without the reason: it may quote the record, which only errors.log.enable allows.
             logger.warning(

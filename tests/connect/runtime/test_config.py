@@ -21,7 +21,10 @@ def problems(given: dict[str, str], worker: dict[str, str] | None = None) -> dic
 
 
 def test_each_gets_its_settings() -> None:
-    config = validate_config({**SOURCE, "batch.size": "5", "producer.override.linger.ms": "7"}, WorkerSettings({}))
+    config = validate_config(
+        {**SOURCE, "batch.size": "5", "producer.override.linger.ms": "7", "_comment": "Use ${env:UNSET}"},
+        WorkerSettings({}),
+    )
     assert config.own == {"file": "f", "topic": "t", "batch.size": "5"}
     assert config.client == {"linger.ms": "7"}
     assert config.is_source
@@ -86,7 +89,7 @@ def test_a_file_of_kafka_connect_for_the_worker() -> None:
         }
     )
     assert worker.client == {"bootstrap.servers": "b:9092", "sasl.mechanism": "PLAIN"}
-    assert worker.ignored == ["config.storage.topic", "plugin.path"]
+    assert worker.ignored == ["plugin.path"]
     assert validate_config(SOURCE, worker).client == {"linger.ms": "9"}
     with pytest.raises(BadSettings, match=r"offset\.storage\.topics"):
         WorkerSettings({"offset.storage.topics": "x"})

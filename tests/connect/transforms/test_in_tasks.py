@@ -138,10 +138,15 @@ def test_a_sink_writes_no_part_of_a_rejected_message(
 def previewed(rig: ConnectRig, path: Path, config: dict[str, str], *options: str) -> str:
     """Also checks that nothing is written."""
     cluster = Admin(rig.connection)
-    before = cluster.topics(), cluster.groups(), rig.values()
+
+    def stored() -> object:
+        """The broker creates its offsets topic when any consumer looks for a coordinator."""
+        return [each for each in cluster.topics() if not each.internal], cluster.groups(), rig.values()
+
+    before = stored()
     path.write_text(json.dumps({"name": config["name"], "config": config}))
     result = CliRunner().invoke(preview, [str(path), "-b", rig.connection.bootstrap, *options], catch_exceptions=False)
-    assert (cluster.topics(), cluster.groups(), rig.values()) == before
+    assert stored() == before
     assert not rig.output.exists()
     return result.stdout
 
@@ -164,3 +169,17 @@ def test_preview_of_a_sink(rig: ConnectRig, tmp_path: Path) -> None:
     assert [each["value"] for each in good["steps"][0]["records"]] == ["a", "b"]
     assert (bad["input"]["value"], bad["steps"]) == ("{", [])
     assert "its value cannot be read" in bad["error"]
+
+
+def test_a_secret_in_a_record_is_hidden(
+    rig: ConnectRig, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setenv("API_KEY", "s3cret")
+    produce(rig, "a")
+    config = rig.sink() | functions("quotes_headers") | TOLERANT | {"errors.log.enable": "true"}
+    config |= {"transforms": "key,quotes_headers", "transforms.key.type": "InsertHeader"}
+    config |= {"transforms.key.header": "key", "transforms.key.value.literal": "${env:API_KEY}"}
+    text = previewed(rig, tmp_path / "c.json", config)
+    assert (text.count("[hidden]"), "s3cret" in text) == (2, False)
+    rig.once(config)
+    assert ("[hidden]" in caplog.text, "s3cret" in caplog.text) == (True, False)

@@ -34,6 +34,10 @@ def no_bad_word(record: Record) -> Record:
     return record
 
 
+def quotes_headers(record: Record) -> Record:
+    raise ValueError(record.headers)
+
+
 def unwritable_bad_word(record: Record) -> Record:
     return record.replace(value=object()) if record.value == "bad" else record
 
