@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import base64
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from operator import attrgetter
 from typing import Any, NamedTuple
@@ -21,6 +22,8 @@ _CANDIDATES = 16  # how many of a directory's files are tried for a piece
 _INFIXES = {"values": "", "keys": ".keys", "headers": ".headers"}
 _TEXT = Schema("string", optional=True)
 _HEADERS = Schema("array", items=Schema("struct", fields={"key": Schema("string"), "value": _TEXT, "base64": _TEXT}))
+
+Shapes = dict[str, Any]  # of a file, by part
 
 
 class Piece(NamedTuple):
@@ -50,6 +53,46 @@ def chunks_of(records: Sequence[SinkRecord], formats: Mapping[str, FileFormat]) 
     return chunks
 
 
+def by_file(records: Sequence[SinkRecord], formats: Mapping[str, FileFormat]) -> list[list[SinkRecord]]:
+    """Sort records with conflicting types into files, keeping their order. Raises one of UNWRITABLE.
+
+    This is much faster than a chunk for each record, because it finds the shape once for each outline.
+    """
+    outlines = [(id(each.value_schema), _outline(each.value), _outline(each.key)) for each in records]
+    alike: dict[Any, list[SinkRecord]] = {}
+    for outline, record in zip(outlines, records, strict=True):
+        alike.setdefault(outline, []).append(record)
+    files: list[Shapes] = []
+    places = {outline: _place(chunks_of(group, formats), files, formats) for outline, group in alike.items()}
+    groups: list[list[SinkRecord]] = [[] for _ in files]
+    for outline, record in zip(outlines, records, strict=True):
+        groups[places[outline]].append(record)
+    return groups
+
+
+def _outline(value: Any) -> Any:
+    if type(value) is dict:
+        return tuple(value), tuple(map(_outline, value.values()))
+    return frozenset(map(_outline, value)) if type(value) is list else type(value)
+
+
+def _place(
+    chunks: Mapping[str, Chunk],
+    files: list[Shapes],
+    formats: Mapping[str, FileFormat],
+    is_open: Callable[[int], bool] = lambda _: True,
+) -> int:
+    """The index of the file for these chunks, which is widened or added."""
+    shapes = {part: chunk.shape for part, chunk in chunks.items()}
+    for index in range(max(0, len(files) - _CANDIDATES), len(files)):
+        if files[index].keys() == shapes.keys() and is_open(index):
+            with suppress(Mixed):
+                files[index] = {part: formats[part].joined(files[index][part], each) for part, each in shapes.items()}
+                return index
+    files.append(shapes)
+    return len(files) - 1
+
+
 def _schema(records: Sequence[SinkRecord], attribute: str) -> Schema | None:
     schemas: list[Schema | None] = list(map(attrgetter(attribute), records))
     if schemas.count(schemas[0]) < len(schemas):
@@ -67,7 +110,6 @@ def _header(name: str, content: bytes | None) -> dict[str, str | None]:
 @dataclass
 class _OpenFile:
     stem: str
-    shapes: dict[str, Any]
     chunks: dict[str, list[bytes]]
     first: int
     last: int = 0
@@ -80,6 +122,7 @@ class PartitionBuffer:
     def __init__(self, formats: Mapping[str, FileFormat]) -> None:
         self._formats = formats
         self._files: dict[tuple[str, str], list[_OpenFile]] = {}
+        self._shapes: dict[tuple[str, str], list[Shapes]] = {}  # of those files
         self.open_files = 0
         self.size = 0
         self.records = 0
@@ -97,25 +140,25 @@ class PartitionBuffer:
 
     def _file_for(self, piece: Piece) -> _OpenFile:
         files = self._files.setdefault(piece.directory, [])
-        shapes = {part: chunk.shape for part, chunk in piece.chunks.items()}
-        for file in files[-_CANDIDATES:]:
-            if file.shapes.keys() == shapes.keys():
-                try:
-                    file.shapes = {x: self._formats[x].joined(file.shapes[x], shape) for x, shape in shapes.items()}
-                except Mixed:
-                    continue
-                return file
-        files.append(_OpenFile(piece.stem, shapes, {part: [] for part in shapes}, piece.first))
-        self.open_files += 1
-        return files[-1]
+        shapes = self._shapes.setdefault(piece.directory, [])
+        # The records of a file are in the order of their offsets.
+        index = _place(piece.chunks, shapes, self._formats, lambda index: files[index].last <= piece.first)
+        if index == len(files):
+            files.append(_OpenFile(piece.stem, {part: [] for part in piece.chunks}, piece.first))
+            self.open_files += 1
+        return files[index]
 
     def files(self, tags: Mapping[str, str] | None) -> list[File]:
-        return [self._closed(file, tags) for files in self._files.values() for file in files]
+        return [
+            self._closed(file, shapes, tags)
+            for directory, files in self._files.items()
+            for file, shapes in zip(files, self._shapes[directory], strict=True)
+        ]
 
-    def _closed(self, file: _OpenFile, tags: Mapping[str, str] | None) -> File:
+    def _closed(self, file: _OpenFile, shapes: Shapes, tags: Mapping[str, str] | None) -> File:
         contents = {
             _INFIXES[part] + self._formats[part].extension: self._formats[part].file(shape, file.chunks[part])
-            for part, shape in file.shapes.items()
+            for part, shape in shapes.items()
         }
         own = {"startOffset": str(file.first), "endOffset": str(file.last), "recordCount": str(file.records)}
         return File(file.stem, contents, {} if tags is None else {**tags, **own})

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 from moldau.connect.records import SinkRecord, TopicPartition
-from moldau.connect.s3.buffers import UNWRITABLE, PartitionBuffer, Piece, chunks_of
+from moldau.connect.s3.buffers import UNWRITABLE, PartitionBuffer, Piece, by_file, chunks_of
 from moldau.connect.s3.commits import Commit, File, PartitionCommits
 from moldau.connect.s3.formats import FileFormat
 from moldau.connect.s3.paths import Paths
@@ -103,14 +104,26 @@ class PartitionWriter:
         groups: dict[tuple[str, str], list[SinkRecord]] = {}
         for record, directory in zip(records, directories, strict=True):
             groups.setdefault((record.topic, directory), []).append(record)
-        return [piece for directory, group in groups.items() for piece in self._split(directory, group, reject)]
+        pieces = []
+        for directory, group in groups.items():
+            try:
+                pieces.append(self._piece(directory, group))
+            except UNWRITABLE:
+                parts = [group]
+                with suppress(*UNWRITABLE):
+                    parts = by_file(group, self._formats)
+                pieces += [piece for part in parts for piece in self._split(directory, part, reject)]
+        return pieces
+
+    def _piece(self, directory: tuple[str, str], records: Sequence[SinkRecord]) -> Piece:
+        first, last = records[0].offset, records[-1].offset
+        stem = self._paths.stem(*directory, self._place, first)
+        return Piece(directory, stem, chunks_of(records, self._formats), first, last, len(records))
 
     def _split(self, directory: tuple[str, str], records: Sequence[SinkRecord], reject: Reject) -> list[Piece]:
         """Halve the records until each part suits one file, or is a single bad record."""
-        first, last = records[0].offset, records[-1].offset
         try:
-            stem = self._paths.stem(*directory, self._place, first)
-            return [Piece(directory, stem, chunks_of(records, self._formats), first, last, len(records))]
+            return [self._piece(directory, records)]
         except UNWRITABLE as error:
             if len(records) == 1:
                 reject(records[0], str(error))

@@ -98,10 +98,14 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[S3Server]:
 
 @pytest.mark.parametrize("kind", ["memory", pytest.param("real", marks=pytest.mark.prove)])
 def test_what_commits_rely_on(kind: str, request: pytest.FixtureRequest) -> None:
-    if kind == "real":
-        bucket = open_bucket(S3Sink("lake", request.getfixturevalue("server").settings))
-    else:
-        bucket = Bucket(MemoryStore(), "lake")
+    memory = MemoryStore()
+
+    def connected() -> Bucket:
+        if kind == "memory":
+            return Bucket(memory, "lake")
+        return open_bucket(S3Sink("lake", request.getfixturevalue("server").settings))
+
+    bucket = connected()
     key = "contract/a=%2F%C3%A9/b+0"
     assert (bucket.get(key), bucket.size(key), bucket.copy(key, "contract/c")) == (None, None, False)
     bucket.replace(key, b"1", None)
@@ -109,7 +113,7 @@ def test_what_commits_rely_on(kind: str, request: pytest.FixtureRequest) -> None
     bucket.replace(key, b"22", first)
     for stale in (None, first):
         with pytest.raises(Conflict):
-            bucket.replace(key, b"3", stale)
+            connected().replace(key, b"3", stale)  # MinIO closes the connection after it
     assert bucket.copy(key, f"{key}c")
     for _ in range(2):
         bucket.delete(key)

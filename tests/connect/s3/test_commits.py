@@ -161,6 +161,26 @@ def opened(store: MemoryStore, expected: int | None, topic_id: str = "first") ->
     return sink
 
 
+def test_a_fenced_task_keeps_the_files_of_a_commit_whose_response_it_lost() -> None:
+    store = MemoryStore()
+    first, second = opened(store, None), started(store, {})
+
+    def lose_the_commit() -> None:
+        if b'"offset":1' in objects(store, "_moldau")["_moldau/topics/lake/logs/0/commit"]:
+            fail()
+
+    first.hook = lose_the_commit
+    with pytest.raises(TargetUnavailable):
+        drain(first, records_of([1]))
+    first.hook, second.hook = lambda: None, at_step(5, crash, [])  # just after its claim
+    with pytest.raises(Crash):
+        second.open([PLACE])
+    with pytest.raises(Fenced):
+        first.tick()
+    opened(store, 1)
+    assert rows(objects(store)) == [1]
+
+
 def test_a_recreated_topic_is_read_from_its_start_and_overwrites_nothing() -> None:
     store = MemoryStore()
     first = opened(store, None)

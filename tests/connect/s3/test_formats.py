@@ -162,6 +162,7 @@ def test_parquet_without_a_schema_changes_no_value(seed: int) -> None:
     found = []
     for content in written(records_of(values), PARQUET).values():
         table = pq.ParquetFile(io.BytesIO(content), arrow_extensions_enabled=True).read(use_threads=False)
+        assert table["id"].to_pylist() == sorted(table["id"].to_pylist())
         found += [comparable(row, table.schema) for row in table.to_pylist()]
     assert sorted(found, key=lambda row: row["id"]) == list(map(comparable, values))
 

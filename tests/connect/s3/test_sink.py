@@ -20,6 +20,7 @@ from moldau.connect.settings import BadSettings
 from moldau.connect.testing import SinkContract
 from tests.support.apps.connect_rig import ConnectRig, until
 from tests.support.apps.s3_memory import PLACE, SETTINGS, MemoryS3Sink, objects, records_of, rows, started, written
+from tests.support.wire.topic_admin import make_topic
 
 PARTITIONER = "io.confluent.connect.storage.partitioner."
 TIMED = {"partitioner.class": f"{PARTITIONER}TimeBasedPartitioner", "timestamp.extractor": "RecordField"}
@@ -195,12 +196,18 @@ CONFIG = {
 
 
 @pytest.mark.slow
-def test_once_stores_everything_and_repeats_nothing(rig: ConnectRig, store: MemoryStore) -> None:
+def test_once_stores_everything_also_of_a_recreated_topic(rig: ConnectRig, store: MemoryStore) -> None:
     for line in ("a", "b"):
         rig.produce(line.encode())
         assert rig.once(CONFIG).failure is None
     assert rows(objects(store)) == ["a", "b"]
     assert Admin(rig.connection).committed("connect-lake") == {("lines", 0): 2}
+    Admin(rig.connection).delete_topic("lines")
+    make_topic(rig.connection.bootstrap, "lines", 1)
+    for line in ("c", "d", "e"):
+        rig.produce(line.encode())
+    assert rig.once(CONFIG).failure is None
+    assert sorted(rows(objects(store))) == list("abcde")
 
 
 @pytest.mark.slow
