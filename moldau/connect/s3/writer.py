@@ -102,8 +102,8 @@ class PartitionWriter:
 
     def _pieces(self, records: Sequence[SinkRecord], directories: Sequence[str], reject: Reject) -> list[Piece]:
         groups: dict[tuple[str, str], list[SinkRecord]] = {}
-        for record, directory in zip(records, directories, strict=True):
-            groups.setdefault((record.topic, directory), []).append(record)
+        for record, path in zip(records, directories, strict=True):
+            groups.setdefault((record.topic, path), []).append(record)
         pieces = []
         for directory, group in groups.items():
             try:

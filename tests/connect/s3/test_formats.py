@@ -155,7 +155,7 @@ def comparable(value: Any, kind: Any = None) -> Any:
     return ("number", Decimal(str(value))) if type(value) in (int, float, Decimal) else value
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", [1, 2, 3, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(4, 20))])
 def test_parquet_without_a_schema_changes_no_value(seed: int) -> None:
     random = Random(seed)
     values = [{"id": at, random.choice("xyz"): any_value(random, seed % 4)} for at in range(80)]
