@@ -11,10 +11,9 @@ import logging
 import math
 import re
 import time
-from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Any, NamedTuple
+from typing import Any
 
 from confluent_kafka import OFFSET_INVALID, Consumer, KafkaError, KafkaException, Message
 from confluent_kafka import TopicPartition as KafkaPartition
@@ -23,21 +22,21 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.diagnostics.authorization_errors import GROUP, authorization_error
 from moldau.client.errors import NotFound
-from moldau.connect.batching import BatchingSink, Reject, TargetUnavailable
-from moldau.connect.connector import BadRecords, SinkConnector
-from moldau.connect.records import Offsets, SinkRecord, TopicPartition
+from moldau.connect.batching import BatchingSink, TargetUnavailable
+from moldau.connect.connector import SinkConnector
+from moldau.connect.records import TopicPartition
 from moldau.connect.runtime.acls import require_sink_rights
 from moldau.connect.runtime.config import MAX_POLL_RECORDS, ConnectorConfig, SinkSettings
-from moldau.connect.runtime.dead_letter_queue import DeadLetterQueue, Failure, FailureStage
+from moldau.connect.runtime.dead_letter_queue import DeadLetterQueue
 from moldau.connect.runtime.registry_outage import RegistryOutage
 from moldau.connect.runtime.sink_conversion import SinkConversion
+from moldau.connect.runtime.sink_delivery import SinkDelivery
 from moldau.connect.runtime.target_outage import TargetOutage
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, TaskState, WorkerTask
 from moldau.connect.runtime.topic_ids import SinkTopicIds
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.serialization.errors import RegistryUnavailable
-from moldau.worker.tracing import HEADER, Tracer
-from moldau.worker.user_code import require_sync
+from moldau.worker.tracing import Tracer
 
 logger = logging.getLogger("moldau.connect")
 
@@ -79,14 +78,6 @@ def commit(consumer: Consumer, offsets: list[KafkaPartition], sleep: Callable[[f
             sleep(0.2)
 
 
-class _Batch(NamedTuple):
-    """Records for the sink, their messages, and the offsets after them."""
-
-    records: Sequence[SinkRecord]
-    sources: Sequence[Message]
-    after: Offsets
-
-
 class SinkTask:
     """One run of a sink, from joining the group to a stop or a failure."""
 
@@ -112,14 +103,10 @@ class SinkTask:
             client.setdefault("topic.metadata.refresh.interval.ms", str(refresh_ms))
         self._connection = replace(connection, settings={**connection.settings, **client})
         self._dead = DeadLetterQueue(config, self._settings, connection, task)
-        self._written: dict[TopicPartition, int] = {}  # offsets after the records that the sink has accepted
-        self._in_flight: tuple[_Batch, Callable[[], None]] | None = None  # with the function that waits for the result
-        self._unsent: deque[_Batch] = deque()  # only while the target is unavailable
         self._unopened: list[TopicPartition] = []  # assigned, but `open` found the target unavailable
         self._target = TargetOutage(task, _ONCE_SILENCE_S)
         self._commit_due_s = 0.0
         self._committed: dict[TopicPartition, int] = {}
-        self._records = 0  # since the last commit
         self._at_end: set[TopicPartition] = set()
         self._assigned: set[TopicPartition] = set()
         self._ends: dict[TopicPartition, int] = {}  # with --once: the end offsets at the assignment
@@ -135,6 +122,7 @@ class SinkTask:
         self._failure: BaseException | None = None  # from a rebalance callback, which must not raise
         self._sink: SinkConnector
         self._conversion: SinkConversion
+        self._delivery: SinkDelivery
         self._consumer: Consumer
 
     def run(self) -> None:
@@ -147,6 +135,7 @@ class SinkTask:
         sink.skips_bad_records = self._settings.tolerance == "all"
         self._config.key_converter.exact_numbers = self._config.value_converter.exact_numbers = sink.exact_numbers
         self._sink = self._task.connector = sink
+        self._delivery = SinkDelivery(sink, self._task, self._dead, self._target, self._tracer)
         try:
             topics, dead_letters = self._settings.topics, self._settings.dead_letters
             require_sink_rights(self._connection, self._config, group_of(self._config.name), topics, dead_letters)
@@ -176,7 +165,7 @@ class SinkTask:
                 self._work()
             finally:
                 # Uncommitted offsets must not be committed when closing revokes the partitions.
-                self._written.clear()
+                self._delivery.written.clear()
                 self._consumer.close()
         finally:
             self._dead.close()
@@ -184,7 +173,7 @@ class SinkTask:
 
     def _start(self) -> bool:
         """Returns False if a stop is requested before the target is available."""
-        while True:
+        while not self._task.stopping.is_requested:
             try:
                 self._sink.start()
             except TargetUnavailable as error:
@@ -193,12 +182,11 @@ class SinkTask:
             else:
                 self._target.end()
                 return True
-            while self._target.left_s or self._task.is_paused:
-                if self._task.stopping.is_requested:
-                    return False
+            while (self._target.left_s or self._task.is_paused) and not self._task.stopping.is_requested:
                 if self._task.is_paused:
                     self._task.working(TaskState.PAUSED)
                 time.sleep(min(self._target.left_s or _POLL_S, _POLL_S))
+        return False
 
     def _work(self) -> None:
         if self._task.once and not self._has_topics():
@@ -210,7 +198,7 @@ class SinkTask:
         try:
             self._read_and_write()
         finally:
-            self._await_in_flight()  # also where reading fails: the records before that are good
+            self._delivery.await_in_flight()  # also where reading fails: the records before that are good
         if not self._commit(draining=True):
             logger.warning(
                 "%s stops while its target is unavailable; unwritten records stay in the topic", self._task.name
@@ -260,7 +248,12 @@ class SinkTask:
                     f"{self._config.name} got no records for {_ONCE_SILENCE_S:.0f} s, although it is not at the end of "
                     "its topics; check them with `moldau cluster health`"
                 )
-            if self._is_at_end() and not self._target.is_on and self._commit(draining=True) and not self._unsent:
+            if (
+                self._is_at_end()
+                and not self._target.is_on
+                and self._commit(draining=True)
+                and not self._delivery.unsent
+            ):
                 break
 
     def _is_at_end(self) -> bool:
@@ -271,11 +264,10 @@ class SinkTask:
         failures, is_retry = self._target.failures, self._target.is_on
         if self._unopened:
             self._open()
-        while self._unsent and self._target.failures == failures:
-            self._send(self._unsent.popleft())
-            self._await_in_flight()
+        if self._target.failures == failures:
+            self._delivery.retry()
         if isinstance(self._sink, BatchingSink) and self._target.failures == failures:
-            self._await_in_flight()
+            self._delivery.await_in_flight()
             try:
                 if self._sink.tick():
                     self._commit_due_s = 0.0
@@ -316,17 +308,17 @@ class SinkTask:
         try:
             self._topic_ids.check()
         except BaseException:
-            self._await_in_flight()
-            self._written.clear()  # offsets of the old topic must not be committed for the new one
+            self._delivery.await_in_flight()
+            self._delivery.written.clear()  # offsets of the old topic must not be committed for the new one
             raise
 
     def _read(self) -> list[Message]:
         """Wait for one message, and return it with those that are already fetched."""
-        first = self._consumer.poll(_POLL_S if self._in_flight is None else 0)
+        first = self._consumer.poll(0 if self._delivery.is_in_flight else _POLL_S)
         if self._failure is not None:
             raise self._failure
         if first is None:
-            self._await_in_flight()  # nothing to do meanwhile
+            self._delivery.await_in_flight()  # nothing to do meanwhile
             return []
         assignments = self._assignments
         messages = [first, *self._consumer.consume(self._batch - 1, 0)] if self._batch > 1 else [first]
@@ -359,124 +351,24 @@ class SinkTask:
         self._task.topics.update(place.topic for place in after)
         # A producer that is faster than the sink would keep --once from ever seeing the end.
         self._at_end.update(place for place, offset in after.items() if offset >= self._ends.get(place, math.inf))
-        records, sources, failures = self._conversion.convert(messages, after)
-        self._await_in_flight()
-        try:
-            for message, failure in failures:
-                self._dead.take(message, failure)
-        except ConnectorTaskFailed:
-            self._write_before_failure(records, sources)
-            raise
-        if self._target.is_on:
-            self._unsent.append(_Batch(records, sources, after))
-        else:
-            self._send(_Batch(records, sources, after))
-
-    def _write_before_failure(self, records: Sequence[SinkRecord], sources: Sequence[Message]) -> None:
-        """Write the records before a bad one, so that the target does not depend on where the batch began.
-
-        A sink without offsets of its own would get them again at each restart.
-        """
-        if records and self._sink.stores_offsets and not self._unsent:
-            self._send(_Batch(records, sources, {}))
-            self._await_in_flight()
-
-    def _send(self, batch: _Batch) -> None:
-        """Pass records to the sink. `_await_in_flight` waits for the result, so that the next ones are fetched
-        meanwhile.
-        """
-        if not batch.records:
-            self._written |= batch.after
-            return
-        self._dead.flush()  # first: the sink may store offsets beyond the skipped records
-        if isinstance(self._sink, BatchingSink):
-            self._sink.reject = self._rejecter(batch.sources)
-        try:
-            if self._tracer is None:
-                finish = self._sink.begin_put(batch.records)
-                require_sync(finish, "the function that begin_put returns")
-                self._in_flight = batch, finish
-            else:
-                self._trace(self._tracer, batch.records)
-                self._in_flight = batch, lambda: None
-        except BadRecords as bad:
-            self._send_without(bad, batch)
-        except TargetUnavailable as error:
-            self._send_later(error, batch)
-
-    def _await_in_flight(self) -> None:
-        while self._in_flight is not None:
-            (batch, finish), self._in_flight = self._in_flight, None
-            try:
-                finish()
-            except BadRecords as bad:
-                self._send_without(bad, batch)
-            except TargetUnavailable as error:
-                self._send_later(error, batch)
-            else:
-                self._records += len(batch.records)
-                self._written |= batch.after
-
-    def _send_later(self, error: TargetUnavailable, batch: _Batch) -> None:
-        self._unsent.appendleft(batch)
-        self._target.failed(error)
-
-    def _rejecter(self, sources: Sequence[Message]) -> Reject:
-        """The messages of a batch stay in memory for as long as the sink keeps this function."""
-        taken: set[int] = set()  # a message that became several records is one dead letter
-
-        def reject(index: int, why: str) -> None:
-            message, why = sources[index], self._task.redactor.without_known(why)
-            self._records -= 1
-            if id(message) not in taken:
-                taken.add(id(message))
-                failure = Failure(FailureStage.TASK_PUT, BadRecords({index: why}), f"the target rejects it: {why}")
-                self._dead.take(message, failure)
-                if self._sink.stores_offsets:
-                    self._dead.flush()
-
-        return reject
-
-    def _send_without(self, bad: BadRecords, batch: _Batch) -> None:
-        """Skip the messages of the bad records, with all other records that transforms made of them."""
-        records, sources, after = batch
-        if not bad.reasons:
-            raise ConnectorTaskFailed(f"{self._config.name} rejects records without saying which") from bad
-        reasons: dict[int, tuple[Message, str]] = {}  # by the message's identity
-        for index, why in sorted(bad.reasons.items()):
-            reasons.setdefault(id(sources[index]), (sources[index], why))
-        if not self._sink.skips_bad_records:
-            first = next(index for index, message in enumerate(sources) if id(message) in reasons)
-            self._write_before_failure(records[:first], sources[:first])
-        for message, why in reasons.values():
-            self._dead.take(message, Failure(FailureStage.TASK_PUT, bad, f"the target rejects it: {why}"))
-        rest = [index for index, message in enumerate(sources) if id(message) not in reasons]
-        self._send(_Batch([records[index] for index in rest], [sources[index] for index in rest], after))
-
-    def _trace(self, tracer: Tracer, records: Sequence[SinkRecord]) -> None:
-        parents = (value for record in records for name, value in record.headers if name == HEADER)
-        span = tracer.start(f"process {self._config.name}", parents, messaging__operation__type="process")
-        try:
-            self._sink.put(records)
-        except BaseException as error:
-            span.end(error)
-            raise
-        span.end()
+        self._delivery.put(self._conversion.convert(messages, after), after)
 
     def _commit(self, *, draining: bool) -> bool:
         """Flush the sink and commit the offsets that it returns. Returns False if the target is unavailable."""
-        self._await_in_flight()
-        new = {place: offset for place, offset in self._written.items() if self._committed.get(place) != offset}
+        self._delivery.await_in_flight()
+        new = {
+            place: offset for place, offset in self._delivery.written.items() if self._committed.get(place) != offset
+        }
         if not new:
             return True
         if isinstance(self._sink, BatchingSink):
             self._sink.draining = draining
         try:
-            durable = self._sink.flush(dict(self._written))
+            durable = self._sink.flush(dict(self._delivery.written))
         except TargetUnavailable as error:
             self._target.failed(error)
             return False
-        beyond = [place for place, offset in durable.items() if offset > self._written.get(place, -1)]
+        beyond = [place for place, offset in durable.items() if offset > self._delivery.written.get(place, -1)]
         if beyond:
             raise ConnectorTaskFailed(
                 f"{self._config.name} flushed offsets beyond the records that it received: {beyond}"
@@ -488,9 +380,7 @@ class SinkTask:
         if offsets:
             commit(self._consumer, offsets)
         self._committed.update(durable)
-        if offsets:
-            self._task.stored(max(self._records, 0))
-            self._records = min(self._records, 0)  # rejected after an earlier commit counted them
+        self._task.stored(self._delivery.count_committed(self._committed))
         return True
 
     def _pause_or_resume(self) -> None:
@@ -515,13 +405,13 @@ class SinkTask:
         self._consumer.resume([KafkaPartition(*place) for place in places])  # a pause outlasts an assignment
         self._pause_while_waiting()
         # After a crash the group's offsets may be before the sink's own, and would show lag until the next record.
-        self._written |= {place: own[place] for place in places if place in own}
+        self._delivery.written |= {place: own[place] for place in places if place in own}
 
     # Rebalance callbacks, which run inside poll and consume.
 
     def _assign(self, _consumer: Consumer, partitions: list[KafkaPartition]) -> None:
         try:
-            self._await_in_flight()
+            self._delivery.await_in_flight()
             places = [TopicPartition(each.topic, each.partition) for each in partitions]
             self._topic_ids.assign({place.topic for place in places})
             self._sink.topic_ids = self._topic_ids.ids
@@ -547,7 +437,7 @@ class SinkTask:
     def _lose(self, consumer: Consumer, partitions: list[KafkaPartition]) -> None:
         """The partitions are already reassigned, and resume at their committed offsets."""
         try:
-            self._await_in_flight()
+            self._delivery.await_in_flight()
             self._leave(partitions)
         except Exception as error:  # noqa: BLE001 - raised again outside of the callback
             self._failure = error
@@ -557,10 +447,10 @@ class SinkTask:
         places = [TopicPartition(each.topic, each.partition) for each in partitions]
         self._assigned -= set(places)
         self._held = [message for message in self._held if _place(message) in self._assigned]
-        self._unsent.clear()  # a rebalance takes all partitions, and the next owner reads these records again
+        self._delivery.forget()
         unopened, self._unopened = self._unopened, []
         for place in places:
-            self._written.pop(place, None)
+            self._delivery.written.pop(place, None)
             self._committed.pop(place, None)
         if places and not unopened:
             self._sink.close(places)

@@ -258,7 +258,8 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
     def _begin(self) -> None:
         most = self._sizes.pop() if self._sizes else self._limits.records
         queue, route = self._queue, self._queue[0].route
-        items, size = [], 0
+        items: list[Item] = []
+        size = 0
         while queue and len(items) < most and queue[0].error is None:
             more = len(queue[0].payload) + 1  # with a separator
             if items and (size + more >= self._limits.bytes or not (self.mixes_routes or queue[0].route == route)):

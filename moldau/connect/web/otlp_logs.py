@@ -100,19 +100,17 @@ class LogEncoding(ABC):
                 log[names[field]] = self.scalar(bytes.fromhex(rest.pop(field)), is_id=True)
         if "message" in rest:
             log["body"] = self._any(rest.pop("message"), 0)
-        group = self._group(_take(rest, "resource", dict) or {}, _take_scope(rest))
-        nested = rest.get("attributes")
-        if type(nested) is dict and nested.keys().isdisjoint(rest.keys() - {"attributes"}):
-            del rest["attributes"]
-            rest |= nested
+        if type(rest.get("trace_flags")) is int and rest["trace_flags"] in range(256):
+            log["flags"] = rest.pop("trace_flags")
+        scope = {name: text for name in ("name", "version") if (text := _take(rest, f"scope.{name}", str))}
+        group = self._group(_take_under(rest, "resource."), scope, _take_under(rest, "scope."))
         log["attributes"] = self._pairs(rest, 0)
         return self.message("LogRecord", log), group
 
-    def _group(self, resource: Mapping[str, Any], scope: dict[str, Any]) -> Group:
-        key = repr((resource, scope))  # not ==, for which 1 is True
+    def _group(self, resource: Mapping[str, Any], scope: dict[str, Any], of_scope: Mapping[str, Any]) -> Group:
+        key = repr((resource, scope, of_scope))  # not ==, for which 1 is True
         if self._last is None or self._last[0] != key:
-            if "attributes" in scope:
-                scope = {**scope, "attributes": self._pairs(scope["attributes"], 0)}
+            scope = {**scope, "attributes": self._pairs(of_scope, 0)}
             attributes = self._pairs({**self._resource, **resource}, 0)
             group = Group(self.message("Resource", {"attributes": attributes}), self.message("Scope", scope))
             self._last = key, group
@@ -170,11 +168,9 @@ def _take_time(fields: dict[str, Any]) -> int | None:
     return found
 
 
-def _take_scope(fields: dict[str, Any]) -> dict[str, Any]:
-    scope, kinds = fields.get("scope"), {"name": str, "version": str, "attributes": dict}
-    if type(scope) is dict and all(type(value) is kinds.get(name) for name, value in scope.items()):
-        return dict(fields.pop("scope"))
-    return {}
+def _take_under(fields: dict[Any, Any], prefix: str) -> dict[str, Any]:
+    names = [name for name in fields if type(name) is str and name.startswith(prefix)]
+    return {name.removeprefix(prefix): fields.pop(name) for name in names}
 
 
 class JsonLogs(LogEncoding):

@@ -24,6 +24,7 @@ class Target:
     retry_after_s: float = 1.0  # long enough for the task to pause its partitions
     failures: int = 0
     offsets: dict[TopicPartition, int] = field(default_factory=dict)
+    opened: int = 0
     buffered: int = 0
     is_due: bool = False
     values: list[int] = field(default_factory=list)
@@ -45,6 +46,7 @@ class Buffering(BatchingSink):
 
     def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
         self.target.reach("open")
+        self.target.opened += 1
         return self.target.offsets
 
     def put(self, records: Sequence[SinkRecord]) -> None:
@@ -108,6 +110,24 @@ def test_it_waits_in_its_group_and_reads_nothing_more(rig: ConnectRig, target: T
         assert target.buffered == 2
         target.away_in = set()
         until(lambda: len(target.values) >= 40 and not task.trace)
+        assert task.restarts == 0
+    assert sorted(target.values) == list(range(40))
+
+
+@pytest.mark.prove
+def test_an_outage_outlasts_the_poll_interval_and_a_rebalance(rig: ConnectRig, target: Target) -> None:
+    make_topic(rig.connection.bootstrap, "wide", 4)
+    produce(rig, range(40), "wide", 4)
+    target.away_in, target.is_due = {"put"}, True
+    limits = {f"consumer.override.{name}.ms": "6000" for name in ("max.poll.interval", "session.timeout")}
+    with rig.worker() as worker, rig.worker() as other:
+        (task,) = worker.create(config(topics="wide", **limits)).tasks
+        until(lambda: target.failures >= 12)  # a second apart
+        assert target.opened == 1
+        other.create(config(topics="wide", **limits))
+        until(lambda: target.opened >= 3)
+        target.away_in = set()
+        until(lambda: len(target.values) >= 40)
         assert task.restarts == 0
     assert sorted(target.values) == list(range(40))
 

@@ -12,10 +12,12 @@ from typing import Any
 import pytest
 from msgspec import structs
 
+from moldau.client.admin.admin_client import Admin
 from moldau.connect import BadSettings, Schema
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.testing import SinkContract
 from moldau.connect.web.elasticsearch import ElasticsearchSink
+from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.fake_search import CONTENT_MAX, FakeSearch, SearchApi
 from tests.support.apps.opensearch import OpenSearch
 from tests.support.apps.web_server import Delivery, Reply, WebServer, records_of
@@ -213,6 +215,22 @@ def test_it_uses_the_node_that_is_up_and_logs_in(fake: FakeSearch) -> None:
     for login in logins:
         assert not Delivery(sink(fake, connection_url=urls, **login)).run(records_of({"n": 1})).waits
     assert [each.headers["Authorization"] for each in fake.requests] == ["ApiKey aWQ6a2V5", "Basic YW5uOndvcmQ="]
+
+
+@pytest.mark.slow
+def test_in_a_worker_with_a_router_and_dead_letters(rig: ConnectRig, fake: FakeSearch) -> None:
+    producer = rig.connection.producer({})
+    for value in (b'{"n": 1}', b'{"n": "one"}'):
+        producer.produce("lines", value, timestamp=1_700_000_000_000)
+    producer.flush()
+    fake.script = [Reply(429)]
+    config = {"name": "out", "connector.class": "io.confluent.connect.elasticsearch.ElasticsearchSinkConnector"}
+    config |= {"topics": "lines", "connection.url": fake.url, "key.ignore": "true", "schema.ignore": "true"}
+    config |= {"transforms": "day", "transforms.day.type": "org.apache.kafka.connect.transforms.TimestampRouter"}
+    task = rig.once(config | {"errors.tolerance": "all", "errors.deadletterqueue.topic.name": "dead"})
+    (topic,) = Admin(rig.connection).topics(["lines"])
+    assert fake.documents("lines-20231114") == {f"lines+0+0+{topic.id[:8]}": {"n": 1}}
+    assert (rig.values("dead"), task.records, task.restarts) == ([b'{"n": "one"}'], 1, 0)
 
 
 def test_settings_without_an_effect_are_accepted() -> None:

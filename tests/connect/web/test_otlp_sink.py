@@ -53,7 +53,7 @@ def attributes(pairs: Any) -> dict[str, Any]:
 def test_the_fields_of_a_log_record(server: WebServer, protocol: str) -> None:
     others = {"n": -5, "x": math.inf, "b": b"\xff", "no": None, "deep": {"a": [True, 1.5, "x" * 300]}, "span_id": "x"}
     log = {"timestamp": 1_700_000_000_123, "severity": "error", "message": "no", "trace_id": "ab" * 16, **others}
-    relayed = {"resource": {"host": "a"}, "scope": {"name": "lib"}, "attributes": {"big": 1 << 70}}
+    relayed = {"resource.host": "a", "scope.name": "lib", "scope.kind": "b", "trace_flags": 1, "big": 1 << 70}
     deep: Any = 1
     for _ in range(40):
         deep = [deep]
@@ -68,6 +68,7 @@ def test_the_fields_of_a_log_record(server: WebServer, protocol: str) -> None:
     assert (plain(second.body), second.time_unix_nano, second.severity_number) == ("a line", 1_709_251_200 * 10**9, 0)
     assert attributes(theirs.resource.attributes) == {"service.name": "shop", "host": "a"}
     (scope,) = theirs.scope_logs
+    assert (attributes(scope.scope.attributes), scope.log_records[0].flags) == ({"kind": "b"}, 1)
     assert (scope.scope.name, attributes(scope.log_records[0].attributes)) == ("lib", {"big": str(1 << 70)})
 
 

@@ -125,6 +125,7 @@ class OpenSearch(SearchApi):
             for path in (directory, *directory.rglob("*")):
                 os.chown(path, nobody.pw_uid, nobody.pw_gid)
             self._prefix = Path(shutil.copytree(_home(), directory / "prefix", symlinks=True, copy_function=_link))
+            (self._prefix / _INSIDE / "plugins").mkdir(exist_ok=True)  # the package lacks it
 
 
 if __name__ == "__main__":

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from datetime import UTC, date, datetime
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
 
@@ -21,7 +21,7 @@ _LOG_FIELDS = frozenset({"timestamp", "severity", "message"})
 _VERSION = re.compile(rb"\s*[0-9]{1,19}\s*")
 
 
-class Action(NamedTuple):
+class Action(msgspec.Struct, frozen=True, gc=False):
     """What an item of a bulk request does, and what a new index needs to know of its document."""
 
     kind: str

@@ -1,0 +1,185 @@
+"""Passes a task's batches to its sink in order: again while the target is unavailable, and without rejected records."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from confluent_kafka import Message
+
+from moldau.connect.batching import BatchingSink, Reject, TargetUnavailable
+from moldau.connect.connector import BadRecords, SinkConnector
+from moldau.connect.records import Offsets, SinkRecord, TopicPartition
+from moldau.connect.runtime.dead_letter_queue import DeadLetterQueue, Failure, FailureStage
+from moldau.connect.runtime.sink_conversion import SinkBatch
+from moldau.connect.runtime.target_outage import TargetOutage
+from moldau.connect.runtime.tasks import ConnectorTaskFailed, WorkerTask
+from moldau.worker.tracing import HEADER, Tracer
+from moldau.worker.user_code import require_sync
+
+
+class _Batch(NamedTuple):
+    """Records for the sink, their messages, and the offsets after them."""
+
+    records: Sequence[SinkRecord]
+    sources: Sequence[Message]
+    after: Offsets
+
+
+@dataclass
+class _Count:
+    """The records of a batch that the sink has not rejected."""
+
+    records: int = 0
+
+
+class SinkDelivery:
+    """The sink's `put`, for one run of a task."""
+
+    def __init__(
+        self, sink: SinkConnector, task: WorkerTask, dead: DeadLetterQueue, target: TargetOutage, tracer: Tracer | None
+    ) -> None:
+        self.written: dict[TopicPartition, int] = {}  # offsets after the records that the sink has accepted
+        self.unsent: deque[_Batch] = deque()  # only while the target is unavailable
+        self._uncounted: list[tuple[Offsets, _Count]] = []  # of the accepted batches that are not committed
+        self._count = _Count()  # of the batch in flight
+        self._sink = sink
+        self._task = task
+        self._dead = dead
+        self._target = target
+        self._tracer = tracer
+        self._in_flight: tuple[_Batch, Callable[[], None]] | None = None  # with the function that waits for the result
+
+    @property
+    def is_in_flight(self) -> bool:
+        return self._in_flight is not None
+
+    def put(self, converted: SinkBatch, after: Offsets) -> None:
+        records, sources, failures = converted
+        self.await_in_flight()
+        try:
+            for message, failure in failures:
+                self._dead.take(message, failure)
+        except ConnectorTaskFailed:
+            self._write_before_failure(records, sources)
+            raise
+        if self._target.is_on:
+            self.unsent.append(_Batch(records, sources, after))
+        else:
+            self._send(_Batch(records, sources, after))
+
+    def retry(self) -> None:
+        """Send the batches that are waiting, until one fails again."""
+        failures = self._target.failures
+        while self.unsent and self._target.failures == failures:
+            self._send(self.unsent.popleft())
+            self.await_in_flight()
+
+    def count_committed(self, committed: Offsets) -> int:
+        """The records of the batches that have become fully committed."""
+        records, batches, self._uncounted = 0, self._uncounted, []
+        for after, count in batches:
+            if all(committed.get(place, 0) >= offset for place, offset in after.items()):
+                records += count.records
+            else:
+                self._uncounted.append((after, count))
+        return records
+
+    def forget(self) -> None:
+        """A rebalance takes all partitions, and their next owner reads what is not committed."""
+        self.unsent.clear()
+        self._uncounted.clear()
+
+    def _write_before_failure(self, records: Sequence[SinkRecord], sources: Sequence[Message]) -> None:
+        """Write the records before a bad one, so that the target does not depend on where the batch began.
+
+        A sink without offsets of its own would get them again at each restart.
+        """
+        if records and self._sink.stores_offsets and not self.unsent:
+            self._send(_Batch(records, sources, {}))
+            self.await_in_flight()
+
+    def _send(self, batch: _Batch) -> None:
+        """Pass records to the sink. `await_in_flight` waits for the result, so that the next ones are fetched
+        meanwhile.
+        """
+        if not batch.records:
+            self.written |= batch.after
+            return
+        self._dead.flush()  # first: the sink may store offsets beyond the skipped records
+        self._count = _Count(len(batch.records))
+        if isinstance(self._sink, BatchingSink):
+            self._sink.reject = self._rejecter(batch.sources, self._count)
+        try:
+            if self._tracer is None:
+                finish = self._sink.begin_put(batch.records)
+                require_sync(finish, "the function that begin_put returns")
+                self._in_flight = batch, finish
+            else:
+                self._trace(self._tracer, batch.records)
+                self._in_flight = batch, lambda: None
+        except BadRecords as bad:
+            self._send_without(bad, batch)
+        except TargetUnavailable as error:
+            self._send_later(error, batch)
+
+    def await_in_flight(self) -> None:
+        while self._in_flight is not None:
+            (batch, finish), self._in_flight = self._in_flight, None
+            try:
+                finish()
+            except BadRecords as bad:
+                self._send_without(bad, batch)
+            except TargetUnavailable as error:
+                self._send_later(error, batch)
+            else:
+                self._uncounted.append((batch.after, self._count))
+                self.written |= batch.after
+
+    def _send_later(self, error: TargetUnavailable, batch: _Batch) -> None:
+        self.unsent.appendleft(batch)
+        self._target.failed(error)
+
+    def _rejecter(self, sources: Sequence[Message], count: _Count) -> Reject:
+        """The messages of a batch stay in memory for as long as the sink keeps this function."""
+        taken: set[int] = set()  # a message that became several records is one dead letter
+
+        def reject(index: int, why: str) -> None:
+            message, why = sources[index], self._task.redactor.without_known(why)
+            count.records -= 1
+            if id(message) not in taken:
+                taken.add(id(message))
+                failure = Failure(FailureStage.TASK_PUT, BadRecords({index: why}), f"the target rejects it: {why}")
+                self._dead.take(message, failure)
+                if self._sink.stores_offsets:
+                    self._dead.flush()
+
+        return reject
+
+    def _send_without(self, bad: BadRecords, batch: _Batch) -> None:
+        """Skip the messages of the bad records, with all other records that transforms made of them."""
+        records, sources, after = batch
+        if not bad.reasons:
+            raise ConnectorTaskFailed(f"{self._sink.name} rejects records without saying which") from bad
+        reasons: dict[int, tuple[Message, str]] = {}  # by the message's identity
+        for index, why in sorted(bad.reasons.items()):
+            reasons.setdefault(id(sources[index]), (sources[index], why))
+        if not self._sink.skips_bad_records:
+            first = next(index for index, message in enumerate(sources) if id(message) in reasons)
+            self._write_before_failure(records[:first], sources[:first])
+        for message, why in reasons.values():
+            self._dead.take(message, Failure(FailureStage.TASK_PUT, bad, f"the target rejects it: {why}"))
+        rest = [index for index, message in enumerate(sources) if id(message) not in reasons]
+        self._send(_Batch([records[index] for index in rest], [sources[index] for index in rest], after))
+
+    def _trace(self, tracer: Tracer, records: Sequence[SinkRecord]) -> None:
+        parents = (value for record in records for name, value in record.headers if name == HEADER)
+        span = tracer.start(f"process {self._sink.name}", parents, messaging__operation__type="process")
+        try:
+            self._sink.put(records)
+        except BaseException as error:
+            span.end(error)
+            raise
+        span.end()
