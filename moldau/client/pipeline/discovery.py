@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from moldau.client.groups.group_admin import STREAMS
+from moldau.client.groups.group_admin import CONNECT_WORKER, STREAMS
 from moldau.client.model import GroupDescription
 
 KAFKA_STREAMS, MOLDAU_STREAMS = "Kafka Streams", "Moldau Streams"
@@ -14,7 +14,7 @@ KAFKA_STREAMS, MOLDAU_STREAMS = "Kafka Streams", "Moldau Streams"
 _INTERNAL = ("-changelog", "-repartition", "-subscription-registration-topic", "-subscription-response-topic")
 _JOIN_TABLE = "-table"  # also an ordinary name, so it counts only if the program's group reads the topic
 # Our programs end their client id with the address of their HTTP listener, or with "@" alone.
-_OWN_CLIENT_ID = re.compile(r".*@(\S+:\d+)?")
+_OWN_CLIENT_ID = re.compile(rf"(?!{CONNECT_WORKER}).*@(\S+:\d+)?")
 
 
 class DiscoveredProgram(NamedTuple):

@@ -20,7 +20,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException
 
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable, raise_for_error
-from moldau.client.groups.group_admin import coordinator_of
+from moldau.client.groups.group_admin import CONNECT_WORKER, coordinator_of
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.connect.runtime.tasks import summary
@@ -57,7 +57,7 @@ class Membership:
         topic_group: Callable[[], str],
     ) -> None:
         # Other consumers of the group, and workers of another config topic, would be given tasks and not run them.
-        self._prefix = f"moldau-connect-{zlib.crc32(settings.config_topic.encode()):08x}-"
+        self._prefix = f"{CONNECT_WORKER}{zlib.crc32(settings.config_topic.encode()):08x}-"
         self.name = f"{self._prefix}{time.time_ns() // 1_000_000:012x}{secrets.token_hex(3)}@{worker_id}"
         self.members: frozenset[str] = frozenset()  # as last described
         self.problem = "it has not joined yet"  # why it is not a member

@@ -16,6 +16,7 @@ from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
+from moldau.client.pipeline.discovery import discover_programs
 from moldau.connect import BadSettings, Secret, Setting
 from moldau.connect.cluster.config_state import ConfigState, TopicRecord, connector_record, target_record
 from moldau.connect.cluster.herder import ClusterHerder
@@ -206,6 +207,8 @@ def test_another_group_on_the_same_topics_and_deleted_topics(rig: ConnectRig) ->
     with member(rig.connection) as one:
         one.put(rig.source())
         one.await_states("lines", "RUNNING", "RUNNING")
+        groups = {"team": cluster.group("team")}
+        assert (len(groups["team"].members), groups["team"].owners, discover_programs(groups, [])) == (1, {}, {})
         with pytest.raises(ConfigError, match=r"group\.id=team, which runs on"), member(rig.connection, group="copy"):
             pass
     with member(rig.connection, group="renamed") as one:
