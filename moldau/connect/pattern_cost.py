@@ -42,7 +42,7 @@ def safe_length(pattern: re.Pattern[str], steps: int, *, searching: bool) -> int
             cost = _Estimate(length, pattern.flags).of_sequence(items, _END)
             return (cost.steps + cost.ways) * (length if searching and not anchored else 1)
 
-        safe = bisect_right(_LENGTHS, steps, key=most_steps)
+        safe = bisect_right(_LENGTHS, False, key=lambda length: most_steps(length) > steps)
     except RecursionError:
         return -1
     return _LENGTHS[safe - 1] if safe else -1
@@ -80,7 +80,8 @@ class _Estimate:
             )
             return _Cost(max(ways, 1), sum(cost.steps + 1 for cost in costs))
         if kind in _REPEATS:
-            cost = self._of_repeat(*argument, following)
+            least, most, body = argument
+            cost = self._of_repeat(least, most, body, following)
             return _Cost(1, cost.steps) if kind == "POSSESSIVE_REPEAT" else cost
         return _Cost(_TOO_MANY, _TOO_MANY)
 

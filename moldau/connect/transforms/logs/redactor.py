@@ -126,7 +126,8 @@ class Redactor:
         ]
         if not spans:
             return text
-        parts, at = [], 0
+        parts: list[str] = []
+        at = 0
         for start, negated_end, name in sorted(spans):
             if start >= at:
                 parts += (text[at:start], self._replacer.text(name, text[start:-negated_end]))

@@ -14,7 +14,13 @@ import pytest
 from moldau.connect import Schema
 from moldau.connect.converters.inference import infer_schema
 from moldau.connect.converters.json_converter import JsonConverter
+from moldau.connect.encoded_records import encoded_same_key
+from moldau.connect.runtime.config import validate_config
+from moldau.connect.runtime.source_conversion import SourceConversion
+from moldau.connect.runtime.tasks import WorkerTask
+from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.transforms import Record
+from moldau.worker.backoff import Backoff
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.log_transforms import as_batch, chain_of, one_by_one, settings_of
 from tests.support.apps.transform_functions import Remembering
@@ -102,3 +108,14 @@ def test_parsed_lines_of_a_file_are_redacted(rig: ConnectRig, tmp_path: Path, ow
     rig.once(source | {"topic": "lines", "parser": "nginx"} | settings_of("Redact", own))
     assert [json.loads(each)["path"] for each in rig.values()] == ["/?to=[REDACTED]"] * 10
     assert not any(b"ann@" in each for each in rig.values())
+
+
+def test_json_that_a_source_wrote_is_redacted() -> None:
+    source = {"name": "s", "connector.class": "SyslogSource", "listeners": "tcp://127.0.0.1:5514", "topic": "t"}
+    config = validate_config(source | settings_of("Redact", {}), WorkerSettings({}))
+    conversion = SourceConversion(config, WorkerTask("s-0", print, Backoff(1, 1)))
+    values = [b'{"m":"ann@example.com"}', b'{"m":"clean"}']
+    for malformed in ([], [b'{"m":"\xff ann@example.com"}']):
+        records, _ = conversion.convert(encoded_same_key(conversion.direct_converters, "t", "k", values + malformed))
+        assert [(each.key, each.value) for each in records[:2]] == [(b"k", b'{"m":"[REDACTED]"}'), (b"k", values[1])]
+        assert not any(b"ann@" in each.value for each in records)
