@@ -30,7 +30,7 @@ class EventValues:
         line = text.decode(errors="backslashreplace")
         event = self._json(line)
         if event is None:
-            raise Malformed("it has a record that is not a valid JSON object")
+            raise Malformed("it is not a valid JSON object")
         if text.count(b"[") + text.count(b"{") > DEPTH_MAX:
             check_depth(event.fields)
         if event.message == line:  # it has no message to parse

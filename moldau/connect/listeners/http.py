@@ -48,7 +48,7 @@ class _JsonOrLines:
         budget.spend(body.count(b"\n"))
         if "json" in request.media_type or (request.media_type in _UNDECLARED and _looks_like_json(body)):
             budget.spend_on_json(body)
-            return as_items((self._value(each, own, now_ms) for each in _json_records(body)), self.queue_bytes)
+            return as_items(self._json_values(body, own, now_ms), self.queue_bytes)
         lines = (text for line in body.split(b"\n") if (text := line.rstrip(b"\r").decode(errors="backslashreplace")))
         return as_items((self.values.of_line(line, own, now_ms) for line in lines), self.queue_bytes)
 
@@ -58,13 +58,20 @@ class _JsonOrLines:
     def failure(self, _request: Request, why: str, /) -> tuple[str, bytes]:
         return _JSON, msgspec.json.encode({"message": why})
 
+    def _json_values(self, body: bytes, own: dict[str, Any], now_ms: int) -> Iterator[dict[str, Any]]:
+        for number, record in enumerate(_json_records(body), 1):
+            try:
+                yield self._value(record, own, now_ms)
+            except Malformed as error:
+                raise Malformed(f"record {number}: {error}") from None
+
     def _value(self, record: bytes, own: dict[str, Any], now_ms: int) -> dict[str, Any]:
         if not record.startswith(b'"'):
             return self.values.of_json(record, own, now_ms)
         try:
             line = msgspec.json.decode(record)
         except ValueError as error:
-            raise Malformed(f"it has a string that is not valid: {error}") from None
+            raise Malformed(f"it is not a valid JSON string: {error}") from None
         return self.values.of_line(line, own, now_ms)
 
 
