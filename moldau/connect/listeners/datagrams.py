@@ -15,7 +15,7 @@ _SO_MEMINFO, _MEMINFO = 55, struct.Struct("9I")  # Linux; the last number is the
 
 # `socket.recvfrom` releases the GIL, and beside a busy task it takes 5 ms to get it back: 200 datagrams a second.
 # A call through PyDLL keeps it, which is harmless for a socket that never blocks.
-_recvfrom = ctypes.PyDLL(None).recvfrom  # type: ignore[arg-type]
+_recvfrom = ctypes.PyDLL(None).recvfrom
 _recvfrom.argtypes = (ctypes.c_int, ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int, ctypes.c_void_p, ctypes.c_void_p)
 _recvfrom.restype = ctypes.c_ssize_t
 

@@ -26,16 +26,15 @@ _PRIORITY = re.compile(r"<([0-9]{1,3})>")
 _PRIORITY_MAX = 191
 _SEVERITIES = {str(each): severity_of_priority(each) for each in range(_PRIORITY_MAX + 1)}
 _FACILITIES = {str(each): each >> 3 for each in range(_PRIORITY_MAX + 1)}
-_MILLISECONDS = {"": 0} | {
+_MILLISECONDS = {None: 0} | {
     f"{each:0{digits}}": each * 10 ** (3 - digits) for digits in (1, 2, 3) for each in range(10**digits)
 }
-_ABSENT: dict[str, Any] = {"": None}
 _NIL: dict[str, Any] = {"-": None}
 
-# Groups: priority, time to the second, milliseconds, zone, the header's fields, message.
+# Groups: priority, time to the second, milliseconds and zone if it is ISO, the header's fields, message.
 _ISO = r"(2[0-9-]{9}T[0-9:]{8})(?:\.([0-9]{1,3}+)[0-9]*+)?+(Z|[+-][0-9:]{5})"
 _TAG = r" ([!-~]++) ([!-9;-Z\\-~]++)(?:\[([0-9]++)\])?+: ?+(.*+)"
-_RFC_3164 = re.compile(rf"\n<([0-9]++)>([A-Z][a-z][a-z] [ 0-9][0-9] [0-9:]{{8}})()(){_TAG}")
+_RFC_3164 = re.compile(rf"\n<([0-9]++)>([A-Z][a-z][a-z] [ 0-9][0-9] [0-9:]{{8}}){_TAG}")
 _RFC_3164_ISO = re.compile(rf"\n<([0-9]++)>{_ISO}{_TAG}")
 _RFC_5424 = re.compile(rf"\n<([0-9]++)>1 {_ISO} ([!-~]++) ([!-~]++) ([!-~]++) ([!-~]++) - \ufeff?+(.*+)")
 
@@ -75,15 +74,21 @@ class SyslogValues:
             return None
         text = b"\n".join((b"", *messages)).decode(errors="backslashreplace")
         form = next((each for each in (_RFC_3164, _RFC_5424, _RFC_3164_ISO) if each.match(text)), None)
-        if form is None or text.count("\n") != len(messages) or len(found := form.findall(text)) != len(messages):
+        if form is None:
             return None
-        priorities, seconds, fractions, zones, *header, texts = zip(*found, strict=True)
-        moments = seconds if form is _RFC_3164 else list(map(add, seconds, zones))
+        parts, step = form.split(text), form.groups + 1  # faster than `findall`, which makes a tuple per match
+        unmatched, priorities, moments, *header, texts = (parts[each::step] for each in range(step))
+        if any(unmatched) or len(texts) != len(messages):
+            return None
+        fractions: list[str] = []
+        if form is not _RFC_3164:
+            fractions, zones, *header = header
+            moments = list(map(add, moments, zones))
         times: dict[str, Any] = {each: self._times.read(each) for each in set(moments)}
         if None in times.values() or not _SEVERITIES.keys() >= set(priorities):
             return None
         timestamps: Iterable[int] = map(times.__getitem__, moments)
-        if form is not _RFC_3164:
+        if fractions:
             timestamps = map(add, timestamps, map(_MILLISECONDS.__getitem__, fractions))
         if form is _RFC_5424:
             fields: dict[str, Iterable[Any]] = {
@@ -94,7 +99,7 @@ class SyslogValues:
             hosts, apps, pids = header
             if not all(map(self._is_host, set(hosts))):
                 return None
-            fields = {"host": hosts, "app": apps, "pid": map(_ABSENT.get, pids, pids)}
+            fields = {"host": hosts, "app": apps, "pid": pids}
         return map(
             _row_class((*own, *fields)),
             timestamps,

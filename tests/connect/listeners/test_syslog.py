@@ -81,7 +81,20 @@ def test_the_fast_path_gives_what_the_parser_gives() -> None:
     for _ in range(1500):
         start = f"<{rng.choice(['0', '34', '191', '192', '013'])}>"
         time, host = rng.choice(times), rng.choice(["web-1", "10.0.0.1", "::1", "-", "CET", "2026", "su:", "stdout"])
-        text = rng.choice(["", "text", " lead", "žluťoučký", "\ufeffbom", "a\nb", "ERROR x", "\x1b[31mred", "a: b"])
+        text = rng.choice(
+            [
+                "",
+                "text",
+                " lead",
+                "žluťoučký",
+                "\ufeffbom",
+                "a\nb",
+                "a\n<1>Nov 24 14:49:01 h a: b",
+                "ERROR x",
+                "\x1b[31mred",
+                "a: b",
+            ]
+        )
         if rng.random() < 0.5:
             line = f"{start}{time} {host} {rng.choice(['su', 'a/b[12]', 'F', 'x[]', 'x[y]', 'a b'])}:{text}"
         else:
@@ -101,8 +114,16 @@ def test_records_of_both_formats_and_of_a_bare_priority() -> None:
             sender.sendall(b"<34>Oct 11 22:14:15 db su[12]: denied\n<11>just text")
         new, old, bare = listener.awaited(3)
     assert new == {
-        "timestamp": 1795531741003, "severity": "info", "message": "paid", "sender": "127.0.0.1", "host": "web",
-        "app": "shop", "pid": None, "msgid": "ID47", "order@1.id": "4]2", "facility": 20,
+        "timestamp": 1795531741003,
+        "severity": "info",
+        "message": "paid",
+        "sender": "127.0.0.1",
+        "host": "web",
+        "app": "shop",
+        "pid": None,
+        "msgid": "ID47",
+        "order@1.id": "4]2",
+        "facility": 20,
     }
     assert (old["severity"], old["host"], old["app"], old["pid"], old["message"]) == (
         "critical", "db", "su", "12", "denied",
