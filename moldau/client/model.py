@@ -14,6 +14,8 @@ Address = tuple[str, int]
 
 ANCHOR_MARK = "+anchor="  # in the client id of our stream programs, before the topic and "@"
 _ANCHOR = re.compile(rf"{re.escape(ANCHOR_MARK)}([^@+]+)@[^@]*$")
+# How the client ids of a Connect cluster's workers begin. They never read their assignment, so they have no lag.
+CONNECT_WORKER = "moldau-connect-worker-"
 
 # The special timestamps of ListOffsets.
 LATEST, EARLIEST = -1, -2
@@ -158,6 +160,7 @@ class GroupDescription:
 
     def owners_of(self, known: Iterable[PartitionKey]) -> dict[PartitionKey, MemberDescription]:
         """`owners`, for a caller that also knows the inputs that have no offsets yet."""
-        assigned = {key: member for member in self.members for key in member.assignment}
+        readers = [member for member in self.members if not member.client_id.startswith(CONNECT_WORKER)]
+        assigned = {key: member for member in readers for key in member.assignment}
         anchored = {partition: member for member in self.members if member.anchor for _, partition in member.assignment}
         return {key: anchored[key[1]] for key in known if key[1] in anchored} | assigned if anchored else assigned

@@ -58,8 +58,6 @@ _BY_NAME = 8
 _COMMIT_BY_NAME = 9
 # Groups per request, so that no request keeps a broker busy for long.
 GROUPS_MAX = 100
-# How the client ids of a Connect cluster's workers begin. They never read their assignment, so they have no lag.
-CONNECT_WORKER = "moldau-connect-worker-"
 COORDINATOR_TRIES, COORDINATOR_WAIT_S = 20, 0.25
 _ASSIGNMENT_VERSION = 3  # the newest one that we know; later ones only add fields
 _CLASSIC_MEMBER = 0  # a member type of ConsumerGroupDescribe
@@ -160,9 +158,7 @@ def _describe_classic(link: BrokerConnection, node_id: int, names: list[str], op
                 member.client_id,
                 member.client_host,
                 member.group_instance_id,
-                _classic_assignment(member)
-                if group.protocol_type == CONSUMER_PROTOCOL_TYPE and not member.client_id.startswith(CONNECT_WORKER)
-                else (),
+                _classic_assignment(member) if group.protocol_type == CONSUMER_PROTOCOL_TYPE else (),
             )
             for member in sorted(group.members, key=lambda member: member.member_id)
         )

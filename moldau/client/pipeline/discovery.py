@@ -6,8 +6,8 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from moldau.client.groups.group_admin import CONNECT_WORKER, STREAMS
-from moldau.client.model import GroupDescription
+from moldau.client.groups.group_admin import STREAMS
+from moldau.client.model import CONNECT_WORKER, GroupDescription
 
 KAFKA_STREAMS, MOLDAU_STREAMS = "Kafka Streams", "Moldau Streams"
 

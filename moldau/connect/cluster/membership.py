@@ -20,7 +20,8 @@ from confluent_kafka import Consumer, KafkaError, KafkaException
 
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable, raise_for_error
-from moldau.client.groups.group_admin import CONNECT_WORKER, coordinator_of
+from moldau.client.groups.group_admin import coordinator_of
+from moldau.client.model import CONNECT_WORKER
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.connect.runtime.tasks import summary
