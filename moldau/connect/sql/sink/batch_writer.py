@@ -129,6 +129,11 @@ class BatchWriter:
                 row = record.value.get("after")
                 if not isinstance(row, dict):
                     raise ValueError(f"its operation is {operation}, but it has no row in `after`")
+                if record.key is None and self._options.pk_mode == "record_key":
+                    raise ValueError(
+                        "it has no key, so its source table probably has no primary key: leave its topic out of this "
+                        "sink, or capture the table again with message.key.columns"
+                    )
                 unchanged = self._placeholder.fields(row) if operation == "u" or lsn is not None else ()
                 flat = structs.replace(record, value=_without(row, unchanged), value_schema=row_schema(record))
                 if lsn is not None and lsn not in paired:

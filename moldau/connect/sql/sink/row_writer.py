@@ -13,6 +13,7 @@ from moldau.connect.records import RowRecords, Schema, SinkRecord
 from moldau.connect.settings import BadSettings
 from moldau.connect.sql.database import Database, SqlTable, TableName
 from moldau.connect.sql.sink import debezium_types, statement_groups
+from moldau.connect.sql.sink.added_columns import AddedColumns
 from moldau.connect.sql.sink.debezium_types import Reader
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.row_changes import change_of, field_schemas
@@ -30,6 +31,7 @@ class RowWriter:
         self._db = database
         self._options = options
         self._tables = tables
+        self._added = AddedColumns()
 
     def write_rows(self, records: RowRecords) -> None:
         fields, rows = records.rows
@@ -42,6 +44,8 @@ class RowWriter:
     def write(self, name: TableName, records: Sequence[SinkRecord], *, captured: bool = False) -> None:
         """`captured`: the records are the rows of Debezium's envelopes."""
         options = self._options
+        if captured:
+            records = self._added.with_defaults(name, self._tables.get(name), records)
         changes = [change_of(options, record) for record in records]
         if len({frozenset(fields) for fields in {tuple(change.key) for change in changes}}) > 1:
             problem = f"the keys of records for {name} have different fields: list the fields to use"

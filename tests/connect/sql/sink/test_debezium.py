@@ -151,11 +151,23 @@ def test_other_records_of_debezium_are_skipped(sqlite: Target) -> None:
     assert sqlite.sql("SELECT sum(next_offset) FROM moldau_connect_offsets") == [(4,)]
 
 
-def test_an_added_column_gets_its_default_in_old_rows(target: Target) -> None:
+@pytest.mark.parametrize("batch", [1, 2, 100])
+def test_an_added_column_gets_its_default_in_old_rows(target: Target, batch: int) -> None:
     wider = ROW | {"state": Schema("string", default="open")}
     wider["made"] = Schema("int64", name="io.debezium.time.MicroTimestamp", default=0)  # DEFAULT now()
-    apply(target, numbered(event("c", 1), event("c", 2, wider, state="paid")), batch=1)
-    assert target.sql("SELECT id, state, made FROM t ORDER BY id") == [(1, "open", None), (2, "paid", None)]
+    old = [event("c", key) for key in (1, 2, 3)]
+    dropped = [event("u", 4, note="the source has dropped both"), event("c", 5)]
+    assert apply(target, numbered(*old, event("c", 4, wider, state="paid"), *dropped), batch=batch) == []
+    assert target.sql("SELECT state FROM t ORDER BY id") == [("open",)] * 3 + [("paid",), (None,)]
+    assert target.sql("SELECT count(made) FROM t") == [(0,)]
+
+
+def test_an_added_column_gets_its_default_in_old_rows_of_a_later_partition(sqlite: Target) -> None:
+    wider = ROW | {"due": Schema("int32", name="io.debezium.time.Date", default=2)}
+    given = [*numbered(event("c", 1), event("c", 2, wider, due=1)), *numbered(event("c", 3), partition=1)]
+    sink = DebeziumSqlSink("c", {"connection.url": sqlite.url, **APPLY})
+    MemoryGroup(given).run(sink, batch=1)
+    assert sqlite.sql("SELECT due FROM t ORDER BY id") == [("1970-01-03",), ("1970-01-02",), ("1970-01-03",)]
 
 
 @pytest.mark.parametrize(
