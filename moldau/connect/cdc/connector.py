@@ -20,6 +20,7 @@ DEBEZIUM_VERSION = "3.7.0.Final"  # whose records these are; readers choose thei
 
 _OVERRIDES = "snapshot.select.statement.overrides"
 _SIGNAL_CONSUMER = "signal.consumer."
+_COMMENT = re.compile(r"[_#]|//|comment", re.IGNORECASE)  # JSON has no comments, so people write them as settings
 _ADJUSTMENTS = ["none", "avro", "avro_unicode"]
 _OLD_SNAPSHOT_MODES = {"schema_only": "no_data", "schema_only_recovery": "recovery", "exported": "initial"}
 
@@ -195,6 +196,8 @@ class CaptureSource(SourceConnector):
         """The settings to parse, under their current names."""
         found = {}
         for name, value in given.items():
+            if _COMMENT.match(name):
+                continue
             if name in self.fixed:
                 if value.strip().lower() not in map(str.lower, self.fixed[name]):
                     self._problems[name] = f"Moldau supports only {' or '.join(self.fixed[name])}"

@@ -28,6 +28,11 @@ def test_lists_match_whole_names_in_any_case() -> None:
     assert [name for name in names if source.captures(TableId(*name.split(".")))] == ["public.orders", "shop.t12"]
 
 
+def test_comments_are_not_settings() -> None:
+    source = connector({"_comment": "x", "comment_slot.name": "x", "//": "x", "#slot.name": "x", "_slot.name": "x"})
+    assert source.slot == "debezium"
+
+
 def test_the_names_of_older_versions_work() -> None:
     old = {"database.server.name": "old", "table.whitelist": "public.orders", "snapshot.mode": "schema_only"}
     given = {name: value for name, value in REQUIRED.items() if name != "topic.prefix"}

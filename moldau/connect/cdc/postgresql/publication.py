@@ -129,7 +129,9 @@ class Publication:
             steps += [*self._identity_steps(missing, unsafe), self._adding(missing)]
         published = self._published()
         if settings.snapshot_mode not in ("no_data", "never"):
-            steps += self._grants([each for each in wanted if existing is None or each.id in published])
+            # Also for the tables that the steps will publish, so that the administrator is asked only once.
+            is_asked = existing is None or any(each.startswith("ALTER PUBLICATION") for each in steps)
+            steps += self._grants([each for each in wanted if is_asked or each.id in published])
         if strict or existing is None:
             self._require(steps)
         elif steps and steps != self._reported:

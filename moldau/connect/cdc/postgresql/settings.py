@@ -105,6 +105,12 @@ class PostgresSettings(CaptureSource):
         "interval.handling.mode", str, "numeric", allowed=["numeric", "string"], doc="The type of intervals."
     )
     money_digits = Setting("money.fraction.digits", int, 2, least=0, most=18, doc="The scale of money values.")
+    snapshots_generated = Setting(
+        "snapshot.generated.columns",
+        bool,
+        True,
+        doc="Whether blocking snapshots have generated columns, which changes lack.",
+    )
     includes_unknown = Setting(
         "include.unknown.datatypes", bool, False, doc="Whether columns of other types are included, as their text."
     )

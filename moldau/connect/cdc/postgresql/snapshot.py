@@ -65,7 +65,8 @@ class Snapshot:
         self._unread = {each.table for each in self._pending if each.is_new and select(each.table) is None}
 
     def _stored(self, table: TableId) -> StoredTable | None:
-        return read_table(self._connection, table, self._settings.publication, with_generated=True)
+        settings = self._settings
+        return read_table(self._connection, table, settings.publication, with_generated=settings.snapshots_generated)
 
     def _resumed_order(self, pending: PendingTable) -> RowOrder | None:
         stored = self._stored(pending.table)
@@ -116,6 +117,12 @@ class Snapshot:
 
     def _read_table(self, pending: PendingTable, stored: StoredTable) -> Iterator[list[SourceRecord] | None]:
         table = CapturedTable(self._context, stored.relation, stored.facts)
+        for name in table.names:
+            if stored.facts.columns[name].is_generated and self._settings.columns.match(f"{table.id}.{name}"):
+                self._context.warn_once(
+                    f"the generated column {table.id}.{name} is in the snapshot, but PostgreSQL does not send its "
+                    "changes, so a copy of it becomes outdated; snapshot.generated.columns=false leaves it out"
+                )
         selection = self._selection(pending, stored)
         # This also locks the table against being rewritten.
         described = self._connection.execute(sql.SQL("SELECT * {} LIMIT 0").format(selection)).description or []

@@ -37,6 +37,8 @@ def test_the_statements_for_a_user_without_rights_are_enough(database: Database)
     database.run("CREATE TABLE more (id int PRIMARY KEY); GRANT SELECT ON more TO reader")
     run.settings["table.include.list"] = "public.t,public.more"
     assert statements_of(run) == ['ALTER PUBLICATION "dbz_publication" ADD TABLE ONLY public.more;']
+    database.run("REVOKE SELECT ON more FROM reader")
+    assert statements_of(run)[-1] == "GRANT SELECT ON public.more TO reader;"
 
 
 def test_a_server_that_is_not_set_up() -> None:
