@@ -13,7 +13,7 @@ from msgspec import structs
 from moldau.connect.records import RowRecords, SinkRecord
 from moldau.connect.sql.database import Database, TableName
 from moldau.connect.sql.sink.envelopes import EventKind, Placeholder, event_kind, may_be_events, row_schema
-from moldau.connect.sql.sink.key_changes import NEW_KEY, OLD_KEY, KeyChanges, header
+from moldau.connect.sql.sink.key_changes import NEW_KEY, OLD_KEY, KeyChanges
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.row_writer import RowWriter
 from moldau.connect.sql.sink.tables import TargetTables
@@ -57,8 +57,9 @@ class BatchWriter:
             return
         # A tombstone names no table, and the delete event before it has done its work.
         named = [each for each in records if each.value is not None and event_kind(each) is not EventKind.METADATA]
-        for name, of_table in groupby(named, self.tables.name):
-            yield name, list(of_table)
+        for _, of_source in groupby(named, self.tables.name_parts):
+            of_table = list(of_source)
+            yield self.tables.name(of_table[0]), of_table
 
     def _is_stored(self, name: TableName, record: SinkRecord, kind: EventKind) -> bool:
         """Whether such events are rows themselves, as in a table that logs changes."""
@@ -146,15 +147,15 @@ class BatchWriter:
 
     def _complete_key_changes(self, events: _Events) -> set[object]:
         """The LSNs of key changes that need no old values and are wholly in this batch, so they stay in the bulk."""
-        deletes, creates = set(), set()
-        for record, kind in events:
-            if record.headers and kind is EventKind.CHANGE:
-                operation = record.value["op"]
-                if operation == "d":
-                    deletes.add(_key_change_lsn(record, operation))
-                elif not self._placeholder.fields(_row(record.value)):
-                    creates.add(_key_change_lsn(record, operation))
-        return deletes & creates
+        changes = [record for record, kind in events if kind is EventKind.CHANGE]
+        deletes = {_key_change_lsn(each, "d") for each in changes if each.value["op"] == "d"} - {None}
+        return {
+            lsn
+            for each in (changes if deletes else ())
+            if each.value["op"] != "d"
+            and (lsn := _key_change_lsn(each, each.value["op"])) in deletes
+            and not self._placeholder.fields(_row(each.value))
+        }
 
     def _is_enabled(self, is_enabled: bool, operation: str) -> bool:
         if not is_enabled:
@@ -175,9 +176,12 @@ def _with_flatness(events: _Events, stored: set[EventKind]) -> Iterator[tuple[bo
 
 def _key_change_lsn(record: SinkRecord, operation: str) -> object:
     """None unless the event is one half of a key change in PostgreSQL."""
-    lsn = record.value["source"].get("lsn")
-    is_half = header(record, NEW_KEY if operation == "d" else OLD_KEY) is not None
-    return lsn if is_half and isinstance(lsn, int | str) else None
+    wanted = NEW_KEY if operation == "d" else OLD_KEY
+    for name, value in record.headers:
+        if name == wanted and value is not None:
+            lsn = record.value["source"].get("lsn")
+            return lsn if isinstance(lsn, int | str) else None
+    return None
 
 
 def _row(envelope: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -43,6 +43,7 @@ class TargetTables:
     def __init__(self, database: Database, options: SinkOptions) -> None:
         self.has_altered = False  # whether the transaction has created or widened a table
         self.by_source = "${source." in options.table_format
+        self._source_fields = list(filter(None, _PLACEHOLDER.findall(options.table_format)))
         self._db = database
         self._options = options
         self._known: dict[TableName, SqlTable] = {}
@@ -53,6 +54,11 @@ class TargetTables:
     def name(self, record: SinkRecord) -> TableName:
         """Raises ValueError. A dot in the name of a topic or of a source table is part of the table's name."""
         return self.name_for(record.topic, record.value.get("source") if isinstance(record.value, dict) else None)
+
+    def name_parts(self, record: SinkRecord) -> tuple[object, ...]:
+        """What `name` depends on; much cheaper to compute."""
+        source = record.value.get("source") if isinstance(record.value, dict) else None
+        return (record.topic, *map(source.get, self._source_fields)) if isinstance(source, dict) else ()
 
     def name_for(self, topic: str, source: object = None) -> TableName:
         def replace(found: re.Match[str]) -> str:

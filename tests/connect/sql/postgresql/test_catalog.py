@@ -80,13 +80,14 @@ def test_times_in_utc_or_in_the_zone_of_the_connection(postgresql: Target, zone:
 
 @pytest.mark.parametrize("writer", ["confluent", "moldau"])
 def test_stored_offsets_are_continued(target: Target, writer: str) -> None:
-    target.sql("CREATE TABLE t (id int PRIMARY KEY, at timestamp)")
+    target.sql("CREATE TABLE t (id int PRIMARY KEY, at timestamp(6))")
     target.sql("INSERT INTO t VALUES (1, '2024-01-01 00:00:00.123456'), (2, '2024-01-01 00:00:00.125')")
     stored: Position = {"timestamp": 1704067200123, "timestamp_nanos": 123456000, "incrementing": 1}
     if writer == "moldau":
         stored = {"timestamp": f"2024-01-01{' ' if target.sqlite else 'T'}00:00:00.123456", "incrementing": 1}
     topics = MemoryTopics()
-    topics.positions.set({"protocol": "1", "table": "t" if target.sqlite else "postgres.public.t"}, stored)
+    table = "t" if target.sqlite else "postgres.public.t" if "postgresql" in target.url else "shop.t"
+    topics.positions.set({"protocol": "1", "table": table}, stored)
     assert _read(target.url, BY_TIME | {"mode": "timestamp+incrementing"}, topics) == [2]
 
 
