@@ -11,7 +11,7 @@ import psycopg
 
 from moldau.connect.cdc.heartbeats import Heartbeats
 from moldau.connect.cdc.names import TableId
-from moldau.connect.cdc.postgresql.catalog import read_table
+from moldau.connect.cdc.postgresql.catalog import may_be_renamed, read_table
 from moldau.connect.cdc.postgresql.changes import ChangeDecoder
 from moldau.connect.cdc.postgresql.connections import Connection, Connections
 from moldau.connect.cdc.postgresql.pgoutput import parse_lsn
@@ -139,14 +139,21 @@ class Capture:
         """Queue snapshots of the tables that were not captured before."""
         settings, incremental = self._settings, self._decoder.incremental
         added = incremental.newly_captured(self._captured)
-        # In a publication of all tables, the stream has every row of a table that was just created.
-        if settings.snapshot_mode in ("no_data", "never") or (self._publication.has_all_tables and not has_new_lists):
+        if settings.snapshot_mode in ("no_data", "never"):
             return
+        # In a publication of all tables, the stream has every row of a table that was created under this name.
+        is_streamed = self._publication.has_all_tables and not has_new_lists
         for table in filter(settings.snapshots, added):
+            if is_streamed and not may_be_renamed(self._connection, table):
+                continue
             stored = read_table(self._connection, table, settings.publication)
             if self._streams and stored and stored.facts.row_key and settings.snapshot_select(table) is None:
                 incremental.add(table)
                 self._await_writers()
+            elif is_streamed:  # without a key, readers could not tell the rows that they have already
+                self._context.warn_once(
+                    f"if {table} was renamed, its topic lacks its earlier rows; a blocking snapshot signal reads them"
+                )
             else:
                 self._pending.append(PendingTable(table))
 

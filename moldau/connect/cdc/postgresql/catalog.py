@@ -117,3 +117,16 @@ def read_table(
         if name in shown
     )
     return StoredTable(Relation(oid, table, identity, columns), facts, is_partitioned, row_filter)
+
+
+def may_be_renamed(connection: Connection, table: TableId) -> bool:
+    """Whether it got another name, schema or owner after it was created.
+
+    These update the catalog's row for the table's row type, while nothing updates the one for its column `ctid`.
+    """
+    query = """
+    SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace JOIN pg_type t ON t.oid = reltype
+    JOIN pg_attribute a ON attrelid = c.oid AND attname = 'ctid'
+    WHERE nspname = %s AND relname = %s AND NOT (t.xmin = a.xmin AND t.cmin = a.cmin)
+    """
+    return bool(connection.execute(query, table).rowcount)

@@ -215,6 +215,11 @@ class ChangeDecoder:
             self._announce(relation.table)
         if is_signal_table or is_captured:
             table = CapturedTable(self._context, relation, read_facts(self._context.connection, relation.oid))
+        if is_captured and table is not None and relation.identity == "i" and not table.has_logged_key:
+            self._context.warn_once(
+                f"the replica identity of {table.id} lacks columns of its records' key, so a change of the key does "
+                "not delete the old one, and deletes cannot be captured; set REPLICA IDENTITY FULL on the table"
+            )
         if is_signal_table and table is not None:
             self._signal_table = table
         self._tables[relation.oid] = table

@@ -148,3 +148,12 @@ def test_heartbeats_run_their_query(database: Database) -> None:
     ) as run:
         run.until(lambda: len(run.records) == 2)
     assert [each.topic for each in run.records] == ["__debezium-heartbeat.db", "db.public.t"]
+
+
+def test_an_identity_without_the_key_is_warned_of(database: Database, caplog: pytest.LogCaptureFixture) -> None:
+    database.run("CREATE TABLE t (id int PRIMARY KEY, u int NOT NULL UNIQUE)")
+    database.run("ALTER TABLE t REPLICA IDENTITY USING INDEX t_u_key")
+    with Run(database) as run:
+        database.run("INSERT INTO t VALUES (1, 1)")
+        run.drain()
+    assert "the replica identity of public.t lacks columns" in caplog.text

@@ -239,3 +239,15 @@ def test_a_generated_column_is_left_out_or_warned_of(
         [record] = run.drain()
     assert record.value["after"] == ({"id": 4, "twice": 8} if is_included else {"id": 4})
     assert ("public.t.twice is in the snapshot" in caplog.text) == is_included
+
+
+def test_a_table_that_is_renamed_into_the_list_is_read(database: Database) -> None:
+    filled = "CREATE TABLE {0} (id int PRIMARY KEY); INSERT INTO {0} VALUES ({1})"
+    database.run(filled.format("old", 1), filled.format("in_a", 2))
+    run = Run(database, {"table.include.list": "public.in_.*"})
+    with run:
+        assert summary(run.drain()) == [("r", 2)]
+    database.run("ALTER TABLE old RENAME TO in_b", f"{filled.format('draft', 3)}; ALTER TABLE draft RENAME TO in_c")
+    database.run(filled.format("in_d", 4), "ALTER TABLE in_d ADD v int")
+    with run:
+        assert sorted(summary(run.drain())) == [("c", 4), ("r", 1), ("r", 3)]
