@@ -375,7 +375,8 @@ class SourceTask:
                 self._raise_rejected()
             raise KafkaException(error)
         size = len(value or b"")
-        self._skip(f"a record of {size} bytes for topic {topic} is too large: {error.str()}", value)
+        limits = "raise producer.override.max.request.size and the topic's max.message.bytes"
+        self._skip(f"a record of {size} bytes for topic {topic} is too large: {error.str()}; {limits}", value)
 
     def _count(self, topic: str, sent: int) -> None:
         if topic != self._offsets_topic:
