@@ -225,7 +225,7 @@ class CaptureSource(SourceConnector):
         self.snapshot_tables = self.patterns("snapshot.include.collection.list")
         self.propagated_columns = self.patterns("column.propagate.source.type")
         self.propagated_types = self.patterns("datatype.propagate.source.type")
-        self._keys = self._parsed("message.key.columns", lambda: _key_rules(self.key_columns or ""), [])
+        self._keys = self._parsed("message.key.columns", lambda: _key_rules(self.key_columns or ""), _key_rules(""))
         self.masks = []
         for name in filter(is_mask_setting, self._given):
             try:
