@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import overload
 
 import msgspec
@@ -41,6 +41,9 @@ class JsonValues(Sequence[msgspec.Raw]):
 
     def __getitem__(self, index: int | slice) -> msgspec.Raw | JsonValues:
         return JsonValues(self.utf8[index]) if isinstance(index, slice) else msgspec.Raw(self.utf8[index])
+
+    def __iter__(self) -> Iterator[msgspec.Raw]:
+        return map(msgspec.Raw, self.utf8)
 
 
 def writes_plain_json(converters: tuple[Converter, Converter] | None) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -58,6 +58,8 @@ class Transform(_Configured, ABC):
     """
 
     takes_json = False  # whether `apply_same_key` is faster for `JsonValues` than for dicts, with the same result
+    # What it does to the fields of all values alike, if that is all it does. See `json_columns`.
+    reshape: Callable[[dict[str, Any], str], dict[str, Any]] | None = None
 
     def __init__(self, settings: Mapping[str, str], *, on_key: bool = False) -> None:
         super().__init__(settings)

@@ -7,12 +7,17 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from itertools import repeat
 from typing import NamedTuple
 
+import msgspec
+
+from moldau.connect.encoded_records import JsonValues
 from moldau.connect.patterns import PatternTimeout
 from moldau.connect.records import SameKeyRecords
 from moldau.connect.transforms.base import Outcome, Predicate, Record, Transform, TransformFailed
+from moldau.connect.transforms.json_columns import reshaped
 from moldau.worker.user_code import describe_user_error
 
 
@@ -70,7 +75,7 @@ class Chain:
     @property
     def takes_json(self) -> bool:
         """Whether a source should pass its values as JSON, if that is how they are written."""
-        return all(step.transform.takes_json and step.predicate is None for step in self.steps)
+        return all((step.transform.takes_json or step.transform.reshape) and not step.predicate for step in self.steps)
 
     def apply(self, records: list[Record]) -> Transformed:
         """Transform records, which it may change."""
@@ -79,7 +84,12 @@ class Chain:
     def apply_same_key(self, records: SameKeyRecords) -> tuple[SameKeyRecords, Transformed | None]:
         """The records after the leading steps that take them as a whole, and what the other steps made of those."""
         given, done = len(records), 0
-        for step in self.steps:
+        while done < len(self.steps):
+            records, taken = _reshaped(records, self.steps[done:])
+            if taken:
+                done += taken
+                continue
+            step = self.steps[done]
             try:
                 result = step.transform.apply_same_key(records) if step.predicate is None else None
             except Exception:  # noqa: BLE001 - `apply` will raise it again for the records that cause it
@@ -114,6 +124,20 @@ class Chain:
             for name, number in step.transform.counts.items():
                 self.counts[f"transforms.{step.name}.{name}"] += number
             step.transform.counts.clear()
+
+
+def _reshaped(records: SameKeyRecords, steps: Sequence[Step]) -> tuple[SameKeyRecords, int]:
+    """The records after the leading steps that can work on the columns of JSON together, and their number."""
+    reshapes = []
+    for step in steps:
+        if step.transform.reshape is None or step.predicate is not None:
+            break
+        reshapes.append(step.transform.reshape)
+    if reshapes and records and isinstance(records.values, JsonValues):
+        with suppress(ValueError, RecursionError, msgspec.DecodeError):  # the steps report it for each record
+            if (values := reshaped(records.values, records.topic, reshapes)) is not None:
+                return SameKeyRecords(records.topic, records.key, values), len(reshapes)
+    return records, 0
 
 
 def _run(step: Step, before: Transformed) -> Transformed:

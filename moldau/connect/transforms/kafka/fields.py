@@ -16,6 +16,7 @@ from moldau.connect.settings import BadSettings, Setting
 from moldau.connect.transforms.base import Record, TransformFailed
 from moldau.connect.transforms.data import DataTransform, ReadsStructs, fields_of, require_items, struct_like
 from moldau.connect.transforms.java.values import DECIMAL, EPOCH, datetime_of, float32, wrapped
+from moldau.connect.transforms.json_columns import Column
 from moldau.connect.transforms.schemas import INTEGER_BITS, SchemaCache
 
 _SUFFIX = "End it with ! to make it required."
@@ -67,6 +68,7 @@ class InsertField(ReadsStructs):
         if self.static_field is not None and self.static_value is None:
             raise BadSettings({"static.value": "static.field needs it"})
         self._static = self.static_value
+        self.reshape = None if self.on_key else self._reshape
         self._schemas = SchemaCache(self._derive)
 
     def apply(self, record: Record) -> Record:
@@ -91,6 +93,10 @@ class InsertField(ReadsStructs):
         self._insert(added, Record(records.topic, None), False)
         values = records.values if _are_dicts(records.values) else map(fields_of, records.values)
         return SameKeyRecords(records.topic, records.key, [each | added for each in values])
+
+    def _reshape(self, fields: dict[str, Any], topic: str) -> dict[str, Any]:
+        self._insert(fields, Record(topic, None), False)
+        return fields
 
     def _insert(self, fields: dict[str, Any], record: Record, has_schema: bool) -> None:
         for source, name, schema in self._inserted:
@@ -117,6 +123,7 @@ class MaskField(ReadsStructs, DataTransform):
     def prepare(self) -> None:
         require_items(self.settings, "fields", *(["replacement"] if self.replacement is not None else []))
         self._names, self._text = self.fields, self.replacement
+        self.reshape = None if self.on_key else self._reshape
         self._number = Decimal(self._text) if self._text and DECIMAL.fullmatch(self._text) else None
 
     def without_schema(self, data: Any) -> Any:
@@ -140,6 +147,14 @@ class MaskField(ReadsStructs, DataTransform):
             if name in schema.fields:
                 fields[name] = self._masked(name, fields.get(name), schema.fields[name].type)
         return fields, schema
+
+    def _reshape(self, fields: dict[str, Any], topic: str) -> dict[str, Any]:
+        del topic
+        for name in self._names:
+            if isinstance(value := fields.get(name), Column):
+                value.must_be_text, value = True, ""
+            fields[name] = self._masked(name, value, "")
+        return fields
 
     def _masked(self, name: str, value: Any, schema_type: str) -> Any:
         kind = type(value)
@@ -179,6 +194,7 @@ class ReplaceField(ReadsStructs, DataTransform):
             if not new or ":" in new:
                 raise BadSettings({"renames": f"{entry} is not OLD:NEW"})
             self._renames[old] = new
+        self.reshape = None if self.on_key else lambda fields, _: self.without_schema(fields)
         self._schemas = SchemaCache(self._derive)
 
     def without_schema(self, data: Any) -> Any:

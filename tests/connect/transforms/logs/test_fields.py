@@ -10,16 +10,20 @@ from typing import Any
 
 import msgspec
 import pytest
+from msgspec.json import encode
 
 from moldau.connect import Schema
 from moldau.connect.converters.inference import infer_schema
 from moldau.connect.converters.json_converter import JsonConverter
-from moldau.connect.encoded_records import encoded_same_key
+from moldau.connect.encoded_records import JsonValues, encoded_same_key
+from moldau.connect.records import SameKeyRecords
 from moldau.connect.runtime.config import validate_config
 from moldau.connect.runtime.source_conversion import SourceConversion
 from moldau.connect.runtime.tasks import WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.transforms import Record
+from moldau.connect.transforms.chain import Chain
+from moldau.connect.transforms.registry import build_steps
 from moldau.worker.backoff import Backoff
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.log_transforms import as_batch, chain_of, one_by_one, settings_of
@@ -119,3 +123,25 @@ def test_json_that_a_source_wrote_is_redacted() -> None:
         records, _ = conversion.convert(encoded_same_key(conversion.direct_converters, "t", "k", values + malformed))
         assert [(each.key, each.value) for each in records[:2]] == [(b"k", b'{"m":"[REDACTED]"}'), (b"k", values[1])]
         assert not any(b"ann@" in each.value for each in records)
+
+
+def test_steps_on_the_columns_of_json_equal_those_on_records() -> None:
+    random, on_columns = Random(5), 0
+    steps = {
+        "mask": {"type": "MaskField$Value", "fields": "a"},
+        "trim": {"type": "ReplaceField$Value", "exclude": "c", "renames": "b:a,d:x"},
+        "add": {"type": "InsertField$Value", "static.field": "b", "static.value": "é", "topic.field": "t"},
+        "redact": {"type": "Redact"},
+    }
+    for _ in range(150):
+        chosen = random.sample(list(steps), 3)
+        settings = {f"transforms.{step}.{name}": text for step in chosen for name, text in steps[step].items()}
+        chain = Chain(build_steps({"transforms": ",".join(chosen), **settings}))
+        choices = random.choice([["s", 'a@b.cz "'], ["s", 1.5, None, {"n": [1]}]])
+        names = random.sample(["a", "b", "c", "d", "e", 'q"'], 3)
+        values = [{name: random.choice(choices) for name in names[: random.choice([2, *[3] * 9])]} for _ in range(3)]
+        records, rest = chain.apply_same_key(SameKeyRecords("logs", None, JsonValues(list(map(encode, values)))))
+        assert rest is None
+        assert list(map(encode, records.values)) == list(map(encode, one_by_one(chain, values)))
+        on_columns += isinstance(records.values, JsonValues)
+    assert on_columns > 20
