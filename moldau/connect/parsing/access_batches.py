@@ -78,9 +78,10 @@ class AccessBatches:
 
 def _columns(texts: Sequence[str]) -> list[list[Any]] | None:
     """For each group, its value in each text. None if the texts are not single lines."""
-    whole = b"\n".join([*texts.utf8, b""]).decode() if isinstance(texts, Texts) else "\n".join([*texts, ""])
-    if whole.count("\n") != len(texts):
+    # Searching a second copy is several times as fast as counting the line feeds.
+    if b"\n" in b"".join(texts.utf8) if isinstance(texts, Texts) else "\n" in "".join(texts):
         return None
+    whole = b"\n".join([*texts.utf8, b""]).decode() if isinstance(texts, Texts) else "\n".join([*texts, ""])
     if "\x1b" in whole or ("\\" in whole and '\\"' in whole):
         whole = "\n".join(["" if "\x1b" in line or '\\"' in line else line for line in whole.split("\n")])
     # Unlike `findall`, this builds no tuple for each line. Before the groups of each match is an empty text.

@@ -17,7 +17,7 @@ logger = logging.getLogger("moldau.connect")
 
 _SMALLEST_BATCH = 8  # for fewer lines, the fast path costs more than it saves
 _SKIPPED_BATCHES = 20  # after the fast path found no line of its format
-_encode = msgspec.json.Encoder().encode
+_ENCODER = msgspec.json.Encoder()
 
 
 class ValueParser:
@@ -81,7 +81,7 @@ class ValueParser:
 
     def encoded(self, texts: Sequence[str], own: Mapping[str, Any], read_ms: int) -> list[bytes]:
         """`values` as JSON, which for access logs is faster than `values` itself."""
-        return self._all(texts, own, _as_json, lambda text: _encode(self.value(text, own, read_ms)))
+        return self._all(texts, own, _as_json, lambda text: _ENCODER.encode(self.value(text, own, read_ms)))
 
     def _all(
         self,
@@ -107,4 +107,4 @@ def _as_dicts(structs: Iterable[Any]) -> list[Any]:
 
 
 def _as_json(structs: Iterable[Any]) -> list[Any]:
-    return list(map(_encode, structs))
+    return _ENCODER.encode_lines(structs).split(b"\n")[:-1]
