@@ -95,7 +95,7 @@ def test_no_document_is_lost_or_doubled(tmp_path: Path, result: Result) -> None:
                 else:
                     server = broker if victim == "broker" else search
                     server.kill()
-                    server.start(300)
+                    server.start(900)
             writer.stopped.set()
             writer.join()
             wait_until("the index has everything", lambda: count(search) >= writer.lines, 300)

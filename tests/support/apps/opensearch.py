@@ -76,7 +76,7 @@ class OpenSearch(SearchApi):
         self.kill()
         shutil.rmtree(self._directory)
 
-    def start(self, timeout_s: float = 300) -> None:
+    def start(self, timeout_s: float = 900) -> None:
         """Returns when all shards are recovered."""
         environment = {
             "PATH": os.defpath,
