@@ -170,7 +170,7 @@ _SECRETS = [
     re.compile(each, re.ASCII | re.DOTALL)
     for each in (
         rf"(?i:{_SECRET_WORDS})\\?[\"']? ?[=:] ?"
-        r"""(?:\\"([^"]++)|"((?:[^"\\]|\\.)++)|'([^']++)|((?:(?i:bearer|basic|token) )?[^\s&"']++))""",
+        r"""(?:\\"([^"]++)|"((?:[^"\\]++|\\.)+)|'([^']++)|((?:(?i:bearer|basic|token) )?[^\s&"']++))""",
         r"Bearer ([\w.~+/=-]{8,}+)",
         r"://[^\s/:@]{0,256}+:([^\s/]{1,256})@",
         r"(-----BEGIN [A-Z ]{0,20}PRIVATE KEY-----.*?(?:-----END [A-Z ]{0,20}PRIVATE KEY-----|\Z))",

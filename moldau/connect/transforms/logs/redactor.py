@@ -20,7 +20,7 @@ from moldau.connect.transforms.logs.detectors import SECRET_NAME, Detector, is_c
 
 _PACK = msgspec.msgpack.Encoder().encode  # unlike JSON, it has texts and bytes as they are
 _IS_JSON = msgspec.json.Decoder(msgspec.Raw).decode
-_JSON_TOKEN = re.compile(r'("(?:[^"\\]++|\\.)*+")(\s*+:)?|(-?[0-9][0-9.eE+-]*+)|[{}\]]', re.DOTALL)
+_JSON_TOKEN = re.compile(r'("(?>(?:[^"\\]++|\\.)*)")(\s*+:)?|(-?[0-9][0-9.eE+-]*+)|[{}\]]', re.DOTALL)
 _LEAST_CARD, _MOST_CARD = 4 * 10**12, 10**19
 _MOST_NAMES = 4096
 _MOST_HINTS = 32  # each costs a pass over its value
