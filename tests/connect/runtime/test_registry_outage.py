@@ -75,7 +75,7 @@ def test_a_source_waits_and_writes_each_line_once(
         assert (task.trace, task.restarts) == ("", 0)
     with RegistryClient(registry) as client:  # the second version continues the first
         fields = json.loads(client.version("lines-value").text)["fields"]
-    assert [field["name"] for field in fields[-2:]] == ["a", "b_c"]
+    assert [field["name"] for field in fields[-3:]] == ["a", "timestamp_missing", "b_c"]
     assert [(each["a"], each.get("b_c")) for each in deserialized(registry, "lines", rig.values())] == [
         ("1", None),
         ("2", "3"),
