@@ -28,8 +28,15 @@ from moldau.worker.backoff import Backoff
 
 _TRANSACTION_TIMEOUT_MS = 10_000
 _CONTENTION_S = 30.0  # how long a writer retries while others fence it
-# The transaction was aborted by the next writer.
-_FENCED = frozenset({ErrorCode.PRODUCER_FENCED, ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.INVALID_TXN_STATE})
+# The transaction was aborted by the next writer, or is being aborted.
+_FENCED = frozenset(
+    {
+        ErrorCode.PRODUCER_FENCED,
+        ErrorCode.INVALID_PRODUCER_EPOCH,
+        ErrorCode.INVALID_TXN_STATE,
+        ErrorCode.CONCURRENT_TRANSACTIONS,
+    }
+)
 
 Decision = Callable[[ConfigState], Sequence[TopicRecord]]
 

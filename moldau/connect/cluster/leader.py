@@ -95,21 +95,27 @@ class Leader:
         return found
 
     def obsolete_statuses(self) -> Iterator[TopicRecord]:
-        """Tombstones for deleted connectors and for tasks that no longer exist."""
+        """Tombstones for deleted connectors and for tasks that no longer exist. Another cluster may share the topic."""
         if not self._membership.leads:
             return
         statuses, members = self._context.statuses.state, self._membership.members
         connectors = self._context.configs.state.connectors
+
+        def is_foreign(status: Status | None) -> bool:
+            return status is not None and self._membership.is_of_another_cluster(status.moldau.member)
+
         for task, status in statuses.tasks():
             stored = connectors.get(task.connector)
-            if (stored is None or task.number >= stored.task_count) and not status.is_held(members):
+            is_gone = stored is None or task.number >= stored.task_count
+            if is_gone and not status.is_held(members) and not is_foreign(status):
                 yield task_key(task), None
         for name in statuses.connectors():
             latest = statuses.latest(connector_key(name))
-            if name not in connectors and latest is not None and statuses.file_owner(name, members) is None:
+            is_gone = name not in connectors and statuses.file_owner(name, members) is None
+            if is_gone and latest is not None and not is_foreign(latest):
                 yield connector_key(name), None
         for name in statuses.connectors_with_topics():
-            if name not in connectors:
+            if name not in connectors and not is_foreign(statuses.latest(connector_key(name))):
                 yield from ((topic_key(name, topic), None) for topic in statuses.topics(name))
 
     def _run_if_due(

@@ -88,6 +88,10 @@ class Membership:
     def leads(self) -> bool:
         return self.is_member and self.leader == self.name
 
+    def is_of_another_cluster(self, member: str) -> bool:
+        """Whether that worker has another config topic."""
+        return member.startswith(CONNECT_WORKER) and not member.startswith(self._prefix)
+
     def start(self) -> None:
         self._thread.start()
 

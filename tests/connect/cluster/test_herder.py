@@ -16,6 +16,7 @@ from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
+from moldau.client.model import CONNECT_WORKER
 from moldau.client.pipeline.discovery import discover_programs
 from moldau.connect import BadSettings, Secret, Setting
 from moldau.connect.cluster.config_state import ConfigState, TopicRecord, connector_record, target_record
@@ -219,6 +220,20 @@ def test_another_group_on_the_same_topics_and_deleted_topics(rig: ConnectRig) ->
         assert {each.name: each.value for each in cluster.topic_configs("team-status")}["cleanup.policy"] == "compact"
         cluster.delete_topic("team-configs")
         eventually("it is unhealthy", lambda: "team-configs was deleted" in one("GET", "/health")[1]["message"])
+
+
+def test_the_statuses_of_another_cluster_are_left_alone(rig: ConnectRig) -> None:
+    def status(member: str) -> bytes:
+        fields = {"state": "RUNNING", "trace": None, "worker_id": "w:1", "generation": 0, "moldau": {"member": member}}
+        return json.dumps(fields).encode()
+
+    with member(rig.connection):
+        write(rig, "team-status", "status-task-theirs-0", theirs := status(f"{CONNECT_WORKER}00000000-1@w:1"))
+        write(rig, "team-status", "status-task-gone-0", status(""))
+        eventually(
+            "cleaned up", lambda: (b"status-task-gone-0", None) in committed_records(rig.connection, "team-status")
+        )
+    assert dict(committed_records(rig.connection, "team-status"))[b"status-task-theirs-0"] == theirs
 
 
 class WithPin(Directory):
