@@ -1,0 +1,114 @@
+"""`journalctl -o json` as a child process, read without blocking and within bounded memory.
+
+When the worker is killed, its end of the pipe closes, and journalctl ends by itself.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import selectors
+import subprocess
+import time
+from collections.abc import Sequence
+from typing import NamedTuple
+
+_READ_BYTES = 1 << 16
+_ERROR_BYTES = 2048
+_CURSOR = re.compile(rb'[{,]\s*"__CURSOR"\s*:\s*"([^"]+)"')  # in a value, these quotes would be escaped
+_CURSOR_BYTES = 512
+
+
+class JournalError(Exception):
+    """The journal cannot be read."""
+
+
+class Oversized(NamedTuple):
+    """An entry whose JSON was too long to keep."""
+
+    cursor: str
+
+
+class Journalctl:
+    """One run. Raises JournalError."""
+
+    def __init__(self, arguments: Sequence[str], most_bytes: int) -> None:
+        self.has_ended = False
+        self._most_bytes = most_bytes
+        self._pending = bytearray()  # of the entry that is being read
+        self._is_discarding = False
+        self._cursor = b""  # of the entry that is being discarded
+        self._errors = b""
+        environment = {**os.environ, "LC_ALL": "C", "SYSTEMD_COLORS": "0", "SYSTEMD_LOG_TARGET": "console"}
+        try:
+            # Its own session: Ctrl-C must reach only the worker, which then ends it.
+            self._process = subprocess.Popen(
+                ["journalctl", "--output=json", "--no-pager", *arguments],
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE,
+                env=environment,
+                start_new_session=True,
+            )
+        except OSError as error:
+            raise JournalError(
+                f"journalctl cannot be started: {error.strerror}; install systemd or add it to PATH"
+            ) from None
+        assert self._process.stdout is not None
+        assert self._process.stderr is not None
+        self._pipes = self._process.stdout, self._process.stderr
+        self._selector = selectors.DefaultSelector()
+        for pipe in self._pipes:
+            self._selector.register(pipe, selectors.EVENT_READ)
+
+    def read(self, wait_s: float, most: int) -> list[bytes | Oversized]:
+        """The entries that are ready, or the first within `wait_s`. It stops reading after `most`."""
+        entries: list[bytes | Oversized] = []
+        deadline, size = time.monotonic() + wait_s, 0
+        while not self.has_ended and not (entries and (len(entries) >= most or size >= self._most_bytes)):
+            ready = self._selector.select(0 if entries else max(0.0, deadline - time.monotonic()))
+            if not ready:
+                break
+            for key, _ in ready:
+                data = os.read(key.fd, _READ_BYTES)
+                if not data:
+                    self._selector.unregister(key.fileobj)
+                elif key.fileobj is self._pipes[1]:
+                    self._errors = (self._errors + data)[-_ERROR_BYTES:]
+                else:
+                    size += len(data)
+                    entries += self._entries(data)
+            self.has_ended = not self._selector.get_map()
+        if self.has_ended and not entries and (status := self._process.wait()):
+            raise JournalError(f"journalctl ended with status {status}: {self.take_messages() or 'no message'}")
+        return entries
+
+    def take_messages(self) -> str:
+        """What it has written to standard error since the last call."""
+        text, self._errors = self._errors.decode(errors="replace"), b""
+        return " ".join(text.split())
+
+    def kill(self) -> None:
+        """May be called from another thread."""
+        self._process.kill()
+
+    def close(self) -> None:
+        self._process.kill()
+        self._process.wait()
+        self._selector.close()
+        for pipe in self._pipes:
+            pipe.close()
+
+    def _entries(self, data: bytes) -> list[bytes | Oversized]:
+        first, *others = data.split(b"\n")
+        self._pending += first
+        self._is_discarding |= len(self._pending) > self._most_bytes
+        if self._is_discarding:
+            if found := _CURSOR.search(self._pending):
+                self._cursor = bytes(found[1])
+            del self._pending[:-_CURSOR_BYTES]
+        if not others:
+            return []
+        entry = Oversized(self._cursor.decode()) if self._is_discarding else bytes(self._pending)
+        self._pending, self._is_discarding = bytearray(others.pop()), False
+        return [entry, *others]

@@ -1,0 +1,242 @@
+"""The journal source, on journal files that systemd-journal-remote writes."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import struct
+import subprocess
+import sys
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from moldau.connect import BadSettings, Positions, SourceRecord
+from moldau.connect.journald import source as journald
+from moldau.connect.journald.journalctl import JournalError
+from moldau.connect.journald.source import JournaldSource
+from moldau.connect.testing import MemoryTopics, SourceContract
+from tests.support.clients.group_members import wait_until
+
+REMOTE = shutil.which("systemd-journal-remote", path="/lib/systemd:/usr/lib/systemd")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(not (REMOTE and shutil.which("journalctl")), reason="needs systemd-journal-remote"),
+]
+BEGIN_US = 1_795_000_000_000_000
+Entry = Sequence[tuple[str, bytes | str]]
+
+
+class Journal:
+    """A folder of journal files. Each call of `write` is a boot of its own."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.count = self.boots = 0
+        self.topics = MemoryTopics()
+        self.settings = {"topic": "t", "journal.directory": str(folder)}
+
+    def write(self, entries: Iterable[Entry], name: str = "system") -> None:
+        self.boots += 1
+        export = bytearray()
+        for entry in entries:
+            self.count += 1
+            export += b"__REALTIME_TIMESTAMP=%d\n" % (BEGIN_US + self.count * 1000)
+            export += b"__MONOTONIC_TIMESTAMP=%d\n_BOOT_ID=%032x\n" % (self.count, self.boots)
+            for field, value in entry:
+                data = value.encode() if isinstance(value, str) else value
+                export += field.encode() + b"\n" + struct.pack("<Q", len(data)) + data + b"\n"
+            export += b"\n"
+        command = [str(REMOTE), "-o", str(self.folder / f"{name}.journal"), "-"]
+        subprocess.run(command, input=export, check=True, capture_output=True, timeout=60)
+
+    def say(self, *messages: object, name: str = "system") -> None:
+        self.write(([("MESSAGE", str(each))] for each in messages), name)
+
+    def read(self, **settings: str) -> list[dict[str, Any]]:
+        """The values that a new start finds."""
+        before = len(self.topics.records)
+        source = JournaldSource("c", self.settings | {name.replace("_", "."): text for name, text in settings.items()})
+        source.once = True
+        self.topics.run(source)
+        self.counts = source.counts
+        return [each.value for each in self.topics.records[before:]]
+
+    def messages(self, **settings: str) -> list[str]:
+        return [each["message"] for each in self.read(**settings)]
+
+
+@pytest.fixture
+def journal(tmp_path: Path) -> Journal:
+    return Journal(tmp_path)
+
+
+class TestJournaldSource(SourceContract):
+    connector = JournaldSource
+
+    @pytest.fixture(autouse=True)
+    def _journal(self, journal: Journal) -> None:
+        self.journal = journal
+
+    def settings(self) -> dict[str, str]:
+        return {**self.journal.settings, "batch.size": "3"}
+
+    def grow(self, numbers: range) -> None:
+        self.journal.say(*numbers)
+
+    def number(self, record: SourceRecord) -> int:
+        return int(record.value["message"])
+
+    def _make(self) -> JournaldSource:
+        source = JournaldSource("c", self.settings())
+        source.once = True  # the end of its input is then certain, and needs no wait
+        return source
+
+    def test_it_reads_on_while_it_runs(self) -> None:
+        self.journal.say(0)
+        self.journal.say(1)
+        source, numbers = JournaldSource("c", self.settings()), list[int]()
+
+        def has_read(count: int) -> bool:
+            batch = source.poll(0.1)
+            numbers.extend(map(self.number, batch.records if batch else ()))
+            return len(numbers) >= count
+
+        source.start(Positions())
+        try:
+            wait_until("both boots are read", lambda: has_read(2), 60)
+            self.journal.say(2)
+            wait_until("the file's new entry is read", lambda: has_read(3), 60)
+            self.journal.say(3, name="next")
+            wait_until("the new file is read", lambda: has_read(4), 60)
+            source.interrupt()
+            with pytest.raises(JournalError, match="journalctl ended"):
+                source.poll(60)
+        finally:
+            source.stop()
+        assert numbers == [0, 1, 2, 3]
+
+
+def test_an_entry_with_binary_and_repeated_fields(journal: Journal) -> None:
+    usual = [("_HOSTNAME", "db1"), ("_SYSTEMD_UNIT", "a.service"), ("SYSLOG_IDENTIFIER", "a"), ("_PID", "7")]
+    odd: Entry = [("MESSAGE", b"two\nlines \x1b\xff"), ("TAG", "x"), ("TAG", b"\x01"), ("PRIORITY", "3")]
+    journal.write([[*usual, *odd], [("_SOURCE_REALTIME_TIMESTAMP", "5000"), ("PRIORITY", "high")]])
+    first, second = journal.read()
+    assert first == {
+        "timestamp": BEGIN_US // 1000 + 1,
+        "severity": "error",
+        "message": "two\nlines \x1b\\xff",
+        "node": "db1",
+        "host": "db1",
+        "unit": "a.service",
+        "app": "a",
+        "pid": "7",
+        "TAG": ["x", "\x01"],
+        "PRIORITY": "3",
+        "_BOOT_ID": f"{1:032x}",
+    }
+    assert (second["timestamp"], second["severity"], second["message"]) == (5, "plain", "")
+
+
+def test_huge_entries_are_cut_and_say_so(journal: Journal) -> None:
+    many = [(f"F{number}", "v" * 100) for number in range(200)]
+    dump: Entry = [("MESSAGE", "crashed"), ("COREDUMP", b"\xf0" * 600_000)]
+    journal.write([[("MESSAGE", "m" * 20_000)], dump, [("MESSAGE", "many"), *many], [("MESSAGE", "after")]])
+    values = journal.read(record_max_bytes="8192")
+    assert [each.get("truncated_fields") for each in values] == [["message"], ["COREDUMP"], ["..."], None]
+    assert [each["message"][:7] for each in values] == ["m" * 7, "crashed", "many", "after"]
+    assert len(values[0]["message"]) > 7000
+    assert max(len(msgspec.json.encode(each)) for each in values) <= 8192
+    assert journal.counts["truncated_entries"] == 3
+
+
+def test_filters_and_a_change_of_them(journal: Journal, caplog: pytest.LogCaptureFixture) -> None:
+    def write() -> None:
+        names = [(unit, level) for unit in "abc" for level in "36"]
+        journal.write([("MESSAGE", a + b), ("_SYSTEMD_UNIT", f"{a}.service"), ("PRIORITY", b)] for a, b in names)
+
+    write()
+    assert journal.messages(journal_units="a,c.service", journal_priority="warning") == ["a3", "c3"]
+    write()
+    assert journal.messages(journal_matches="MESSAGE=c6,+,MESSAGE=b3") == ["c6", "b3", "c6"]
+    assert caplog.text == ""
+
+
+def test_a_vacuumed_cursor_is_reported_and_the_next_entry_is_kept(
+    journal: Journal, caplog: pytest.LogCaptureFixture
+) -> None:
+    journal.say("read", name="old")
+    assert journal.messages() == ["read"]
+    journal.say("lost", name="old")
+    journal.say("kept", "too")
+    (journal.folder / "old.journal").unlink()
+    assert journal.messages() == ["kept", "too"]
+    assert journal.messages() == []
+    assert caplog.text.count("no longer in the journal") == 1
+
+
+@pytest.mark.parametrize("is_empty", [False, True])
+def test_only_the_first_start_begins_at_the_end(journal: Journal, is_empty: bool) -> None:
+    if not is_empty:
+        journal.say("old", "older")
+    assert journal.messages(read_from="end") == []
+    journal.say("new")
+    assert journal.messages(read_from="end") == ["new"]
+
+
+def test_named_files_and_a_parser(journal: Journal) -> None:
+    journal.say('{"msg": "inner", "level": "warn", "user": "ann"}', name="app")
+    journal.say("other")
+    journal.settings = {"topic": "t", "journal.files": f"{journal.folder}/a*.journal", "parser": "json"}
+    assert [(each["message"], each["severity"], each["user"]) for each in journal.read()] == [
+        ("inner", "warning", "ann")
+    ]
+
+
+def test_a_journal_that_cannot_be_read_is_an_error(journal: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
+    with pytest.raises(JournalError, match="is not a folder"):
+        journal.read(journal_directory=f"{journal.folder}/none")
+    with pytest.raises(BadSettings, match=r"journal\.matches"):
+        journal.read(journal_matches="--vacuum-size=1")
+    monkeypatch.setattr(journald, "SYSTEM_FOLDERS", (str(journal.folder),))
+    with pytest.raises(JournalError, match="there is no journal"):
+        JournaldSource("c", {"topic": "t"}).start(Positions())
+    journal.say("secret")
+    monkeypatch.setenv("PATH", str(journal.folder))
+    with pytest.raises(JournalError, match="cannot be started"):
+        journal.read()
+    (journal.folder / "system.journal").chmod(0)
+    if os.geteuid() == 0:  # root may read anything
+        monkeypatch.setattr(os, "access", lambda path, _mode: bool(os.stat(path).st_mode & 0o444))
+    with pytest.raises(JournalError, match=r"no permission to read .*systemd-journal"):
+        journal.read()
+
+
+def test_journalctl_ends_when_the_worker_is_killed(journal: Journal) -> None:
+    journal.say("one")
+    program = f"""
+import sys
+from moldau.connect import Positions
+from moldau.connect.journald.source import JournaldSource
+source = JournaldSource("c", {journal.settings!r})
+source.start(Positions())
+source.poll(60)
+print(source._child._process.pid, flush=True)
+sys.stdin.read()
+"""
+    with subprocess.Popen([sys.executable, "-c", program], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as worker:
+        assert worker.stdout is not None
+        command = Path(f"/proc/{int(worker.stdout.readline())}/cmdline")
+        assert b"journalctl" in command.read_bytes()
+        worker.kill()
+
+    def has_ended() -> bool:
+        try:
+            return not command.read_bytes()
+        except OSError:
+            return True
+
+    wait_until("journalctl has ended", has_ended, 60)
