@@ -23,7 +23,7 @@ from moldau.cli.quickstart.line_source import QuickstartSource, path_list
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.diagnostics.connectivity import FailureWatch
-from moldau.connect.files.source import source_offset
+from moldau.connect.files.offsets import source_offset
 from moldau.connect.runtime.offset_admin import list_offsets
 from moldau.connect.runtime.tasks import TaskFenced, TaskState, WorkerTask
 from moldau.connect.runtime.worker import ConnectWorker

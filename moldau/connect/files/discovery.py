@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from moldau.connect.files.file_system import COMPRESSED_NAMES, FileStat, LogFiles, is_folder
 from moldau.connect.files.globs import MAX_DEPTH, TOO_DEEP, matches, matches_path
@@ -21,7 +21,9 @@ class FileFinder:
         patterns: Sequence[str],
         without: Sequence[str],
         left_out: dict[str, str],
+        is_excluded: Callable[[str], bool] | None = None,
     ) -> None:
+        self._is_excluded = is_excluded or (lambda _path: False)
         self.named = list(named)
         self.left_out = left_out
         self._files = files
@@ -30,10 +32,10 @@ class FileFinder:
         self._without = tuple(without)
         self._is_first = True
 
-    def find(self) -> Iterator[tuple[str, FileStat]]:
-        """The path and stat of each file."""
+    def find(self, is_wanted: Callable[[str], bool] | None = None) -> Iterator[tuple[str, FileStat]]:
+        """The path and stat of each file. `is_wanted` selects among the named ones."""
         # A file comes before its rotations: if two files hold the same content, the first one owns it.
-        for path in self.named:
+        for path in filter(is_wanted, self.named):
             yield from self._regular(path)
         walked = [path for folder in self._folders for path in self._walk(folder, 0)]
         for pattern in self._patterns:
@@ -49,6 +51,8 @@ class FileFinder:
 
     def awaits(self, path: str) -> bool:
         """Whether there is no such file, but one would probably be followed."""
+        if self._is_excluded(path):
+            return False
         try:
             self._files.stat(path)
         except OSError:
@@ -73,7 +77,7 @@ class FileFinder:
             return
         for name in names:
             path = os.path.join(folder, name)
-            if path.startswith(self._without):
+            if path.startswith(self._without) or self._is_excluded(path):
                 continue
             try:
                 kind = self._files.stat(path).kind
@@ -91,6 +95,8 @@ class FileFinder:
                 self.left_out[path] = "a link to a folder: name it to have it read"
 
     def _regular(self, path: str) -> Iterator[tuple[str, FileStat]]:
+        if self._is_excluded(path):
+            return
         try:
             found = self._files.stat(path)
         except OSError as error:

@@ -57,7 +57,7 @@ class OsLogFiles:
         return sorted(os.listdir(path))
 
     def stat(self, path: str) -> FileStat:
-        found = _stat(os.stat(path))
+        found = file_stat(os.stat(path))
         # Links to files are followed, links to directories are not: they may form a cycle.
         return found._replace(kind="other") if found.kind == "directory" and os.path.islink(path) else found
 
@@ -65,7 +65,7 @@ class OsLogFiles:
         return os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
 
     def fstat(self, handle: int) -> FileStat:
-        return _stat(os.fstat(handle))
+        return file_stat(os.fstat(handle))
 
     def pread(self, handle: int, size: int, position: int) -> bytes:
         return os.pread(handle, size, position)
@@ -114,6 +114,6 @@ def why_not_text(data: bytes) -> str | None:
     return "binary" if controls > sample.count(b"\n") and controls * 20 > len(sample) else None
 
 
-def _stat(found: os.stat_result) -> FileStat:
+def file_stat(found: os.stat_result) -> FileStat:
     kind = "file" if stat.S_ISREG(found.st_mode) else "directory" if stat.S_ISDIR(found.st_mode) else "other"
     return FileStat(found.st_dev, found.st_ino, found.st_size, found.st_mtime_ns, kind)

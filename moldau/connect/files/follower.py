@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 
 from moldau.connect.files.discovery import FileFinder
 from moldau.connect.files.file_system import SAMPLE_BYTES, UTF_16, FileId, FileStat, LogFiles, OsLogFiles, why_not_text
@@ -33,17 +33,20 @@ from moldau.connect.files.positions import FilePosition, LineBlock, last_line_en
 from moldau.connect.files.rotation_names import is_dated, oldest_first, original_path, without_numbers
 from moldau.connect.files.rotations import RotationSearch, SearchContext, claim_copies
 from moldau.connect.files.trackers import TrackedFile, TrackedFiles, open_with_stat
+from moldau.connect.files.watched_files import Changes, WatchedFiles
 
 MAX_LINE_BYTES = 1 << 19
 _READ_BYTES = 1 << 17  # bytes per read, unless a line is longer: data that fits the CPU cache splits twice as fast
 _POLL_BYTES = 1 << 24  # bytes that one call returns, roughly, however many files have more
 _IDLE_MS = 60_000
+_EDGE_BYTES = 1 << 16  # where a file's first or last line is looked for
 MAX_OPEN_FILES = 500  # that are open at once
 MAX_GENERATIONS = 200  # that are remembered for one key
 
 # While some files have a backlog, rescan after this many bytes per file: checking a file costs about as much as reading
 # that, and there may be thousands.
 _BYTES_PER_SCAN = 1 << 13
+_BYTES_PER_PARTIAL_SCAN = 1 << 22
 _MANY_FILES = 50  # a scan of fewer is cheap: if one is slow, something else caused it, such as garbage collection
 
 # A key without a file is forgotten after this time, or per-container and per-day names would add positions forever. A
@@ -64,6 +67,9 @@ class FileFollower:
     `positions`: where to resume, by generation. With `once` it reads only what exists at the first poll. `encoding`:
     that of files without a byte order mark. `closed`: generations whose absence needs no warning.
     `ran_ms`: when an earlier follower is known to have run; later rotations are read.
+    `skips`: whether a new file is read only from its end on; its second argument says if this is the first scan.
+    `headers`: whether blocks carry their file's first line. `gone_ms`: how long a deleted file's positions are kept.
+    `watched`: the same files, if changes to them can be reported.
     """
 
     def __init__(
@@ -80,11 +86,21 @@ class FileFollower:
         encoding: str = "utf-8",
         closed: Iterable[str] = (),
         ran_ms: int | None = None,
+        is_excluded: Callable[[str], bool] | None = None,
+        skips: Callable[[FileStat, bool], bool] | None = None,
+        headers: bool = False,
+        gone_ms: int | None = None,
+        watched: WatchedFiles | None = None,
     ) -> None:
+        self.has_scanned_all = False  # whether the last `read` looked at every file
+        self._skips = skips
+        self._headers = headers
+        self._gone_ms = _GONE_MS if gone_ms is None else gone_ms
+        self._watched = watched
         self.left_out: dict[str, str] = {}  # what is not read, and why
         self._files = GzipFiles(files)
         self._plain_files = files
-        self._finder = FileFinder(files, named, folders, patterns, without, self.left_out)
+        self._finder = FileFinder(watched or files, named, folders, patterns, without, self.left_out, is_excluded)
         self._without = tuple(without)
         self._encoding = encoding
         self._once = once
@@ -95,6 +111,9 @@ class FileFollower:
         self._open = self._trackers.by_id
         self._sources = SearchContext(files, self._files, self._generations, self._trackers, self._track, self.left_out)
         self._matched: dict[str, FileStat] = {}  # the configured paths that exist
+        # Rotated or deleted files that were last checked through their descriptor. Nothing may report their changes,
+        # and once it is closed another file can get the inode.
+        self._detached: set[FileId] = set()
         self._ignored: dict[FileId, tuple[str, int]] = {}  # files that are not text, with their path and size
         self._copies: dict[FileId, int] = {}  # files that equal a followed one, and since when
         self._search_ms: dict[str, int] = {}  # when to search for rotations again, by key
@@ -111,11 +130,18 @@ class FileFollower:
         self._generations.closed.update(closed)
         self._ran_ms = ran_ms
 
-    def read(self, now_ms: int) -> list[LineBlock]:
-        """The new lines, a block per file; empty once everything was returned."""
-        self._now_ms = now_ms
+    def read(self, now_ms: int, *, scan_all: bool = True) -> list[LineBlock]:
+        """The new lines, a block per file; empty once everything was returned.
+
+        Without `scan_all` it looks only at the files that are reported to have changed, if it can.
+        """
+        self._now_ms, self.has_scanned_all = now_ms, False
         if self._reads_backlog() and (blocks := self._read_each(self._backlog)):
             return blocks
+        changes = None if self._watched is None else self._watched.changes()
+        if changes is not None and not scan_all and not self._moved:
+            return self._read_changed(changes)
+        self.has_scanned_all = True
         for _ in range(3):  # files can move between the scan and the read
             if not self._once or self._polled_ms is None or self._moved:
                 self._scan()
@@ -126,6 +152,26 @@ class FileFollower:
             if blocks or not self._moved:
                 break
         return blocks
+
+    def _read_changed(self, changes: Changes) -> list[LineBlock]:
+        is_idle = not (changes.paths or self._search_ms or self._backlog or self._detached)
+        if not is_idle:
+            self._scan(changes)
+        if self._watched is not None and self._watched.gap is None:
+            self._polled_ms = self._now_ms
+        self._read_since_scan, self._moved = 0, False
+        if is_idle:
+            return []
+        return self._read_each(self._in_order([each for each in self._open.values() if not each.exhausted]))
+
+    def has_more(self, key: str) -> bool:
+        """Whether a file or its rotations are known to have unread lines."""
+        return any(not each.exhausted for each in self._trackers.of(key))
+
+    @property
+    def is_skipping(self) -> bool:
+        """Whether a file that is read from its end on has no position yet."""
+        return any(each.skip_to for each in self._open.values())
 
     @property
     def is_scan_unproductive(self) -> bool:
@@ -141,13 +187,18 @@ class FileFollower:
 
     def close(self) -> None:
         self._trackers.close()
+        if self._watched is not None:
+            self._watched.end()
 
     # Reading order.
 
     def _reads_backlog(self) -> bool:
         """Whether to read only the backlog, without a new scan."""
         self._backlog = [tracker for tracker in self._backlog if self._open.get(tracker.id) is tracker]
-        look_is_due = not self._once and self._read_since_scan >= _BYTES_PER_SCAN * len(self._open)
+        most = _BYTES_PER_SCAN * len(self._open)
+        if self._watched is not None and self._watched.is_active:
+            most = min(most, _BYTES_PER_PARTIAL_SCAN)
+        look_is_due = not self._once and self._read_since_scan >= most
         return bool(self._backlog) and not self._moved and not look_is_due
 
     def _in_order(self, trackers: Iterable[TrackedFile]) -> list[TrackedFile]:
@@ -199,14 +250,42 @@ class FileFollower:
 
     # File discovery.
 
-    def _scan(self) -> None:
-        self._matched = dict(self._finder.find())
+    def _find(self, changes: Changes | None) -> tuple[dict[FileId, str], list[TrackedFile]]:
+        """Update `_matched`. Returns where the files that were looked at are, and the trackers that this concerns."""
+        watched = self._watched
+        with nullcontext() if watched is None else watched.scan(changes):
+            matched = dict(self._finder.find(None if watched is None else watched.is_in_scan))
         places: dict[FileId, str] = {}
-        for path, found in self._matched.items():
+        for path, found in matched.items():
             places.setdefault(found.id, path)
+        if changes is None:
+            self._matched = matched
+            if watched is not None and len(matched) >= _MANY_FILES:
+                watched.begin()
+            return places, list(self._open.values())
+        paths = changes.paths | matched.keys()
+        if changes.folders:
+            known = (*self._matched, *(each.path for each in self._open.values()))
+            paths.update(path for path in known if path.startswith(changes.folders))
+        for path in paths:
+            self._matched.pop(path, None)
+        self._matched.update(matched)
+        trackers = {file_id: each for file_id, each in self._open.items() if each.path in paths or file_id in places}
+        trackers |= {file_id: self._open[file_id] for file_id in self._detached if self._is_unmatched(file_id)}
+        # A rotation's last lines precede those of the new file, even if they are not reported yet.
+        for key in paths | {each.key for each in trackers.values()}:
+            trackers |= {each.id: each for each in self._trackers.of(key) if not each.matched}
+        return places, list(trackers.values())
+
+    def _is_unmatched(self, file_id: FileId) -> bool:
+        return file_id in self._open and not self._open[file_id].matched
+
+    def _scan(self, changes: Changes | None = None) -> None:
+        places, trackers = self._find(changes)
         retries = {key for key, due_ms in self._search_ms.items() if self._now_ms >= due_ms}
         changed = set(retries)
-        for tracker in list(self._open.values()):
+        self._detached.clear()
+        for tracker in trackers:
             if self._has_changed(tracker, places.get(tracker.id)):
                 changed.add(tracker.key)
         new = [path for file_id, path in places.items() if file_id not in self._open and not self._is_ignored(path)]
@@ -233,9 +312,14 @@ class FileFollower:
         for file_id, path in places.items():
             if (known := self._open.get(file_id)) is not None:
                 known.path, known.matched = path, True
+        if changes is not None:
+            for tracker in trackers:
+                if not tracker.matched:
+                    self._close_if_deleted(tracker)
+            return
         self._copies = {file_id: since for file_id, since in self._copies.items() if file_id in places}
         if self._now_ms >= self._look_for_gone_ms:
-            self._look_for_gone_ms = self._now_ms + _LOOK_FOR_GONE_MS
+            self._look_for_gone_ms = self._now_ms + min(_LOOK_FOR_GONE_MS, self._gone_ms // 2)
             self._forget_gone(listings)
 
     @property
@@ -271,6 +355,8 @@ class FileFollower:
 
     def _stat_of_unmatched(self, tracker: TrackedFile) -> FileStat | None:
         handle = self._trackers.handles.get(tracker.id)
+        if handle is not None:
+            self._detached.add(tracker.id)
         try:
             found = self._plain_files.stat(tracker.path) if handle is None else self._plain_files.fstat(handle)
         except OSError:
@@ -318,7 +404,7 @@ class FileFollower:
             folder, name = os.path.split(key)
             if key in self._trackers.by_key or key in map(original_path, listings.of(folder).named_after(name)):
                 self._gone.pop(key, None)
-            elif self._now_ms - self._gone.setdefault(key, self._now_ms) >= _GONE_MS:
+            elif self._now_ms - self._gone.setdefault(key, self._now_ms) >= self._gone_ms:
                 for generation in list(names):
                     self._generations.forget(generation)
                 del self._gone[key]
@@ -351,8 +437,12 @@ class FileFollower:
 
     def _follow_new(self, path: str) -> None:
         key = self._key(path)
-        if not self._is_copy(path, key):
-            self._track(path, key, None)
+        if self._is_copy(path, key):
+            return
+        self._track(path, key, None)
+        tracker = self._open.get(self._matched[path].id)
+        if tracker is not None and self._skips is not None and self._skips(tracker.stat, self._polled_ms is None):
+            tracker.skip_to = tracker.stat.size
 
     def _is_copy(self, path: str, key: str) -> bool:
         """Whether a file with a rotation's name repeats lines of its original, which may be truncated next."""
@@ -433,8 +523,10 @@ class FileFollower:
 
     def _read(self, tracker: TrackedFile, handle: int) -> LineBlock | None:
         if tracker.generation is None and not self._starts_as_text(tracker, handle):
-            tracker.exhausted = True
+            tracker.exhausted, tracker.skip_to = True, 0
             return None
+        if tracker.skip_to and (skipped := self._skip(tracker, handle)) is not None:
+            return skipped
         data = self._unread(tracker, handle, _READ_BYTES)
         tracker.exhausted = len(data) < _READ_BYTES
         feed = "\n".encode(tracker.encoding)
@@ -450,6 +542,22 @@ class FileFollower:
         if len(data) == MAX_LINE_BYTES:
             return self._block_of(tracker, handle, data[: whole_characters(data, tracker.encoding)])
         return None
+
+    def _skip(self, tracker: TrackedFile, handle: int) -> LineBlock | None:
+        """Move to the end, or to the start of a line that is still being written."""
+        feed = "\n".encode(tracker.encoding)
+        size, tracker.skip_to = tracker.skip_to - tracker.skip_to % len(feed), 0
+        start = max(tracker.offset, size - _EDGE_BYTES)
+        data = self._files.pread(handle, max(0, size - start), start)
+        end = last_line_end(data, feed) or last_line_end(data, "\r".encode(tracker.encoding))
+        if self._now_ms - tracker.stat.modified_ns // 1_000_000 >= _IDLE_MS or (not end and start > tracker.offset):
+            end = len(data)
+        if not end:
+            return None
+        first = last_line_end(data, feed, end - len(feed))
+        tracker.offset = start + first
+        tracker.exhausted = start + end == tracker.stat.size
+        return self._block_of(tracker, handle, data[first:end])._replace(is_skipped=True)
 
     def _end_of_cr_lines(self, tracker: TrackedFile, handle: int, data: bytes) -> int:
         """The end of the last line in `data`, which has no line feed, if the file ends its lines with CR; else 0."""
@@ -550,7 +658,13 @@ class FileFollower:
         if tracker.generation is None:
             head = self._files.pread(handle, min(HEAD_BYTES, tracker.offset + len(data)), 0) if tracker.offset else data
             tracker.generation = self._generations.new_name(tracker.id, head[:HEAD_BYTES])
-        block = LineBlock(tracker.key, tracker.generation, data, tracker.offset, tracker.encoding, newline)
+        if self._headers and tracker.header is None:
+            start = self._files.pread(handle, _EDGE_BYTES, 0)
+            lines = LineBlock(tracker.key, tracker.generation, start, 0, tracker.encoding, newline).texts()
+            tracker.header = lines[0] if lines else ""
+        block = LineBlock(
+            tracker.key, tracker.generation, data, tracker.offset, tracker.encoding, newline, tracker.header
+        )
         tracker.position = block.position(self._now_ms)
         tracker.line_ended = data.endswith("\n".encode(tracker.encoding))
         tracker.offset, tracker.active_ms = tracker.position.end, self._now_ms

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
 
 from moldau.connect.files.file_system import LogFiles, is_folder
@@ -12,6 +12,7 @@ from moldau.connect.files.file_system import LogFiles, is_folder
 MAX_DEPTH = 64
 TOO_DEEP = f"more than {MAX_DEPTH} folders deep"
 MAX_ALTERNATIVES = 10_000
+_CACHED_PATHS = 1 << 17
 
 _SPECIAL = re.compile(r"[*?[\\]")
 _BRACES = re.compile(r"(?<!\\)\{(?:([^{}]*,[^{}]*)|(\d{1,9})\.\.(\d{1,9})|([a-zA-Z])\.\.([a-zA-Z]))\}")
@@ -81,6 +82,19 @@ def matches(files: LogFiles, pattern: str, left_out: dict[str, str] | None = Non
 
 def matches_path(pattern: str, path: str) -> bool:
     return any(_fits(each.split("/"), path.split("/")) for each in alternatives(pattern))
+
+
+def exclusion(patterns: Sequence[str]) -> Callable[[str], bool]:
+    """A test whether a pattern matches a path or a folder above it. One without a slash matches the file's name."""
+    names = [pattern for pattern in patterns if "/" not in pattern]
+    paths = [each for pattern in patterns if "/" in pattern for each in (pattern, f"{pattern}/**")]
+
+    @lru_cache(_CACHED_PATHS)
+    def is_excluded(path: str) -> bool:
+        name = os.path.basename(path)
+        return any(matches_path(each, name) for each in names) or any(matches_path(each, path) for each in paths)
+
+    return is_excluded
 
 
 def _fits(parts: list[str], names: list[str]) -> bool:

@@ -1,14 +1,13 @@
 """Splits blocks into record values: single lines, or multiline events such as a log line with its traceback.
 
-An event is a line that matches `begins`, plus the lines up to the next match. A file's last event may continue, so it
+An event is a line that `begins` accepts, plus the lines up to the next one. A file's last event may continue, so it
 is held back until the next one begins or `wait_ms` has passed. Its position is not stored meanwhile, so a restart reads
 it again.
 """
 
 from __future__ import annotations
 
-import re
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import pairwise
 
 from moldau.connect.files.positions import LineBlock, last_line_end
@@ -32,8 +31,8 @@ def lines_of(block: LineBlock, most: int) -> Iterator[tuple[LineBlock, Sequence[
 class MultilineAssembler:
     """Assembles the multiline events of all followed files."""
 
-    def __init__(self, begins: re.Pattern[str], wait_ms: int) -> None:
-        self._begins = begins.search
+    def __init__(self, begins: Callable[[str], object], wait_ms: int) -> None:
+        self._begins = begins
         self._wait_ms = wait_ms
         self._held: dict[str, tuple[LineBlock, int]] = {}  # by generation, with the time at which the last line came
 

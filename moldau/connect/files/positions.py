@@ -40,6 +40,8 @@ class LineBlock(NamedTuple):
     start: int
     encoding: str = "utf-8"
     newline: str = "\n"  # or CR, in a file without line feeds
+    header: str | None = None  # the generation's first line, if the follower was asked for it
+    is_skipped: bool = False  # not to be sent: it only marks the position at which reading begins
 
     @property
     def feed(self) -> bytes:

@@ -1,65 +1,53 @@
 """The FileStreamSource connector: the lines of files that grow and rotate, as text or parsed.
 
-    files -> Follower -> blocks of bytes -> lines or events -> parser -> batches of records
-
-Source offsets are per generation, in a format that extends Kafka Connect's:
-
-    {"filename": "/var/log/app.log", "generation": "803-1f4-1024-5f2e..."}
-    {"position": 4096, "line": 4000, "check": 2839465, "seen": 1795000000000}
-
-`"closed": true` is added when the content is gone and needs no further warning. A connector that finds no line at its
-first start stores {"started": true} and {"seen": ...}, so that the next start reads the rotations made since then.
+files -> FileFollower -> blocks of bytes -> lines, or joined records -> values -> batches of records
 """
 
 from __future__ import annotations
 
 import logging
 import os
-import re
 import time
-import zlib
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from moldau.connect.connector import SourceConnector
-from moldau.connect.files import oversized
-from moldau.connect.files.file_system import OsLogFiles
-from moldau.connect.files.follower import MAX_OPEN_FILES, FileFollower
-from moldau.connect.files.globs import alternatives, is_pattern, rejoin_braces
+from moldau.connect.encoded_records import encoded_same_key, writes_plain_json
+from moldau.connect.files import offsets, oversized
+from moldau.connect.files.file_system import FileStat, OsLogFiles
+from moldau.connect.files.follower import FileFollower
+from moldau.connect.files.globs import exclusion, is_pattern, rejoin_braces
 from moldau.connect.files.multiline import MultilineAssembler, lines_of
-from moldau.connect.files.positions import CHECKSUM_BYTES, FilePosition, LineBlock
-from moldau.connect.parsing.settings import ParserSettings
-from moldau.connect.parsing.values import ValueParser
-from moldau.connect.records import TOPIC_NAME, Positions, SameKeyRecords, SourceBatch, SourceRecord
-from moldau.connect.settings import BadSettings, Setting
+from moldau.connect.files.offsets import printable
+from moldau.connect.files.positions import LineBlock
+from moldau.connect.files.records.containers import FORMATS
+from moldau.connect.files.records.joiner import JoinLimits, RecordJoiner, Released
+from moldau.connect.files.records.stack_traces import MultilineRule, StackTraces, StartPattern
+from moldau.connect.files.records.values import FileValues
+from moldau.connect.files.settings import FileSettings, file_encoding
+from moldau.connect.files.watched_files import WatchedFiles
+from moldau.connect.patterns import Pattern, PatternTimeout
+from moldau.connect.records import Positions, SameKeyRecords, SourceBatch, SourceRecord
+from moldau.connect.settings import BadSettings
 from moldau.core.base.file_descriptors import soft_limit
 
 logger = logging.getLogger("moldau.connect")
 
-_HEAD = 1024
 _LOOK_S = 0.05
 _LOOK_SHARE = 20  # scanning takes at most one part in this many of the time
+# While all changes are reported, a full scan only finds the rare ones that are not, such as writes through mmap.
+_WATCHED_FACTOR = 10
+_LONGEST_WATCHED_PAUSE_S = 60.0
+_LONGEST_PARTIAL_PAUSE_S = 0.2
+_CONTAINER_GONE_MS = 600_000  # a pod's path never returns
 
 
-class FileSource(ParserSettings, SourceConnector):
+class FileSource(FileSettings, SourceConnector):
     """The lines of text files, with the file's path as the key."""
 
-    file = Setting("file", list[str], doc="Files, folders and patterns such as /var/log/**/*.log, separated by commas.")
-    topic = Setting("topic", str, doc="The topic that gets the lines.")
-    batch_size = Setting("batch.size", int, 2000, least=1, doc="The maximum number of records in a batch.")
-    encoding = Setting("encoding", str, "UTF-8", doc="The encoding of files without a byte order mark.")
-    begins = Setting("multiline.start", str, None, doc="A regular expression that matches a record's first line.")
-    wait_ms = Setting("multiline.wait.ms", int, 1000, least=0, doc="How long a record waits for its next line.")
-    most_files = Setting("files.max", int, MAX_OPEN_FILES, least=1, doc="The maximum number of open files.")
-    most_bytes = Setting(
-        "record.max.bytes",
-        int,
-        oversized.MAX_VALUE_BYTES,
-        least=8192,
-        doc="A larger value is split into several records.",
-    )
     gives_same_keys = True
+    has_header_lines = True
     _follower: FileFollower | None = None
 
     @property
@@ -74,74 +62,59 @@ class FileSource(ParserSettings, SourceConnector):
 
     def check(self) -> None:
         """Validate the topic, regular expressions, time zone, encoding and patterns."""
-        problems = self.parser_problems()
-        if not TOPIC_NAME.fullmatch(self.topic):
-            problems["topic"] = (
-                f"{self.topic!r} is not a valid topic name: use up to 249 letters, digits, '.', '_' and '-'"
-            )
-        try:
-            re.compile(self.begins or "")
-        except re.error as error:
-            problems["multiline.start"] = f"invalid regular expression: {error}"
-        try:
-            _encoding(self.encoding)
-        except (LookupError, ValueError):
-            problems["encoding"] = f"unsupported encoding {self.encoding!r}; examples are UTF-8 and windows-1252"
-        try:
-            for path in rejoin_braces(self.file):
-                alternatives(path)
-        except ValueError as error:
-            problems["file"] = str(error)
+        problems = self.file_problems()
+        if not problems and (self.container_format or self.languages) and self.value_parser(self.counts).needs_header:
+            problems["parser"] = "with container.format or multiline.rules no header line is read; name the columns"
         if problems:
             raise BadSettings(problems)
 
     def start(self, positions: Positions) -> None:
         """Resume from the stored positions."""
-        known, closed = {}, []
-        for partition, at in positions:
-            generation, key = partition.get("generation"), partition.get("filename")
-            if isinstance(generation, str) and isinstance(key, str):
-                start, end, check, seen_ms = (int(at.get(name) or 0) for name in ("line", "position", "check", "seen"))
-                known[generation] = FilePosition(key, start, end, check, seen_ms)
-                closed += [generation] if at.get("closed") else []
-        ran_ms = max((int(at["seen"] or 0) for _, at in positions if "seen" in at), default=None)
-        self._has_run = ran_ms is not None
-        paths = self._paths()
-        for path in paths:
-            older = positions.get({"filename": path})
-            if older is not None and all(position.key != path for position in known.values()):
-                known.update(_from_kafka_connect_offset(path, int(older.get("position") or 0)))
+        paths, now_ms = self._paths(), _now_ms()
+        stored = offsets.StoredOffsets(positions, paths, now_ms)
+        self._batches = deque(offsets.batch_at([], name, at) for name, at in stored.unstored.items())
+        self._has_run = stored.ran_ms is not None
+        self._skips_all = self.read_from == "end" and not len(positions)
+        self._skipping_since_ms = now_ms if self._skips_all else stored.skipping_since_ms
+        self._left_out: set[str] = set()
+        self._oversized: set[str] = set()  # files that were warned about
+        self._gap: str | None = None  # that was warned about
+        self._look_s = self._scan_all_s = 0.0  # the earliest times for the next scan, and for the next full one
+        self._scan_s = 0.0  # the CPU time of the last full scan
+        self._prepare_records()
+        self._watched = WatchedFiles(0 if self.once else self.most_watches)
+        self._is_excluded = (
+            exclusion(list(map(_exclude_pattern, rejoin_braces(self.excludes)))) if self.excludes else None
+        )
         folders = [path for path in paths if os.path.isdir(path)]
         patterns = [path for path in paths if is_pattern(path) and not os.path.exists(path)]
+        others = {*folders, *patterns}
         self._follower = FileFollower(
             OsLogFiles(),
-            [path for path in paths if path not in folders and path not in patterns],
+            [path for path in paths if path not in others],
             folders,
-            known,
+            stored.known,
             once=self.once,
             without=self._excluded_folders(),
             patterns=patterns,
             # The process needs descriptors for its connections and for other connectors, too.
             most_files=min(self.most_files, soft_limit() // 4),
-            encoding=_encoding(self.encoding),
-            closed=closed,
-            ran_ms=ran_ms,
+            encoding=file_encoding(self.encoding),
+            closed=stored.closed,
+            ran_ms=stored.ran_ms,
+            is_excluded=self._is_excluded,
+            skips=self._skips,
+            headers=self._values.needs_header,
+            gone_ms=_CONTAINER_GONE_MS if self.gone_ms is None and self.container_format else self.gone_ms,
+            watched=self._watched,
         )
-        self._batches: deque[SourceBatch] = deque()
-        self._left_out: set[str] = set()
-        self._oversized: set[str] = set()  # files that were warned about
-        self._look_s = 0.0  # the earliest time for the next scan
-        self._scan_s = 0.0  # the CPU time of the last scan
-        self._events = None if self.begins is None else MultilineAssembler(re.compile(self.begins), self.wait_ms)
-        self._parse = None if self.parser is None else self.value_parser(self.counts)
 
     def poll(self, wait_s: float) -> SourceBatch | None:
-        """A batch from one file. May exceed `wait_s` while a multiline record is incomplete."""
+        """A batch from one file. May exceed `wait_s` while a record of `multiline.start` is incomplete."""
         deadline = time.monotonic() + wait_s
         while not self._batches:
-            if self.once or time.monotonic() >= self._look_s:
-                self._read(_now_ms())
-            if not self._batches:
+            has_read = (self.once or time.monotonic() >= self._look_s) and self._read(_now_ms())
+            if not self._batches and not (has_read and self._joiner and (self.once or time.monotonic() < deadline)):
                 now = time.monotonic()
                 if now >= deadline and not (self._events and self._events.waiting):
                     return None
@@ -158,41 +131,133 @@ class FileSource(ParserSettings, SourceConnector):
     def _excluded_folders(self) -> list[str]:
         return []
 
-    def _read(self, now_ms: int) -> None:
-        assert self._follower is not None
+    def _prepare_records(self) -> None:
+        is_container = self.container_format is not None
+        parser = self.value_parser(self.counts) if self.parser is not None or is_container else None
+        node = self.node or (os.environ.get("NODE_NAME") if is_container else None) or None
+        self._values = FileValues(parser, node, self._note_oversized, as_json=writes_plain_json(self.converters))
+        self._begins = Pattern("multiline.start", self.begins or "", self.begins_timeout_ms)
+        self._events: MultilineAssembler | None = None
+        self._joiner: RecordJoiner | None = None
+        if is_container or self.languages:
+            rule: MultilineRule | None = None if self.begins is None else StartPattern(self._is_first_line)
+            self._joiner = RecordJoiner(
+                FORMATS.get(self.container_format or ""),
+                StackTraces(self.languages) if self.languages else rule,
+                JoinLimits(self.batch_size, self.most_bytes, self.wait_ms, self.partial_wait_ms),
+                self.counts,
+            )
+        elif self.begins is not None:
+            self._events = MultilineAssembler(self._is_first_line, self.wait_ms)
+
+    def _is_first_line(self, line: str) -> bool:
+        try:
+            return self._begins.search(line) is not None
+        except PatternTimeout as error:
+            self.counts["pattern_timeouts"] += 1
+            if self.counts["pattern_timeouts"] == 1:
+                logger.warning("%s: %s. Such a line begins a record.", self.name, error)
+            return True
+
+    def _skips(self, file: FileStat, is_first_scan: bool) -> bool:
+        """Whether the present lines of a file without a position are not wanted."""
+        modified_ms = file.modified_ns // 1_000_000
+        # If the first start was interrupted, a file that has changed since is read whole: its end then is not known.
+        since_ms = self._skipping_since_ms
+        if is_first_scan and since_ms is not None and (self._skips_all or modified_ms < since_ms):
+            return True
+        return self.older_ms is not None and _now_ms() - modified_ms > self.older_ms
+
+    def _read(self, now_ms: int) -> bool:
+        """Queue the next batches. Returns whether any lines were read."""
+        follower = self._follower
+        assert follower is not None
+        if self._skips_all and not self._has_run:
+            self._batches.append(offsets.started_batch(now_ms, skipping=True))
+            self._has_run = True
         began = time.thread_time()
-        blocks = self._follower.read(now_ms)
-        # Scanning thousands of files is slow and always finds a line or two, so let more accumulate.
-        # The cheaper of two scans counts, so that one garbage collection does not cause a long pause.
-        previous_s, self._scan_s = self._scan_s, time.thread_time() - began
-        pause_s = _LOOK_SHARE * min(previous_s, self._scan_s) if self._follower.is_scan_unproductive else 0.0
-        self._look_s = time.monotonic() + (pause_s if pause_s > _LOOK_S else 0.0)
+        blocks = follower.read(now_ms, scan_all=time.monotonic() >= self._scan_all_s)
+        self._pace(follower, time.thread_time() - began)
+        for block in blocks:
+            if block.is_skipped:
+                self.counts["skipped_files"] += 1
+                self._batches.append(offsets.batch_at([], block.generation, block.position(now_ms)))
+        wanted = [block for block in blocks if not block.is_skipped]
+        if self._joiner is None:
+            self._queue_lines(wanted, now_ms)
+        else:
+            for block in wanted:
+                self._queue_joined(self._joiner.add(block, now_ms), now_ms)
+            is_end = self.once and not blocks
+            self._queue_joined(
+                self._joiner.flush() if is_end else self._joiner.overdue(now_ms, follower.has_more), now_ms
+            )
+        holder = self._joiner or self._events
+        held = () if holder is None else holder.generations
+        for generation, at, closed in follower.take_closed_changes(held):
+            self._batches.append(offsets.batch_at([], generation, at, closed=closed))
+        if self._skipping_since_ms is not None and not follower.is_skipping:
+            self._batches.append(offsets.started_batch(self._skipping_since_ms))
+            self._skipping_since_ms = None
+        if not self._has_run and not blocks and not held:
+            self._batches.append(offsets.started_batch(now_ms))
+        self._has_run = True
+        self._warn_of_left_out()
+        self._batches.extend(offsets.removal_batch(*each) for each in follower.forgotten if each[1] not in held)
+        follower.forgotten[:] = [each for each in follower.forgotten if each[1] in held]
+        return bool(blocks)
+
+    def _pace(self, follower: FileFollower, cost_s: float) -> None:
+        """Scanning thousands of files is slow and always finds a line or two, so let more accumulate."""
+        now, watched = time.monotonic(), self._watched
+        is_full = follower.has_scanned_all or not watched.is_active
+        if is_full:
+            # The cheaper of two scans counts, so that one garbage collection does not cause a long pause.
+            cost_s, self._scan_s = min(cost_s, self._scan_s), cost_s
+        pause_s = _LOOK_SHARE * cost_s if follower.is_scan_unproductive else 0.0
+        if not watched.is_active:
+            self._look_s = now + (pause_s if pause_s > _LOOK_S else 0.0)
+        elif not is_full:
+            self._look_s = now + min(pause_s, _LONGEST_PARTIAL_PAUSE_S)
+        elif watched.gap is None:
+            self._scan_all_s = now + min(_WATCHED_FACTOR * _LOOK_SHARE * cost_s, _LONGEST_WATCHED_PAUSE_S)
+        else:
+            self._scan_all_s = now + _LOOK_SHARE * cost_s
+        if watched.gap is not None and self._gap is None:
+            self._gap, self._scan_all_s = watched.gap, min(self._scan_all_s, now + _LOOK_SHARE * self._scan_s)
+            logger.info("%s: new lines are found by polling, which is slower, because %s", self.name, self._gap)
+
+    def _queue_lines(self, blocks: list[LineBlock], now_ms: int) -> None:
         if self._events is not None:
             blocks = [whole for block in blocks for whole in self._events.whole(block, now_ms)]
             blocks += self._events.overdue(now_ms)
         split = lines_of if self._events is None else self._events.split
         for block in blocks:
             for piece, texts in split(block, self.batch_size):
-                records = self._records(piece, _printable(piece.key), texts, now_ms)
-                self._batches.append(_batch(records, piece.generation, piece.position(now_ms)))
-        held = () if self._events is None else self._events.generations
-        for generation, at, closed in self._follower.take_closed_changes(held):
-            self._batches.append(_batch([], generation, at, closed=closed))
-        if not self._has_run and not blocks and not held:
-            self._batches.append(SourceBatch([], {"started": True}, {"seen": now_ms}))
-        self._has_run = True
-        self._warn_of_left_out()
-        for key, generation in self._follower.forgotten:
-            self._batches.append(SourceBatch([], {"filename": _printable(key), "generation": generation}, None))
-        self._follower.forgotten.clear()
+                has_header = piece.header is not None and piece.start == 0
+                records = self._records(
+                    piece, printable(piece.key), _without_first_line(texts) if has_header else texts, now_ms
+                )
+                self._batches.append(offsets.batch_at(records, piece.generation, piece.position(now_ms)))
+
+    def _queue_joined(self, released: Iterable[Released], now_ms: int) -> None:
+        for path, records, positions in released:
+            key = printable(path)
+            most = self._most_value_bytes(key)
+            if self.container_format is None:
+                texts, size = ["\n".join(each.lines) for each in records], max(each.size for each in records)
+                values = self._values.of_lines(key, texts, size, None, most, now_ms)
+            else:
+                values = self._values.of_container(key, records, most, now_ms)
+            self._batches.extend(offsets.batches_at(self._keyed(key, values), positions))
 
     def _records(self, piece: LineBlock, key: str, texts: Sequence[str], now_ms: int) -> Sequence[SourceRecord]:
-        values: Sequence[Any] = texts
-        most = self._most_value_bytes(key)
-        if self._parse is not None:
-            values = self._values(self._parse, key, texts, now_ms)
-        elif len(piece.data) * oversized.WORST_GROWTH > most:
-            values = [part for text in texts for part in self._fitting(key, text, most)]
+        values = self._values.of_lines(key, texts, len(piece.data), piece.header, self._most_value_bytes(key), now_ms)
+        return self._keyed(key, values)
+
+    def _keyed(self, key: str, values: Sequence[Any]) -> SameKeyRecords:
+        if self._values.are_encoded:
+            return encoded_same_key(self.converters, self.topic, key, values)
         return SameKeyRecords(self.topic, key, values)
 
     def _warn_of_left_out(self) -> None:
@@ -200,33 +265,13 @@ class FileSource(ParserSettings, SourceConnector):
         self._left_out &= self._follower.left_out.keys()
         for path in self._follower.left_out.keys() - self._left_out:
             self._left_out.add(path)
-            logger.warning("%s: %s is not read: %s", self.name, _printable(path), self._follower.left_out[path])
+            if self._is_excluded is None or not self._is_excluded(path):
+                logger.warning("%s: %s is not read: %s", self.name, printable(path), self._follower.left_out[path])
 
     def _most_value_bytes(self, key: str) -> int:
         if self.record_bytes is None:
             return self.most_bytes
         return min(self.most_bytes, self.record_bytes - oversized.size_of(key))
-
-    def _values(self, parse: ValueParser, file: str, texts: Sequence[str], now_ms: int) -> list[dict[str, Any]]:
-        values = []
-        most = self._most_value_bytes(file)
-        short = most // 1024  # no line this short grows too large, even if nested JSON is flattened
-        for text, value in zip(texts, parse.values(texts, {"file": file}, now_ms), strict=True):
-            if len(text) <= short or oversized.size_of(value) <= most:
-                values.append(value)
-                continue
-            self._note_oversized(file)
-            kept = ("timestamp", "severity", "message", "file", "timestamp_missing")
-            bare = {name: value[name] for name in kept if name in value} | {"message": ""}
-            room = most - oversized.size_of(bare)
-            values += [{**bare, "message": part} for part in oversized.pieces(text, room)]
-        return values
-
-    def _fitting(self, file: str, text: str, most: int) -> list[str]:
-        parts = list(oversized.pieces(text, most))
-        if len(parts) > 1:
-            self._note_oversized(file)
-        return parts
 
     def _note_oversized(self, file: str) -> None:
         self.counts["oversized_lines"] += 1
@@ -241,46 +286,17 @@ class FileSource(ParserSettings, SourceConnector):
             )
 
 
-def source_offset(generation: str, at: FilePosition) -> tuple[dict[str, Any], dict[str, Any]]:
-    """The source partition and the offset that store a position."""
-    partition = {"filename": _printable(at.key), "generation": generation}
-    return partition, {"position": at.end, "line": at.start, "check": at.check, "seen": at.seen_ms}
+def _without_first_line(texts: Sequence[str]) -> Sequence[str]:
+    """The first text may be a multiline record."""
+    _, newline, rest = texts[0].partition("\n") if texts else ("", "", "")
+    return [rest, *texts[1:]] if newline else texts[1:]
 
 
-def _batch(records: Sequence[SourceRecord], generation: str, at: FilePosition, *, closed: bool = False) -> SourceBatch:
-    partition, position = source_offset(generation, at)
-    return SourceBatch(records, partition, {**position, "closed": True} if closed else position)
-
-
-def _from_kafka_connect_offset(path: str, end: int) -> dict[str, FilePosition]:
-    """The position in a file that Kafka Connect has read up to `end`, if it is still that long."""
-    try:
-        with open(path, "rb") as file:
-            found = os.fstat(file.fileno())
-            head = file.read(min(end, _HEAD))
-            start = max(0, end - CHECKSUM_BYTES)
-            file.seek(start)
-            data = file.read(end - start)
-    except OSError:
-        return {}
-    if not data or found.st_size < end:
-        return {}
-    generation = f"{found.st_dev:x}-{found.st_ino:x}-{len(head)}-{zlib.crc32(head):08x}"
-    return {generation: LineBlock(path, generation, data, start).position(_now_ms())}
+def _exclude_pattern(pattern: str) -> str:
+    if "/" not in pattern:
+        return pattern
+    return os.path.abspath(os.path.expanduser(f"/{pattern}" if pattern.startswith("**/") else pattern))
 
 
 def _now_ms() -> int:
     return time.time_ns() // 1_000_000
-
-
-def _encoding(name: str) -> str:
-    """Raises LookupError, and ValueError for an encoding in which line feeds cannot be searched for."""
-    found = {"utf-16": "utf-16-le", "utf-8-sig": "utf-8"}.get(name.lower().replace("_", "-"), name.lower())
-    if "+\n".encode(found) not in (b"+\n", b"+\0\n\0", b"\0+\0\n"):
-        raise ValueError(name)
-    return found
-
-
-def _printable(path: str) -> str:
-    """The path as valid text, even if its bytes are not UTF-8."""
-    return path.encode(errors="surrogateescape").decode(errors="backslashreplace")

@@ -14,6 +14,7 @@ from moldau.connect.files import follower
 from moldau.connect.files import source as file_source
 from moldau.connect.files.file_system import FileStat, OsLogFiles
 from moldau.connect.files.source import FileSource
+from moldau.connect.parsing.settings import ParserSettings
 from moldau.connect.runtime.plugins import find
 from moldau.connect.settings import declared
 from moldau.connect.testing import MemoryTopics, SourceContract
@@ -162,7 +163,7 @@ def test_a_look_at_many_files_takes_a_small_part_of_the_time_while_lines_come(
     for number in range(50):
         (tmp_path / f"{number}.log").write_text("first\n")
     clock = SlowFiles(monkeypatch)
-    source = FileSource("c", {"file": f"{tmp_path}/*.log", "topic": "t"})
+    source = FileSource("c", {"file": f"{tmp_path}/*.log", "topic": "t", "files.watches.max": "0"})
     source.start(Positions())
     found = 0
     while clock.monotonic() < 100:
@@ -308,11 +309,12 @@ def test_bad_settings_are_named(name: str, value: str, why: str) -> None:
 
 def test_the_page_lists_every_setting_and_its_default() -> None:
     page = Path("docs/connect/files.md").read_text()
-    for setting in declared(FileSource).values():
+    for name in declared(FileSource).keys() - declared(ParserSettings).keys():
+        setting = declared(FileSource)[name]
         default = "" if setting.required or setting.default is None else str(setting.default)
         row = next((line for line in page.splitlines() if line.startswith(f"| `{setting.name}` |")), "")
         shown = row.split("|")[2].strip() if row else None
-        assert shown == ("local time" if setting.name == "timezone" else default), setting.name
+        assert shown == default, name
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
@@ -459,7 +461,7 @@ def test_only_repeatedly_slow_scans_of_many_files_delay_the_next(
         (tmp_path / f"{number}.log").write_text("old\n")
     cpu_s = iter([each for scan_s in [0, *scans_s] for each in (0, scan_s)])
     monkeypatch.setattr(file_source.time, "thread_time", lambda: next(cpu_s, 0))
-    source = FileSource("c", {"topic": "logs", "file": f"{tmp_path}/*.log"})
+    source = FileSource("c", {"topic": "logs", "file": f"{tmp_path}/*.log", "files.watches.max": "0"})
     source.start(Positions())
     found = []
     for _ in range(4):

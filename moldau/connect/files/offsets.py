@@ -1,0 +1,119 @@
+"""The file source's offsets. They are per generation, in a format that extends Kafka Connect's:
+
+    {"filename": "/var/log/app.log", "generation": "803-1f4-1024-5f2e..."}
+    {"position": 4096, "line": 4000, "check": 2839465, "seen": 1795000000000}
+
+`"closed": true` is added when the content is gone and needs no further warning. A record that spans a rotation moves
+two positions at once, but a batch has one: `"earlier"` then has the other, as JSON, until that is stored itself.
+
+A connector that finds no line at its first start stores {"started": true} and {"seen": ...}, so that the next start
+reads the rotations made since then. With read.from=end it always does, and adds `"skipping": true` until the end of
+each file is stored.
+"""
+
+from __future__ import annotations
+
+import os
+import zlib
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+import msgspec
+
+from moldau.connect.files.generations import HEAD_BYTES
+from moldau.connect.files.positions import CHECKSUM_BYTES, FilePosition, LineBlock
+from moldau.connect.records import Positions, SourceBatch, SourceRecord
+
+_STARTED = {"started": True}
+_Earlier = dict[str, tuple[int, int, int, int]]
+
+
+class StoredOffsets:
+    """What earlier runs have stored. `paths` are looked up among Kafka Connect's offsets too."""
+
+    def __init__(self, positions: Positions, paths: Sequence[str], now_ms: int) -> None:
+        self.known: dict[str, FilePosition] = {}
+        self.closed: list[str] = []
+        self.ran_ms = max((int(at["seen"] or 0) for _, at in positions if "seen" in at), default=None)
+        started = positions.get(_STARTED) or {}
+        self.skipping_since_ms = int(started["seen"] or 0) if started.get("skipping") else None
+        implied: dict[str, FilePosition] = {}
+        for partition, at in positions:
+            generation, key = partition.get("generation"), partition.get("filename")
+            if isinstance(generation, str) and isinstance(key, str):
+                start, end, check, seen_ms = (int(at.get(name) or 0) for name in ("line", "position", "check", "seen"))
+                self.known[generation] = FilePosition(key, start, end, check, seen_ms)
+                self.closed += [generation] if at.get("closed") else []
+                if isinstance(earlier := at.get("earlier"), str):
+                    for name, numbers in msgspec.json.decode(earlier, type=_Earlier).items():
+                        implied[name] = FilePosition(key, *numbers)
+        # The positions that a crash has kept from being stored in their own partition.
+        self.unstored = {
+            name: at for name, at in implied.items() if name not in self.known or self.known[name].end < at.end
+        }
+        self.known |= self.unstored
+        for path in paths:
+            older = positions.get({"filename": path})
+            if older is not None and all(position.key != path for position in self.known.values()):
+                self.known.update(_from_kafka_connect_offset(path, int(older.get("position") or 0), now_ms))
+
+
+def source_offset(generation: str, at: FilePosition) -> tuple[dict[str, Any], dict[str, Any]]:
+    """The source partition and the offset that store a position."""
+    partition = {"filename": printable(at.key), "generation": generation}
+    return partition, {"position": at.end, "line": at.start, "check": at.check, "seen": at.seen_ms}
+
+
+def batch_at(
+    records: Sequence[SourceRecord], generation: str, at: FilePosition, *, closed: bool = False
+) -> SourceBatch:
+    partition, position = source_offset(generation, at)
+    return SourceBatch(records, partition, {**position, "closed": True} if closed else position)
+
+
+def batches_at(records: Sequence[SourceRecord], positions: Mapping[str, FilePosition]) -> Iterator[SourceBatch]:
+    """Batches of which the first has the records and moves all `positions`, which are oldest first."""
+    *names, last = positions
+    partition, position = source_offset(last, positions[last])
+    # The order of a file's generations is that of their times.
+    earlier = {
+        name: positions[name]._replace(seen_ms=min(positions[name].seen_ms, positions[last].seen_ms - age))
+        for age, name in enumerate(reversed(names), 1)
+    }
+    if not earlier:
+        yield SourceBatch(records, partition, position)
+        return
+    text = msgspec.json.encode({name: at[1:] for name, at in earlier.items()}).decode()
+    yield SourceBatch(records, partition, {**position, "earlier": text})
+    yield from (batch_at([], name, at) for name, at in earlier.items())
+    yield SourceBatch([], partition, position)
+
+
+def started_batch(now_ms: int, *, skipping: bool = False) -> SourceBatch:
+    return SourceBatch([], _STARTED, {"seen": now_ms, "skipping": True} if skipping else {"seen": now_ms})
+
+
+def removal_batch(key: str, generation: str) -> SourceBatch:
+    return SourceBatch([], {"filename": printable(key), "generation": generation}, None)
+
+
+def printable(path: str) -> str:
+    """The path as valid text, even if its bytes are not UTF-8."""
+    return path.encode(errors="surrogateescape").decode(errors="backslashreplace")
+
+
+def _from_kafka_connect_offset(path: str, end: int, now_ms: int) -> dict[str, FilePosition]:
+    """The position in a file that Kafka Connect has read up to `end`, if it is still that long."""
+    try:
+        with open(path, "rb") as file:
+            found = os.fstat(file.fileno())
+            head = file.read(min(end, HEAD_BYTES))
+            start = max(0, end - CHECKSUM_BYTES)
+            file.seek(start)
+            data = file.read(end - start)
+    except OSError:
+        return {}
+    if not data or found.st_size < end:
+        return {}
+    generation = f"{found.st_dev:x}-{found.st_ino:x}-{len(head)}-{zlib.crc32(head):08x}"
+    return {generation: LineBlock(path, generation, data, start).position(now_ms)}

@@ -1,0 +1,235 @@
+"""Joins a file's lines into records: first a runtime's partial lines, then the lines of a multiline record.
+
+Each stream (stdout, stderr) is joined by itself, so records can overlap in the file, and one can span a rotation:
+
+    line    0  1  2  3  4  5
+    stdout  A  .  A  C  .  .
+    stderr  .  B  .  .  D  D...     cuts: before 0, 3 and 4
+
+Records are released in the order of their first lines, and only up to a cut: a place that no record spans. Only cuts
+are stored as positions, so a restart neither splits nor repeats a record.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from moldau.connect.files.positions import FilePosition, LineBlock
+from moldau.connect.files.records.containers import Fragment, Unwrap
+from moldau.connect.files.records.stack_traces import MultilineRule
+
+_HELD_RECORDS = 8  # a file holds back at most this many times the largest record
+_ALL_HELD_RECORDS = 64  # and all files together this many times
+
+
+class JoinLimits(NamedTuple):
+    batch_size: int
+    record_bytes: int
+    multiline_wait_ms: int
+    partial_wait_ms: int
+
+
+@dataclass(slots=True, eq=False)
+class Joined:
+    """A record. Lines are numbered through all of a file's generations."""
+
+    first: int
+    last: int
+    stream: str | None
+    time_ms: int | None  # the runtime's, of the first line
+    attributes: Mapping[str, str] | None
+    read_ms: int  # when its last line was read
+    last_ms: int | None  # the runtime's time of its last line
+    size: int = 0
+    fragments: list[bytes] = field(default_factory=list)  # of a line that continues
+    lines: list[str] = field(default_factory=list)  # empty once it has become part of an earlier record
+    state: str = ""
+    is_open: bool = True
+
+
+class Released(NamedTuple):
+    """Records, and the positions after them by generation, oldest first. They must be stored together."""
+
+    key: str
+    records: list[Joined]
+    positions: dict[str, FilePosition]
+
+
+@dataclass(slots=True)
+class _File:
+    blocks: deque[tuple[LineBlock, int, int]] = field(default_factory=deque)  # with their line count and read time
+    records: deque[Joined] = field(default_factory=deque)
+    partial: dict[str | None, Joined] = field(default_factory=dict)  # by stream
+    multiline: dict[str | None, Joined] = field(default_factory=dict)
+    cut: int = 0  # the number of the first line in `blocks`
+    end: int = 0  # the number of the next line
+    size: int = 0  # of `blocks`
+    time_ms: int | None = None  # the runtime's time of the last line
+    unfinished: Fragment | None = None  # the last line, if it was so long that only a piece of it has been read
+
+
+class RecordJoiner:
+    """Joins the records of all followed files. Without `unwrap`, lines are plain text."""
+
+    def __init__(
+        self, unwrap: Unwrap | None, rule: MultilineRule | None, limits: JoinLimits, counts: Counter[str]
+    ) -> None:
+        self._unwrap = unwrap
+        self._rule = rule
+        self._limits = limits
+        self._counts = counts
+        self._files: dict[str, _File] = {}  # by key: those that hold something back
+        self._size = 0
+
+    @property
+    def generations(self) -> set[str]:
+        """The generations of which lines are held back."""
+        return {block.generation for file in self._files.values() for block, _, _ in file.blocks}
+
+    def add(self, block: LineBlock, now_ms: int) -> Iterator[Released]:
+        """Take a file's next lines, and release what they complete."""
+        file = self._files.setdefault(block.key, _File())
+        count = 0
+        for fragment in self._fragments(file, block):
+            self._take(file, fragment, file.end + count, now_ms)
+            count += 1
+        file.blocks.append((block, count, now_ms))
+        file.end += count
+        file.size += len(block.data)
+        self._size += len(block.data)
+        # In a backlog the file's own times tell that a quiet stream's record has ended.
+        for record in list(file.multiline.values()):
+            quiet_ms = file.time_ms - record.last_ms if file.time_ms and record.last_ms else 0
+            if quiet_ms > self._limits.multiline_wait_ms and record.stream not in file.partial:
+                self._close(file, record.stream)
+        yield from self._release(block.key)
+        yield from self._shrink(block.key, _HELD_RECORDS * self._limits.record_bytes)
+        while self._size > _ALL_HELD_RECORDS * self._limits.record_bytes:
+            largest = max(self._files, key=lambda key: self._files[key].size)
+            yield from self._shrink(largest, self._files[largest].size // 2)
+
+    def overdue(self, now_ms: int, has_more: Callable[[str], bool]) -> Iterator[Released]:
+        """Release the records that have waited long enough, unless their file has unread lines."""
+        for key, file in list(self._files.items()):
+            for stream, record in (file.multiline | file.partial).items():
+                wait_ms = self._limits.partial_wait_ms if record.fragments else self._limits.multiline_wait_ms
+                if now_ms - record.read_ms >= wait_ms and not has_more(key):
+                    self._close(file, stream)
+            yield from self._release(key)
+
+    def flush(self) -> Iterator[Released]:
+        """Release everything."""
+        for key in list(self._files):
+            yield from self._shrink(key, 0)
+
+    def _fragments(self, file: _File, block: LineBlock) -> Iterator[Fragment]:
+        lines, unwrap = block.lines(), self._unwrap
+        if unwrap is None:
+            yield from ((text, False, None, None, None) for text, _, _ in lines)
+            return
+        cut_off = -1 if block.data.endswith(block.feed) else lines[-1][1]
+        last = file.blocks[-1][0] if file.blocks else block
+        is_continued = last.generation == block.generation and last.start + len(last.data) == block.start
+        before, file.unfinished = file.unfinished if is_continued else None, None
+        for text, start, end in lines:
+            found = unwrap(text) if before is None else (text, *before[1:])
+            before = None
+            if found is None:
+                self._counts["invalid_container_lines"] += 1
+                found = text, False, None, None, None
+            elif start == cut_off and not text.startswith(b"{"):
+                file.unfinished, found = found, (found[0], True, *found[2:])
+            elif found[1] and end - start - len(text) == 2 and not text.startswith(b"{"):
+                found = (found[0] + b"\r", *found[1:])  # within a line, CR is text
+            yield found
+
+    def _take(self, file: _File, fragment: Fragment, number: int, now_ms: int) -> None:
+        text, continues, stream, time_ms, attributes = fragment
+        file.time_ms = time_ms
+        record = file.partial.pop(stream, None)
+        if record is None:
+            record = Joined(number, number, stream, time_ms, attributes, now_ms, time_ms)
+            file.records.append(record)
+        else:
+            record.last, record.read_ms, record.last_ms = number, now_ms, time_ms
+        record.fragments.append(text)
+        record.size += len(text) + 1
+        if continues and record.size < self._limits.record_bytes:
+            file.partial[stream] = record
+        else:
+            self._end_line(file, record, is_whole=not continues)
+
+    def _end_line(self, file: _File, record: Joined, *, is_whole: bool) -> None:
+        if not is_whole:
+            self._counts["incomplete_lines"] += 1
+        line = b"".join(record.fragments).decode(errors="backslashreplace")
+        if is_whole and self._unwrap is not None:
+            line = line.removesuffix("\r")
+        record.fragments.clear()
+        record.is_open = False
+        if self._rule is None:
+            record.lines.append(line)
+            return
+        earlier = file.multiline.get(record.stream)
+        if earlier is not None:
+            state = self._rule.next(earlier.state, line)
+            if state is not None and earlier.size + record.size <= self._limits.record_bytes:
+                earlier.lines.append(line)
+                earlier.state, earlier.size = state, earlier.size + record.size
+                earlier.last, earlier.read_ms, earlier.last_ms = record.last, record.read_ms, record.last_ms
+                return
+            earlier.is_open = False
+        record.lines.append(line)
+        record.state, record.is_open = self._rule.first(line), True
+        file.multiline[record.stream] = record
+
+    def _close(self, file: _File, stream: str | None) -> None:
+        if (record := file.partial.pop(stream, None)) is not None:
+            self._end_line(file, record, is_whole=False)
+        if (record := file.multiline.pop(stream, None)) is not None:
+            record.is_open = False
+
+    def _shrink(self, key: str, most: int) -> Iterator[Released]:
+        """End a file's records early, oldest first, until it holds back at most `most` bytes."""
+        while (file := self._files.get(key)) is not None and file.size > most:
+            self._close(file, next(record.stream for record in file.records if record.is_open))
+            yield from self._release(key)
+
+    def _release(self, key: str) -> Iterator[Released]:
+        file = self._files[key]
+        while count := self._count_before_cut(file):
+            records = [file.records.popleft() for _ in range(count)]
+            positions = self._advance(file, file.records[0].first if file.records else file.end)
+            yield Released(key, [record for record in records if record.lines], positions)
+        if not file.records:
+            del self._files[key]
+
+    def _count_before_cut(self, file: _File) -> int:
+        """How many records precede the last cut within a batch's size, or else the first cut after it."""
+        count, reach = 0, -1
+        for number, record in enumerate(file.records):
+            if record.first > reach:
+                if count and number > self._limits.batch_size:
+                    return count
+                count = number
+            if record.is_open:
+                return count
+            if record.last > reach:
+                reach = record.last
+        return count if count and len(file.records) > self._limits.batch_size else len(file.records)
+
+    def _advance(self, file: _File, cut: int) -> dict[str, FilePosition]:
+        positions = {}
+        while file.cut < cut:
+            block, count, read_ms = file.blocks.popleft()
+            if (taken := min(count, cut - file.cut)) < count:
+                block, rest = block.cut(taken)
+                file.blocks.appendleft((rest, count - taken, read_ms))
+            positions[block.generation] = block.position(read_ms)
+            file.cut += taken
+            file.size -= len(block.data)
+            self._size -= len(block.data)
+        return positions

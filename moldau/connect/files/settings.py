@@ -1,0 +1,92 @@
+"""The settings of the file source."""
+
+from __future__ import annotations
+
+from moldau.connect.files import oversized
+from moldau.connect.files.follower import MAX_OPEN_FILES
+from moldau.connect.files.globs import alternatives, rejoin_braces
+from moldau.connect.files.records.containers import FORMATS
+from moldau.connect.files.records.stack_traces import LANGUAGES
+from moldau.connect.files.watched_files import MAX_WATCHES
+from moldau.connect.parsing.settings import ParserSettings
+from moldau.connect.patterns import Pattern, timeout_setting
+from moldau.connect.records import TOPIC_NAME
+from moldau.connect.settings import BadSettings, Setting
+
+
+class FileSettings(ParserSettings):
+    file = Setting("file", list[str], doc="Files, folders and patterns such as /var/log/**/*.log, separated by commas.")
+    topic = Setting("topic", str, doc="The topic that gets the lines.")
+    excludes = Setting("file.exclude", list[str], None, doc="Patterns of paths or names that are not followed.")
+    read_from = Setting(
+        "read.from", str, "beginning", allowed=("beginning", "end"), doc="For the files that exist at the first start."
+    )
+    older_ms = Setting(
+        "ignore.older.ms", int, None, least=1, doc="Of a new file unchanged for this long, only later lines are read."
+    )
+    batch_size = Setting("batch.size", int, 2000, least=1, doc="The maximum number of records in a batch.")
+    encoding = Setting("encoding", str, "UTF-8", doc="The encoding of files without a byte order mark.")
+    container_format = Setting(
+        "container.format", str, None, allowed=tuple(FORMATS), doc="The files are logs of a container runtime."
+    )
+    partial_wait_ms = Setting(
+        "container.partial.wait.ms", int, 5000, least=0, doc="How long a partial line waits for its rest."
+    )
+    begins = Setting("multiline.start", str, None, doc="A regular expression that matches a record's first line.")
+    begins_timeout_ms = timeout_setting("multiline.start.timeout.ms")
+    languages = Setting(
+        "multiline.rules", list[str], None, allowed=LANGUAGES, doc="The languages whose stack traces are kept together."
+    )
+    wait_ms = Setting("multiline.wait.ms", int, 1000, least=0, doc="How long a record waits for its next line.")
+    most_files = Setting("files.max", int, MAX_OPEN_FILES, least=1, doc="The maximum number of open files.")
+    most_watches = Setting(
+        "files.watches.max", int, MAX_WATCHES, least=0, doc="The maximum number of folders that inotify watches."
+    )
+    gone_ms = Setting(
+        "files.forget.ms",
+        int,
+        None,
+        least=0,
+        doc="How long the offsets of a deleted file are kept. By default a week; for containers ten minutes.",
+    )
+    most_bytes = Setting(
+        "record.max.bytes",
+        int,
+        oversized.MAX_VALUE_BYTES,
+        least=8192,
+        doc="A larger value is split into several records.",
+    )
+
+    def file_problems(self) -> dict[str, str]:
+        """What is wrong with these settings, by name."""
+        problems = self.parser_problems()
+        if not TOPIC_NAME.fullmatch(self.topic):
+            problems["topic"] = (
+                f"{self.topic!r} is not a valid topic name: use up to 249 letters, digits, '.', '_' and '-'"
+            )
+        try:
+            Pattern("multiline.start", self.begins or "")
+        except BadSettings as error:
+            problems |= error.problems
+        if self.begins is not None and self.languages:
+            problems["multiline.rules"] = "set either multiline.rules or multiline.start, not both"
+        try:
+            if file_encoding(self.encoding) not in ("utf-8", "utf8") and self.container_format is not None:
+                problems["encoding"] = "container logs are read as UTF-8; remove this setting"
+        except (LookupError, ValueError):
+            problems["encoding"] = f"unsupported encoding {self.encoding!r}; examples are UTF-8 and windows-1252"
+        for name, paths in (("file", self.file), ("file.exclude", self.excludes or [])):
+            try:
+                for path in rejoin_braces(paths):
+                    alternatives(path)
+            except ValueError as error:
+                problems[name] = str(error)
+        return problems
+
+
+def file_encoding(name: str) -> str:
+    """Raises LookupError, and ValueError for an encoding in which line feeds cannot be searched for."""
+    found = {"utf-16": "utf-16-le", "utf-8-sig": "utf-8"}.get(name.lower().replace("_", "-"), name.lower())
+    if "+\n".encode(found) not in (b"+\n", b"+\0\n\0", b"\0+\0\n"):
+        raise ValueError(name)
+    return found

@@ -1,0 +1,160 @@
+"""A file system view for scans that watches each folder that a scan depends on, so that the next can be partial.
+
+A folder is watched before it is looked at: a change is either seen by the scan or reported afterwards. In a partial
+scan, folders list only the names that lead to a change, so the same walk finds the same files at little cost.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from stat import S_ISLNK
+from typing import NamedTuple
+
+from moldau.connect.files.file_system import FileStat, OsLogFiles, file_stat
+from moldau.connect.files.inotify import Inotify
+
+MAX_WATCHES = 32_768
+
+
+class Changes(NamedTuple):
+    """The paths that have changed. `folders` has those that were folders, each with a trailing slash."""
+
+    paths: set[str]
+    folders: tuple[str, ...]
+
+
+class WatchedFiles(OsLogFiles):
+    """Uses at most `most` watches, and none before `begin`."""
+
+    def __init__(self, most: int) -> None:
+        self.gap: str | None = None  # why some changes are not reported
+        self._most = most
+        self._inotify: Inotify | None = None
+        self._is_scanned = False  # whether a full scan has placed the watches
+        self._is_scanning = False
+        self._watches: dict[str, int] = {}
+        self._folders: dict[int, set[str]] = {}  # a folder has several names if links lead to it
+        self._links: dict[str, set[str]] = {}  # by their target
+        self._visited: set[str] = set()  # by this scan
+        self._changes: Changes | None = None
+        self._toward: dict[str, set[str]] = {}  # by folder: the names that lead to a change
+
+    @property
+    def is_active(self) -> bool:
+        return self._is_scanned
+
+    def begin(self) -> None:
+        """Watch from the next full scan on, if that is possible."""
+        if self._inotify is None and self.gap is None and self._most:
+            try:
+                self._inotify = Inotify()
+            except OSError as error:
+                self.gap = "fs.inotify.max_user_instances is reached" if error.errno == errno.EMFILE else error.strerror
+
+    def changes(self) -> Changes | None:
+        """What has changed since the last call; None if that is not known."""
+        events = self._inotify.read() if self._inotify is not None and self._is_scanned else None
+        if events is None:
+            return None
+        paths = {
+            os.path.join(folder, os.fsdecode(name)) if name else folder
+            for watch, name in events
+            for folder in self._folders.get(watch, ())
+        }
+        paths.update([link for path in paths for link in self._links.get(path, ())])
+        return Changes(paths, tuple(os.path.join(path, "") for path in paths if path in self._watches))
+
+    @contextmanager
+    def scan(self, changes: Changes | None) -> Iterator[None]:
+        """The time of a scan. Without `changes` it is a full one, after which needless watches are removed."""
+        self._changes, self._is_scanning = changes, self._inotify is not None
+        if changes is None and self._is_scanning:
+            self._links, self.gap = {}, None
+        for path in changes.paths if changes is not None else ():
+            for folder, name in _ancestors(path):
+                self._toward.setdefault(folder, set()).add(name)
+        try:
+            yield
+            if changes is None and self._is_scanning:
+                self._is_scanned = True
+                for folder in self._watches.keys() - self._visited:
+                    self._unwatch(folder)
+        finally:
+            self._changes, self._is_scanning, self._toward, self._visited = None, False, {}, set()
+
+    def is_in_scan(self, path: str) -> bool:
+        """Whether the current scan covers a path."""
+        if self._changes is None or path in self._changes.paths:
+            return True
+        return any(folder in self._changes.paths for folder, _ in _ancestors(path))
+
+    def list(self, path: str) -> list[str]:
+        if not self.is_in_scan(path):
+            return sorted(self._toward.get(path, ()))
+        if self._is_scanning:
+            self._watch(path)
+        return super().list(path)
+
+    def stat(self, path: str) -> FileStat:
+        if not self._is_scanning:
+            return super().stat(path)
+        self._watch(path.rpartition("/")[0] or "/")
+        found = os.lstat(path)
+        if not S_ISLNK(found.st_mode):
+            return file_stat(found)
+        target = os.path.realpath(path)
+        self._links.setdefault(target, set()).add(path)
+        self._watch(os.path.dirname(target))
+        return super().stat(path)
+
+    def end(self) -> None:
+        """Release the watches."""
+        if self._inotify is not None:
+            self._inotify.close()
+        self._inotify, self._is_scanned = None, False
+
+    def _watch(self, folder: str) -> None:
+        """Renewed in each scan, because the name may belong to another folder by now."""
+        if folder in self._visited:
+            return
+        assert self._inotify is not None
+        self._visited.add(folder)
+        if folder not in self._watches and len(self._watches) >= self._most:
+            self.gap = f"there are more than files.watches.max={self._most} folders"
+            return
+        try:
+            watch = self._inotify.add(folder)
+        except (FileNotFoundError, NotADirectoryError):
+            self._unwatch(folder)
+            self._watch(os.path.dirname(folder))  # it reports when the folder is created
+            return
+        except OSError as error:
+            if error.errno == errno.ENOSPC:
+                self.gap = "fs.inotify.max_user_watches is reached"
+            elif os.access(folder, os.X_OK):  # otherwise its files cannot be read either
+                self.gap = f"{folder} cannot be watched: {error.strerror}"
+            return
+        if self._watches.get(folder) != watch:
+            self._unwatch(folder)
+            self._watches[folder] = watch
+            self._folders.setdefault(watch, set()).add(folder)
+        if self.gap is None and (kind := self._inotify.shared_file_system(folder)) is not None:
+            self.gap = f"{folder} is on {kind}"
+
+    def _unwatch(self, folder: str) -> None:
+        watch = self._watches.pop(folder, None)
+        if watch is not None and self._inotify is not None:
+            self._folders[watch].discard(folder)
+            if not self._folders[watch]:
+                del self._folders[watch]
+                self._inotify.remove(watch)
+
+
+def _ancestors(path: str) -> Iterator[tuple[str, str]]:
+    """/a/b -> (/a, b), (/, a)"""
+    while path not in ("", "/"):
+        path, _, name = path.rpartition("/")
+        yield path or "/", name
