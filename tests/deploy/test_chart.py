@@ -30,7 +30,7 @@ NODES = f"{NAME}-nodes.{NAMESPACE}.svc"
 REGISTRIES = f"{NAME}-registries.{NAMESPACE}.svc"
 CONNECTOR = json.dumps({"name": "lines", "connector.class": "FileStreamSource", "file": "/etc/hosts", "topic": "lines"})
 OUTSIDE = "node-{id}.example.org"
-SECURE = {
+SECURE: dict[str, Any] = {
     "tls": {"enabled": True, "secretName": "certificate"},
     "sasl": {"enabled": True, "secretName": "users"},
     "config": {"min.insync.replicas": 2, "auto.create.topics.enable": True},
@@ -45,6 +45,14 @@ VALUES: dict[str, dict[str, Any]] = {
     "brokers behind the controllers": {"replicas": 5, "storage": {"storageClassName": "fast"}, "spreadBy": ""},
     "everything": {**SECURE, "metrics": {"podMonitor": True}},
     "registry without https": {**SECURE, "registry": {"enabled": True, "https": False}},
+    "logs and workers": {
+        "replicas": 1,
+        "controllers": 1,
+        "sasl": SECURE["sasl"],
+        "connect": {"enabled": True, "cluster": True, "replicas": 2},
+        "logs": {"enabled": True, "loginSecretName": "collector", "config": {"parser": "auto", "batch.size": 1000000}},
+    },
+    "logs of Docker": {"logs": {"enabled": True, "runAsRoot": True, "extraHostPaths": ["/var/lib/docker/containers"]}},
     "without logins": {"console": {"enabled": True}, "registry": {"enabled": True}},
     "a company's cluster": {
         "fullnameOverride": "my-moldau",
@@ -77,6 +85,12 @@ VALUES: dict[str, dict[str, Any]] = {
         "registry": {"enabled": True, "ingress": {"host": "schemas.example.org", "tlsSecretName": "schemas"}},
     },
 }
+COLLECTOR_SETUP = (
+    "user create collector --password-file -",
+    "acl create allow User:collector write,create,describe-configs on topic container-logs",
+    f"acl create allow User:collector read,write,create,describe-configs on topic {NAME}-logs-offsets",
+    f"acl create allow User:collector write on transactional-id prefixed {NAME}-logs-",
+)
 OPERATORS = ("PodMonitor", "PrometheusRule")  # Prometheus Operator's: their schemas are not Kubernetes' own
 
 
@@ -117,6 +131,10 @@ def test_helm_and_kubernetes_take_it(name: str) -> None:
         ({"tls": {"enabled": True}}, "tls.enabled needs tls.secretName"),
         ({"sasl": {"enabled": True}}, "sasl.enabled needs sasl.secretName"),
         ({"connect": {"enabled": True}}, "connect.enabled needs connect.connectors"),
+        ({"connect": {**SECURE["connect"], "replicas": 2}}, "needs connect.cluster"),
+        ({"connect": {**SECURE["connect"], "replicas": 2, "cluster": True}}, "cannot have connect.connectors"),
+        ({"logs": {"enabled": True}, "sasl": SECURE["sasl"]}, "needs logs.loginSecretName"),
+        ({"logs": {"enabled": True, "config": {"file.exclude": "a"}}}, "use logs.exclude"),
         ({"external": {"enabled": True}}, "external.enabled needs external.host"),
         ({"external": {"enabled": True, "host": "kafka.example.org"}}, "must have {id}"),
         ({"external": {"enabled": True, "type": "NodePort"}}, "must be 30000 or more"),
@@ -177,14 +195,36 @@ def test_alerts_and_dashboards_are_those_of_the_folder() -> None:
 
 
 def test_no_process_has_more_rights_than_it_needs() -> None:
-    for manifest in manifests("everything"):
-        if manifest["kind"] in ("StatefulSet", "Deployment"):
+    for manifest in manifests("everything") + manifests("logs and workers"):
+        if manifest["kind"] in ("StatefulSet", "Deployment", "DaemonSet"):
             pod = manifest["spec"]["template"]["spec"]
             assert pod["securityContext"]["runAsNonRoot"]
             assert not pod["automountServiceAccountToken"]
             for each in pod["containers"]:
                 assert each["securityContext"]["readOnlyRootFilesystem"]
                 assert each["securityContext"]["capabilities"] == {"drop": ["ALL"]}
+
+
+def test_the_log_collector_runs_on_every_machine_and_only_reads_it() -> None:
+    pod = only("logs of Docker", "DaemonSet", "-logs")["spec"]["template"]["spec"]
+    (container,) = pod["containers"]
+    hosts = {each["name"]: each["hostPath"]["path"] for each in pod["volumes"] if "hostPath" in each}
+    mounts = [(each["mountPath"], each["readOnly"]) for each in container["volumeMounts"] if each["name"] in hosts]
+    assert mounts == [(path, True) for path in hosts.values()]
+    assert list(hosts.values()) == ["/var/log/pods", "/var/lib/docker/containers"]
+    assert pod["tolerations"] == [{"operator": "Exists"}]
+    assert pod["securityContext"]["runAsUser"] == 0
+    assert "runAsNonRoot" not in pod["securityContext"]
+    assert container["securityContext"]["capabilities"] == {"drop": ["ALL"]}
+    assert only("logs of Docker", "StatefulSet")["spec"]["template"]["spec"]["securityContext"]["runAsNonRoot"]
+    assert "ADMIN_PASSWORD" not in json.dumps(only("logs and workers", "DaemonSet", "-logs"))
+
+
+def test_workers_form_a_cluster_only_on_demand() -> None:
+    for name, replicas in (("everything", 1), ("logs and workers", 2)):
+        assert only(name, "Deployment", "-connect")["spec"]["replicas"] == replicas
+        settings = only(name, "ConfigMap", "-connect")["data"]["worker.properties"]
+        assert ("config.storage.topic" in settings) == (replicas > 1)
 
 
 def test_an_ingress_speaks_to_the_registry_as_it_serves() -> None:
@@ -210,6 +250,7 @@ class Pods:
         self._network = network
         self._name = name
         self._secrets = secrets
+        self._folders: dict[str, Path] = {}
 
     def nodes(self) -> list[Container]:
         found = only(self._name, "StatefulSet")
@@ -233,9 +274,14 @@ class Pods:
         own = f"{NAME}-registry-0"
         return self._start(found, [own, f"{own}.{service}.{NAMESPACE}.svc", f"{NAME}-registry.{NAMESPACE}"])
 
-    def deployment(self, component: str) -> Container:
+    def deployment(self, component: str, replica: str = "") -> Container:
         found = only(self._name, "Deployment", f"-{component}")
-        return self._start(found, [f"{NAME}-{component}"])
+        return self._start(found, [f"{NAME}-{component}{replica}"])
+
+    def collector(self, machine: str) -> tuple[Container, Path]:
+        """The DaemonSet's pod, and its machine's /var/log/pods."""
+        own = f"{NAME}-logs-{machine}"
+        return self._start(only(self._name, "DaemonSet", "-logs"), [own], machine), self._folders[f"{own}-host-0"]
 
     def _start(self, found: dict[str, Any], names: list[str], index: str = "") -> Container:
         pod = found["spec"]["template"]["spec"]
@@ -249,6 +295,7 @@ class Pods:
         fields = {
             "metadata.name": names[0],
             "metadata.labels['apps.kubernetes.io/pod-index']": index,
+            "spec.nodeName": index,
             "status.podIP": made.address,
             "status.hostIP": made.address,
         }
@@ -266,7 +313,7 @@ class Pods:
         return made
 
     def _volume(self, name: str, volume: dict[str, Any]) -> Path:
-        folder = self._network.folder(name)
+        folder = self._folders[name] = self._network.folder(name)
         files: Mapping[str, bytes] = {}
         if "secret" in volume:
             files = self._secrets[volume["secret"]["secretName"]]
@@ -341,6 +388,40 @@ def test_a_single_node_confirms_records(tmp_path: Path) -> None:
             said = node.call("moldau", *command, text="one\n", **client)
             assert said.returncode == 0, said.stderr
         assert "one" in node.call("moldau", "consume", "orders", "--exit", **client).stdout
+
+
+@pytest.mark.interop
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_collectors_send_all_logs_but_their_own_and_workers_share_connectors(tmp_path: Path) -> None:
+    containers.need()
+    secrets = {"users": {"password": b"a-secret"}, "collector": {"username": b"collector", "password": b"its-secret"}}
+    with Network(tmp_path) as network:
+        pods = Pods(network, "logs and workers", secrets)
+        (node,) = pods.nodes()
+        wait_until("the node is ready", lambda: _is_ready(node), PATIENCE_S)
+        client = {name: variables("logs and workers")[name] for name in ("MOLDAU_BOOTSTRAP", "MOLDAU_COMMAND_CONFIG")}
+        for command in COLLECTOR_SETUP:
+            said = node.call("moldau", *command.split(), text="its-secret\n", **client)
+            assert said.returncode == 0, said.stderr
+        for machine in ("north", "south"):
+            collector, logs = pods.collector(machine)
+            for pod in (f"{NAME}-logs-{machine}", "web"):
+                (logs / f"{NAMESPACE}_{pod}_1/main").mkdir(parents=True)
+                (logs / f"{NAMESPACE}_{pod}_1/main/0.log").write_text("2026-12-26T10:15:00Z stdout F hello\n")
+
+        def origins() -> list[tuple[str, str]]:
+            assert collector.running, collector.log.read_text()
+            said = node.call("moldau", "consume", "container-logs", "--exit", **client).stdout
+            return sorted((each["node"], each["pod"]) for each in map(json.loads, re.findall(r"\{.*\}", said)))
+
+        wait_until("both machines' lines arrive", lambda: len(origins()) >= 2, PATIENCE_S)
+        assert origins() == [("north", "web"), ("south", "web")]
+        workers = [pods.deployment("connect", replica) for replica in ("", "-2")]
+        post = ["-H", "Content-Type: application/json", "-X", "PUT", "-d", CONNECTOR]
+        url = "http://localhost:8083/connectors/lines"
+        wait_until("one takes it", lambda: get(workers[0], f"{url}/config", *post)[-3:] in ("200", "201"), PATIENCE_S)
+        wait_until("the other knows it", lambda: '"RUNNING"' in get(workers[1], f"{url}/status"), PATIENCE_S)
 
 
 def _is_ready(node: Container) -> bool:

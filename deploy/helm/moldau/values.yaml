@@ -113,6 +113,9 @@ registry:
   resources: {}
 connect:
   enabled: false
+  # The workers form a cluster: connectors that are created through the REST API are kept in topics, and shared.
+  cluster: false
+  replicas: 1      # more only with `cluster`, and without `connectors`
   # One file for each connector, as `moldau connect run` takes them. Passwords: ${env:NAME}, from `secretName`.
   connectors: {}
   #  logs.json: |
@@ -121,3 +124,25 @@ connect:
   extraVolumes: []
   extraVolumeMounts: []
   resources: {}
+# A DaemonSet that sends the logs of all containers to a topic.
+logs:
+  enabled: false
+  topic: container-logs
+  # Further settings of the file source, such as parser, multiline.rules, read.from and transforms.
+  config: {}
+  exclude: []      # such as /var/log/pods/kube-system_*
+  path: /var/log/pods
+  # Where links in `path` lead, such as /var/lib/docker/containers. They are mounted read-only.
+  extraHostPaths: []
+  # For logs that only their owner may read (CRI-O, Docker). The process still has no capabilities.
+  runAsRoot: false
+  # With `sasl`: a secret with the keys username and password, of a user made with `moldau user create`.
+  loginSecretName: ""
+  secretName: ""   # its keys are variables of the process
+  nodeSelector: {kubernetes.io/os: linux}
+  tolerations:
+    - operator: Exists
+  priorityClassName: ""
+  resources:
+    requests: {cpu: 50m, memory: 192Mi}
+    limits: {memory: 768Mi}

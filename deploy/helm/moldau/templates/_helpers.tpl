@@ -129,26 +129,35 @@ securityContext:
 {{- end }}
 
 {{- /* The pod of one of Moldau's other processes. `open`: others reach it; `login`: it has a login of its own;
-`https`: it gets the key of the certificate. */}}
+`loginSecretName`: the secret with another login than the administrator's; `https`: it gets the key of the certificate;
+`everyMachine`: the scheduling values of a DaemonSet; `checksum`: of files whose change restarts it. */}}
 {{- define "moldau.worker" -}}
 {{- $root := .root }}
 metadata:
   labels:
     {{- include "moldau.labels" $root | nindent 4 }}
     app.kubernetes.io/component: {{ .component }}
+  {{- with .checksum }}
+  annotations:
+    checksum/files: {{ . | quote }}
+  {{- end }}
 spec:
   # Its HTTP listener answers to the name of its service.
   hostname: {{ include "moldau.name" $root }}-{{ .component }}
   enableServiceLinks: false
   automountServiceAccountToken: false
-  securityContext: {{- toYaml $root.Values.podSecurityContext | nindent 4 }}
+  securityContext: {{- toYaml (.security | default $root.Values.podSecurityContext) | nindent 4 }}
   {{- with $root.Values.imagePullSecrets }}
   imagePullSecrets: {{- toYaml . | nindent 4 }}
   {{- end }}
-  {{- with $root.Values.nodeSelector }}
+  {{- $scheduling := .everyMachine | default $root.Values }}
+  {{- with (.everyMachine).priorityClassName }}
+  priorityClassName: {{ . }}
+  {{- end }}
+  {{- with $scheduling.nodeSelector }}
   nodeSelector: {{- toYaml . | nindent 4 }}
   {{- end }}
-  {{- with $root.Values.tolerations }}
+  {{- with $scheduling.tolerations }}
   tolerations: {{- toYaml . | nindent 4 }}
   {{- end }}
   containers:
@@ -161,6 +170,9 @@ spec:
           {{- if and $root.Values.sasl.enabled .login }}
           printf '%s\n' sasl.mechanism=PLAIN sasl.username=admin "sasl.password=$ADMIN_PASSWORD" >>/tmp/client.properties
           {{- end }}
+          {{- if and $root.Values.sasl.enabled .loginSecretName }}
+          printf '%s\n' sasl.mechanism=SCRAM-SHA-512 "sasl.username=$LOGIN_USER" "sasl.password=$LOGIN_PASSWORD" >>/tmp/client.properties
+          {{- end }}
           exec moldau {{ .command }}
       env:
         - name: MOLDAU_BOOTSTRAP
@@ -169,6 +181,16 @@ spec:
           value: /tmp/client.properties
         - name: POD_IP
           valueFrom: {fieldRef: {fieldPath: status.podIP}}
+        {{- if .everyMachine }}
+        - name: NODE_NAME
+          valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+        {{- end }}
+        {{- if and $root.Values.sasl.enabled .loginSecretName }}
+        - name: LOGIN_USER
+          valueFrom: {secretKeyRef: {name: {{ .loginSecretName }}, key: username}}
+        - name: LOGIN_PASSWORD
+          valueFrom: {secretKeyRef: {name: {{ .loginSecretName }}, key: password}}
+        {{- end }}
         {{- if .https }}
         - name: POD_NAME
           valueFrom: {fieldRef: {fieldPath: metadata.name}}

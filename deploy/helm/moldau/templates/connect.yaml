@@ -1,7 +1,15 @@
 {{- if .Values.connect.enabled }}
 {{- $name := printf "%s-connect" (include "moldau.name" .) }}
-{{- if not .Values.connect.connectors }}
-{{- fail "connect.enabled needs connect.connectors: a file for each connector" }}
+{{- $isCluster := .Values.connect.cluster }}
+{{- $replicas := .Values.connect.replicas | default 1 | int }}
+{{- if not (or .Values.connect.connectors $isCluster) }}
+{{- fail "connect.enabled needs connect.connectors: a file for each connector; or connect.cluster" }}
+{{- end }}
+{{- if and (gt $replicas 1) (not $isCluster) }}
+{{- fail "connect.replicas above 1 needs connect.cluster: workers that are alone would do the same work twice" }}
+{{- end }}
+{{- if and (gt $replicas 1) .Values.connect.connectors }}
+{{- fail "connect.replicas above 1 cannot have connect.connectors, which each worker would run: create them through the REST API" }}
 {{- end }}
 apiVersion: v1
 kind: ConfigMap
@@ -13,6 +21,11 @@ data:
   worker.properties: |
     listeners=http://0.0.0.0:8083
     moldau.rest.names={{ $name }},{{ $name }}.{{ .Release.Namespace }},{{ $name }}.{{ .Release.Namespace }}.svc
+    {{- if $isCluster }}
+    rest.advertised.host.name=${env:POD_IP}
+    config.storage.topic={{ $name }}-configs
+    status.storage.topic={{ $name }}-status
+    {{- end }}
   {{- range $file, $content := .Values.connect.connectors }}
   {{ $file }}: {{ $content | toJson }}
   {{- end }}
@@ -23,14 +36,14 @@ metadata:
   name: {{ $name }}
   labels: {{- include "moldau.labels" . | nindent 4 }}
 spec:
-  # One process runs all its connectors: a second one would do their work twice.
-  replicas: 1
-  strategy: {type: Recreate}
+  replicas: {{ $replicas }}
+  # Each process runs all connectors from files: a second one would do their work twice.
+  strategy: {type: {{ empty .Values.connect.connectors | ternary "RollingUpdate" "Recreate" }}}
   selector:
     matchLabels:
       {{- include "moldau.selector" . | nindent 6 }}
       app.kubernetes.io/component: connect
-  template: {{- include "moldau.worker" (dict "root" . "component" "connect" "command" "connect run /etc/moldau/files/*" "port" 8083 "open" true "login" true "resources" .Values.connect.resources "secretName" .Values.connect.secretName "files" $name "extraVolumes" .Values.connect.extraVolumes "extraVolumeMounts" .Values.connect.extraVolumeMounts) | nindent 4 }}
+  template: {{- include "moldau.worker" (dict "root" . "component" "connect" "command" "connect run /etc/moldau/files/*" "port" 8083 "open" true "login" true "resources" .Values.connect.resources "secretName" .Values.connect.secretName "files" $name "checksum" (empty $isCluster | ternary "" (sha256sum "cluster")) "extraVolumes" .Values.connect.extraVolumes "extraVolumeMounts" .Values.connect.extraVolumeMounts) | nindent 4 }}
 ---
 apiVersion: v1
 kind: Service
