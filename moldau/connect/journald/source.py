@@ -153,7 +153,7 @@ class JournaldSource(ParserSettings, SourceConnector):
             if self.read_from == "beginning":
                 return None
             last = self._look_up(["--lines=1"])
-            cursor: str | None = last and last["__CURSOR"]
+            cursor: str | None = None if last is None else last["__CURSOR"]
             self._first = SourceBatch([], self._partition, {"cursor": cursor})
             return cursor
         if not stored.get("cursor"):
