@@ -23,6 +23,7 @@ _IS_JSON = msgspec.json.Decoder(msgspec.Raw).decode
 _JSON_TOKEN = re.compile(r'("(?>(?:[^"\\]++|\\.)*)")(\s*+:)?|(-?[0-9][0-9.eE+-]*+)|[{}\]]', re.DOTALL)
 _LEAST_CARD, _MOST_CARD = 4 * 10**12, 10**19
 _MOST_NAMES = 4096
+_CHUNK = 64  # values that are searched together; larger copies leave the cache and cause page faults
 _MOST_HINTS = 32  # each costs a pass over its value
 
 
@@ -55,17 +56,17 @@ class Redactor:
             parts = values.utf8 if isinstance(values, Texts | JsonValues) else list(map(_PACK, values))
         except (TypeError, ValueError, OverflowError, RecursionError):
             return dict.fromkeys(range(len(values)), ())
-        content = b"\n".join(parts)
-        hints = [*positions(content, b"\\u")]  # JSON can escape any character
-        for search in searches:
-            hints += search(content)
-        if not hints:
-            return {}
-        starts = list(accumulate(map((1).__add__, map(len, parts)), initial=0))
         found: dict[int, list[int]] = {}
-        for at in hints:
-            index = bisect_right(starts, at) - 1
-            found.setdefault(index, []).append(at - starts[index])
+        for first in range(0, len(parts), _CHUNK):
+            chunk = parts[first : first + _CHUNK]
+            content = b"\n".join(chunk)
+            hints = [*positions(content, b"\\u")]  # JSON can escape any character
+            for search in searches:
+                hints += search(content)
+            starts = list(accumulate(map((1).__add__, map(len, chunk)), initial=0)) if hints else []
+            for at in hints:
+                index = bisect_right(starts, at) - 1
+                found.setdefault(first + index, []).append(at - starts[index])
         return found
 
     def hinted_json(self, content: bytes, hints: Sequence[int]) -> bytes:
