@@ -30,6 +30,7 @@ from bench.side_by_side import side_by_side_rows
 from bench.sides import ClientFailed, Side
 from bench.stream_peers import PeerRow, stream_peer_rows
 from bench.streams import streams_rows
+from bench.syslog import syslog_rows
 from bench.transactional import transactional_rows
 from bench.transforms import transform_rows
 from tests.support import peer
@@ -51,6 +52,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         *stream_peer_rows(),
         *connect_rows(),
         *transform_rows(),
+        *syslog_rows(),
         *capture_rows(),
         PlatformStart(),
     ]
