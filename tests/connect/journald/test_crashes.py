@@ -39,7 +39,7 @@ def test_each_record_arrives_once_through_kill_9(rig: ConnectRig, tmp_path: Path
         journal.say(*range(first, first + EACH))
         for number in range(first, first + EACH):
             node.write(cri("0", tag="P"))
-            if number % 1000 == 70:
+            if first and number % 1000 == 70:  # rotations from before the first start are not read
                 node.rotate()
             node.write(cri(str(number)))
         with subprocess.Popen(command) as worker:
