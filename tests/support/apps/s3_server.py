@@ -60,6 +60,15 @@ def client_for(url: str) -> S3Store:
     )
 
 
+def download(client: S3Store, prefix: str, directory: Path) -> list[Path]:
+    """Copy the objects below `prefix` to files with their keys as paths."""
+    keys = [each["path"] for page in client.list(prefix) for each in page]
+    for key in keys:
+        (directory / key).parent.mkdir(parents=True, exist_ok=True)
+        (directory / key).write_bytes(client.get(key).bytes())
+    return [directory / key for key in keys]
+
+
 class S3Server:
     """A server on 127.0.0.1 with the empty bucket `BUCKET`. It runs inside `with`."""
 
@@ -98,12 +107,7 @@ class S3Server:
             self._process.wait()
 
     def download(self, prefix: str, directory: Path) -> list[Path]:
-        """Copy the objects below `prefix` to files with their keys as paths."""
-        keys = [each["path"] for page in self.client.list(prefix) for each in page]
-        for key in keys:
-            (directory / key).parent.mkdir(parents=True, exist_ok=True)
-            (directory / key).write_bytes(self.client.get(key).bytes())
-        return [directory / key for key in keys]
+        return download(self.client, prefix, directory)
 
     def __enter__(self) -> Self:
         self.start()

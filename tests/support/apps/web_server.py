@@ -55,9 +55,9 @@ class WebServer:
                     for name, value in {**reply.headers, "Content-Length": str(len(reply.body))}.items():
                         self.send_header(name, value)
                     self.end_headers()
-                    self.wfile.write(reply.body)
+                    self.wfile.write(b"" if self.command == "HEAD" else reply.body)
 
-            do_GET = do_POST = do_PUT = do_PATCH = do_DELETE = serve  # noqa: N815
+            do_GET = do_HEAD = do_POST = do_PUT = do_PATCH = do_DELETE = serve  # noqa: N815
 
             def log_message(self, format: str, *args: Any) -> None:
                 """Silent."""
