@@ -39,6 +39,7 @@ class Avro(FileFormat):
             {
                 "schema.registry.url": "http://unused.invalid",  # required, but only its mapping of types is used
                 "connect.meta.data": str(settings.avro_meta_data),
+                "scrub.invalid.names": str(settings.avro_scrubs),
                 "enhanced.avro.schema.support": str(settings.avro_enhanced),
             }
         )

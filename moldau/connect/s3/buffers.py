@@ -73,6 +73,8 @@ def by_file(records: Sequence[SinkRecord], formats: Mapping[str, FileFormat]) ->
 def _outline(value: Any) -> Any:
     if type(value) is dict:
         return tuple(value), tuple(map(_outline, value.values()))
+    if type(value) is int:
+        return int, value.bit_length() < 64
     return frozenset(map(_outline, value)) if type(value) is list else type(value)
 
 

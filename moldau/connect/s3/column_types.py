@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from datetime import date, datetime, time
 from decimal import Decimal
 from itertools import accumulate, chain
@@ -43,7 +43,7 @@ _WIDER = {frozenset({"int", "long"}): "long", frozenset({"int", "double"}): "dou
 
 
 class ColumnType(NamedTuple):
-    """`name` is a key of `_ARROW`, json, struct or list. A list has the one field `item`."""
+    """`name` is a key of `_ARROW`, digits, json, struct or list. A list has the one field `item`."""
 
     name: str
     fields: dict[str, ColumnType] = {}
@@ -51,6 +51,8 @@ class ColumnType(NamedTuple):
 
 
 NULL, JSON = ColumnType("null"), ColumnType("json")
+# A number that no type holds. It is a plain string, because DuckDB cannot combine a JSON column with text.
+DIGITS = ColumnType("digits")
 
 
 def inferred(values: Sequence[Any], depth: int = 0) -> ColumnType:
@@ -65,7 +67,7 @@ def inferred(values: Sequence[Any], depth: int = 0) -> ColumnType:
             if len(values) > 1:
                 raise
             one = JSON
-        if one is JSON:
+        if one is JSON or one is DIGITS:
             plain_json(own)  # fails now, when the record can still be rejected
         found = joined(found, one)
     return found
@@ -74,13 +76,17 @@ def inferred(values: Sequence[Any], depth: int = 0) -> ColumnType:
 def _of_class(kind: type, values: Sequence[Any], depth: int) -> ColumnType:
     if kind is int:
         largest = max(max(values), -min(values) - 1)
-        return JSON if largest >> 63 else ColumnType("int" if largest < _EXACT_IN_DOUBLE else "long")
+        if largest >> 63:
+            return _alone(DIGITS, values) if any(each.bit_length() < 64 for each in values) else DIGITS
+        return ColumnType("int" if largest < _EXACT_IN_DOUBLE else "long")
     if kind in (Decimal, msgspec.Raw):
-        return ColumnType("double") if all(map(_is_double, values)) else _json_alone(values)
+        if all(map(_is_double, values)):
+            return ColumnType("double")
+        return _alone(DIGITS if kind is Decimal or bytes(values[0])[:1] in b"-0123456789" else JSON, values)
     if kind is str:
         "".join(values).encode()  # raises for a lone surrogate
     if kind in (datetime, time) and any((each.tzinfo is None) is (kind is datetime) for each in values):
-        return _json_alone(values)
+        return _alone(JSON, values)
     if kind in _NAMES:
         return ColumnType(_NAMES[kind])
     if depth >= _DEPTH_MAX or kind not in (dict, list, tuple):
@@ -91,14 +97,21 @@ def _of_class(kind: type, values: Sequence[Any], depth: int) -> ColumnType:
     if set(map(type, names)) - {str} or (len(names) > _COLUMNS_MAX and (depth or len(values) > 1)):
         raise Mixed
     "".join(names).encode()
+    if (repeats := _case_repeats(names)) and repeats > max(map(_case_repeats, values)):
+        raise Mixed
     return _nested("struct", {name: inferred([each.get(name) for each in values], depth + 1) for name in names})
 
 
-def _json_alone(values: Sequence[Any]) -> ColumnType:
+def _alone(kind: ColumnType, values: Sequence[Any]) -> ColumnType:
     """Others among several values may have a better type."""
     if len(values) > 1:
         raise Mixed
-    return JSON
+    return kind
+
+
+def _case_repeats(names: Collection[str]) -> int:
+    """Query engines ignore the case of names, and reject or confuse two such columns of one file."""
+    return len(names) - len(set(map(str.lower, names)))
 
 
 def _is_double(number: Decimal | msgspec.Raw) -> bool:
@@ -125,6 +138,8 @@ def joined(first: ColumnType, second: ColumnType) -> ColumnType:
             return ColumnType(wider)
         raise Mixed
     fields = first.fields | {name: joined(first.fields.get(name, NULL), each) for name, each in second.fields.items()}
+    if _case_repeats(fields) > max(_case_repeats(first.fields), _case_repeats(second.fields)):
+        raise Mixed
     found = _nested(first.name, fields)
     if found.columns > max(_COLUMNS_MAX, first.columns):
         raise Mixed
@@ -140,7 +155,8 @@ def array(values: Sequence[Any], kind: ColumnType) -> pa.Array:
         return pa.array(values, _ARROW[kind.name])
     if not kind.fields:  # Parquet has no struct without fields either
         texts = pa.array([None if each is None else plain_json(each).decode() for each in values], pa.string())
-        return pa.ExtensionArray.from_storage(pa.json_(), texts) if hasattr(pa, "json_") else texts
+        is_json = kind != DIGITS and hasattr(pa, "json_")
+        return pa.ExtensionArray.from_storage(pa.json_(), texts) if is_json else texts
     nulls = pa.array([each is None for each in values], pa.bool_())
     if kind.name == "list":
         lists = [each or () for each in values]

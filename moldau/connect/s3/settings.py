@@ -102,6 +102,7 @@ class S3Settings(Connector):
         "avro.codec", str, "null", allowed=["null", "deflate", "snappy", "bzip2"], doc="The compression of Avro files."
     )
     avro_meta_data = Setting("connect.meta.data", bool, True, doc="Whether Avro schemas get Connect's names.")
+    avro_scrubs = Setting("scrub.invalid.names", bool, False, doc="Whether names that Avro forbids are rewritten.")
     avro_enhanced = Setting("enhanced.avro.schema.support", bool, True, doc="Whether Avro schemas keep enums.")
     decimals = Setting(
         "json.decimal.format", str, "BASE64", allowed=["BASE64", "NUMERIC"], doc="How JSON has a schema's decimals."

@@ -152,6 +152,8 @@ def comparable(value: Any, kind: Any = None) -> Any:
         return {k: comparable(v, kind and kind.field(k).type) for k, v in value.items() if v is not None}
     if isinstance(value, list):
         return [comparable(each, kind and kind.value_type) for each in value]
+    if isinstance(value, str) and len(value) > 1:  # the texts of `any_value` are shorter: these are a number's digits
+        value = Decimal(value)
     return ("number", Decimal(str(value))) if type(value) in (int, float, Decimal) else value
 
 
@@ -178,3 +180,33 @@ def test_what_cannot_be_written_is_rejected_alone(kind: str) -> None:
     with pytest.raises(BadRecords) as bad:
         written(records_of([{"a": "x"}, {"a": "\ud800"}, {"a": "y"}, {"a": object()}]), {"format.class": kind})
     assert list(bad.value.reasons) == [1, 3]
+
+
+def test_one_huge_integer_does_not_turn_the_others_into_text() -> None:
+    found = written(records_of([{"n": 1}, {"n": 1 << 63}, {"n": 2}, {"n": 1 << 70}]), PARQUET)
+    assert [row["n"] for row in rows(found)] == [1, 2, str(1 << 63), str(1 << 70)]
+
+
+def test_avro_takes_dotted_names_with_the_setting_that_its_error_names() -> None:
+    records, settings = records_of([{"http.status": 200}]), {"format.class": "AvroFormat"}
+    with pytest.raises(BadRecords, match=r"scrub\.invalid\.names=true"):
+        written(records, settings)
+    (content,) = written(records, {**settings, "scrub.invalid.names": "true"}).values()
+    assert list(fastavro.reader(io.BytesIO(content))) == [{"http_status": 200}]
+
+
+@pytest.mark.parametrize(
+    ("values", "expected"),
+    [
+        (
+            [{"id": "none"}, {"id": 1 << 63}, {"id": Decimal("0.10000000000000001")}],
+            ["none", "9223372036854775808", "0.10000000000000001"],
+        ),
+        ([{"ID": 1}, {"id": 2}, {"ID": 3}, {"Id": 4}], [1, 2, 3, 4]),
+    ],
+)
+def test_duckdb_finds_each_value_in_one_column(tmp_path: Path, values: list[Any], expected: list[Any]) -> None:
+    for key, content in written(records_of([{"n": n, **each} for n, each in enumerate(values)]), PARQUET).items():
+        (tmp_path / key.rpartition("/")[2]).write_bytes(content)
+    query = "SELECT list(id ORDER BY n) FROM read_parquet(?, union_by_name = true)"
+    assert duckdb.connect().execute(query, [f"{tmp_path}/*.parquet"]).fetchone() == (expected,)
