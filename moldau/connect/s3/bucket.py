@@ -23,6 +23,7 @@ _STATUS = re.compile(r"status code: (\d{3})")
 _TRANSIENT_STATUSES = ("408", "409", "429", "499")
 _TRANSIENT_CODES = ("RequestTimeout", "ExpiredToken", "TokenRefreshRequired", "IncompleteBody", "BadDigest")
 _CONNECT_S = 10
+_LOOK_UP = "look up"
 
 
 class Version(NamedTuple):
@@ -46,7 +47,7 @@ class Bucket:
         return None
 
     def size(self, key: str) -> int | None:
-        with self._request("look up", key, may_be_missing=True):
+        with self._request(_LOOK_UP, key, may_be_missing=True):
             return self._store.head(key)["size"]
         return None
 
@@ -82,8 +83,15 @@ class Bucket:
             yield
         except (exceptions.BaseError, OSError) as error:
             is_missing = isinstance(error, FileNotFoundError | exceptions.NotFoundError)
-            if not (is_missing and may_be_missing) or "NoSuchBucket" in str(error):
+            # A response to HEAD has no body that could tell the store's 404 from a proxy's.
+            is_foreign = verb != _LOOK_UP and _is_foreign_404(str(error))
+            if not (is_missing and may_be_missing) or is_foreign or "NoSuchBucket" in str(error):
                 raise _translated(error, f"cannot {verb} s3://{self._name}/{key}") from None
+
+
+def _is_foreign_404(text: str) -> bool:
+    """Whether it lacks S3's error code, as from a proxy whose store is down. It says nothing about the object."""
+    return "status code: 404" in text and not _CODE.search(text)
 
 
 def _translated(error: Exception, what: str) -> MoldauError:
@@ -94,6 +102,8 @@ def _translated(error: Exception, what: str) -> MoldauError:
     why = re.sub(r" in [\d.]+[µnm]?s\b", "", why)  # the same error has the same text
     if code == "NoSuchBucket":
         return StoreRejected(f"{what}: the bucket does not exist; create it, or correct s3.bucket.name")
+    if _is_foreign_404(text):
+        return StoreRejected(f"{what}: the status 404 is not from an S3 server; check store.url and any proxy")
     if isinstance(error, exceptions.AlreadyExistsError | exceptions.PreconditionError):
         return Conflict(f"{what}: it was changed at the same time")
     if isinstance(error, exceptions.PermissionDeniedError | exceptions.UnauthenticatedError):

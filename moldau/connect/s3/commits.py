@@ -83,6 +83,7 @@ class PartitionCommits:
 
     def __init__(self, bucket: Bucket, directory: str, workers: Workers, *, conditional: bool) -> None:
         self._bucket = bucket
+        self._directory = directory
         self._key = f"{directory}/{RECORD}"
         self._staging = f"{directory}/staged"
         self._workers = workers
@@ -99,7 +100,10 @@ class PartitionCommits:
         if topic_id:
             record = replace(record, topic_id=topic_id, altered=False)
         self._write(replace(record, epoch=record.epoch + 1, token=uuid.uuid4().hex))
-        staged = {key.rpartition("/")[2] for key in self._bucket.keys(self._staging)}
+        keys = self._bucket.keys(self._directory)
+        if self._key not in keys:  # a proxy's web page reads as an empty list, and the staged files would be lost
+            raise StoreUnavailable(f"the store does not list {self._key}, which was just written")
+        staged = {key.rpartition("/")[2] for key in keys if key.startswith(f"{self._staging}/")}
         self._workers.map(self._publish, [each for each in record.objects if each.name in staged])
         # This task may have been frozen since its write: files of later epochs are not its to delete.
         abandoned = [name for name in sorted(staged) if _epoch(name) < self.record.epoch]

@@ -13,8 +13,10 @@ from obstore.store import MemoryStore
 from moldau.connect.s3.bucket import Bucket, open_bucket
 from moldau.connect.s3.errors import Conflict, StoreRejected, StoreUnavailable
 from moldau.connect.s3.sink import S3Sink
+from tests.support.apps.fake_s3 import FakeS3
 from tests.support.apps.s3_memory import PLACE, drain, objects, records_of, rows
-from tests.support.apps.s3_server import ACCESS_KEY, KMS_KEY, S3Server, settings_for
+from tests.support.apps.s3_server import ACCESS_KEY, KMS_KEY, S3Server, client_for, settings_for
+from tests.support.apps.web_server import Reply, Request
 
 
 class Responder(ThreadingHTTPServer):
@@ -151,3 +153,42 @@ def test_wrong_settings_on_a_real_server(server: S3Server, name: str, text: str)
     with pytest.raises(StoreRejected, match=text):
         sink.open([PLACE])
     sink.stop()
+
+
+def test_a_gateways_404_during_a_commit_loses_nothing() -> None:
+    """A proxy such as Traefik responds so while the store restarts. It does not mean that an object is missing."""
+
+    def run(count: int | None = None) -> None:
+        sink = S3Sink("lake", settings_for(store.url))
+        sink.start()
+        try:
+            offset = sink.open([PLACE]).get(PLACE, 0)
+            drain(sink, records_of([1, 2])[offset:][:count])
+        finally:
+            sink.stop()
+
+    with FakeS3() as store:
+        respond, down = store.respond, []
+
+        def gateway(request: Request) -> Reply:
+            if down or "x-amz-copy-source" in request.headers:
+                down.append(request)
+                return Reply(404, b"404 page not found")
+            return respond(request)
+
+        store.respond = gateway
+        with pytest.raises(StoreRejected, match=r"404.*check store\.url"):
+            run(1)
+        store.respond = respond
+        run()
+        assert rows(objects(client_for(store.url))) == [1, 2]
+
+
+def test_a_web_page_is_no_empty_listing() -> None:
+    with FakeS3() as store:
+        respond = store.respond
+        store.respond = lambda each: Reply(200, b"<html>Sign in</html>") if "list-type" in each.path else respond(each)
+        sink = S3Sink("lake", {**settings_for(store.url), "s3.upload.threads": "1"})
+        sink.start()
+        with pytest.raises(StoreUnavailable, match="does not list"):
+            sink.open([PLACE])
