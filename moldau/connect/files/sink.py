@@ -49,6 +49,10 @@ class FileSink(SinkConnector):
                 bad[index] = str(error)
         if bad:
             raise BadRecords(bad)
+        if self._was_moved():
+            self.flush({})
+            self.stop()
+            self.start()
         file = self._file or sys.stdout.buffer
         file.write(b"".join(lines))  # one write, so that the lines of several tasks do not mix
         file.flush()
@@ -61,6 +65,15 @@ class FileSink(SinkConnector):
     def stop(self) -> None:
         if self._file is not None:
             self._file.close()
+
+    def _was_moved(self) -> bool:
+        """After a rotation or deletion, nobody would find the lines of the open file."""
+        if self._file is None or not self.path or not self._is_regular:
+            return False
+        try:
+            return not os.path.samestat(os.stat(self.path), os.fstat(self._file.fileno()))
+        except FileNotFoundError:
+            return True
 
     def _line(self, value: Any, schema: Schema | None) -> bytes:
         if self.form == "json":

@@ -115,7 +115,11 @@ class DeadLetterQueue:
             require_permissions(writer, [RequiredAcl("write,create", TOPIC, topic)])
         cluster = Admin(admin)
         if not cluster.has_topic(topic):
-            cluster.create_replicated_topic(topic, 1, self._settings.dead_replicas, {})
+            try:
+                cluster.create_replicated_topic(topic, 1, self._settings.dead_replicas, {})
+            except KafkaException as error:
+                if error.args[0].code() != KafkaError.TOPIC_ALREADY_EXISTS:  # another task was faster
+                    raise
         settings = {
             "partitioner": "murmur2_random",
             "enable.idempotence": True,

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 
 from moldau.client.net.http_client import HttpResponse
 from moldau.connect.records import SinkRecord
+from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.settings import BadSettings, Setting
 from moldau.connect.web.base import Item
 from moldau.connect.web.http_sink import UrlSink
@@ -56,6 +57,9 @@ class OtlpSink(UrlSink):
 
     def accepted(self, items: list[Item], response: HttpResponse) -> tuple[list[Item], str | None]:
         """A partial success does not say which records it rejects, and must not be retried."""
+        if response.body and response.headers.get("Content-Type", "").lower().startswith("text/html"):
+            why = self.endpoint.describe(response)  # such as a proxy's login page, or the receiver's user interface
+            raise ConnectorTaskFailed(f"{why}; that is a web page: check otlp.endpoint. No record was skipped")
         rejected, message = self._encoding.rejection(response.body)
         message = self.endpoint.excerpt(message)
         if rejected > 0:

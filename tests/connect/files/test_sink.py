@@ -49,3 +49,20 @@ def test_a_line_that_a_crash_cut_is_ended(tmp_path: Path) -> None:
 def test_a_file_that_cannot_be_written(tmp_path: Path) -> None:
     with pytest.raises(BadSettings, match=r"file: cannot write .*: No such file"):
         group("a").run(FileSink("out", {"file": str(tmp_path / "no" / "out")}))
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_a_rotated_or_deleted_file_is_created_again(tmp_path: Path, is_deleted: bool) -> None:
+    path, old = tmp_path / "out", tmp_path / "out.1"
+    sink = FileSink("out", {"file": str(path)})
+    sink.start()
+    sink.put([SinkRecord("lines", 0, 0, None, "a")])
+    path.rename(old)
+    assert old.read_text() == "a\n"
+    if is_deleted:
+        old.unlink()
+    else:
+        path.touch()  # as logrotate does
+    sink.put([SinkRecord("lines", 0, 1, None, "b")])
+    sink.stop()
+    assert path.read_text() == "b\n"

@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+from typing import Any
+
+import pytest
+
+from moldau.client.admin.admin_client import Admin
 from moldau.client.consumer.bulk_reader import BulkReader
 from tests.support.apps.connect_rig import ConnectRig, until
 from tests.support.apps.connectors import written
@@ -22,3 +27,20 @@ def test_refused_records_go_to_the_dead_letter_topic(rig: ConnectRig) -> None:
     headers = dict(record.headers)
     assert headers["__connect.errors.offset"] == b"1"
     assert headers["__connect.errors.stage"] == b"TASK_PUT"
+
+
+def test_another_task_may_create_the_topic_first(rig: ConnectRig, monkeypatch: pytest.MonkeyPatch) -> None:
+    create = Admin.create_replicated_topic
+
+    def too_late(cluster: Admin, name: str, *more: Any) -> None:
+        for _ in range(2 if name == "shared-dead" else 1):
+            create(cluster, name, *more)
+
+    monkeypatch.setattr(Admin, "create_replicated_topic", too_late)
+    rig.grow(3)
+    dead = {"errors.tolerance": "all", "errors.deadletterqueue.topic.name": "shared-dead"}
+    with rig.worker() as worker:
+        worker.create(rig.source("Tombstones"))
+        (task,) = worker.create(rig.sink(**dead)).tasks
+        until(lambda: task.records >= 2)
+    assert (task.restarts, task.skipped) == (0, 1)

@@ -259,3 +259,18 @@ def test_a_bad_setting_is_rejected_by_name(given: dict[str, Any]) -> None:
         ElasticsearchSink("out", {"connection.url": "http://127.0.0.1:1", **given})
     assert list(raised.value.problems) == list(given)[:1]
     assert "hidden" not in str(raised.value)
+
+
+def test_a_first_message_that_looks_like_a_date_does_not_reject_the_others(search: SearchApi, index: str) -> None:
+    done = Delivery(sink(search, index=index)).run(records_of({**LOG, "message": "2024-03-01"}, LOG))
+    assert (done.rejected, search.types(index)["message"]) == ({}, "text")
+
+
+@pytest.mark.parametrize(
+    ("keys", "more", "warns"), [("aa", {}, True), ("ab", {}, False), ("aa", {"key_ignore": "false"}, False)]
+)
+def test_it_warns_when_keys_replace_documents_by_default(
+    fake: FakeSearch, caplog: pytest.LogCaptureFixture, keys: str, more: dict[str, str], warns: bool
+) -> None:
+    Delivery(sink(fake, **more)).run(records_of({"line": "first"}, {"line": "second"}, keys=keys))
+    assert ("key.ignore=true" in caplog.text) is warns

@@ -100,3 +100,12 @@ def test_protobuf_needs_its_extra(server: WebServer, monkeypatch: pytest.MonkeyP
     monkeypatch.setitem(sys.modules, "opentelemetry.proto.logs.v1.logs_pb2", None)
     with pytest.raises(BadSettings, match="use http/json, or install"):
         sink(server)
+
+
+@PROTOCOLS
+def test_a_web_page_is_no_acknowledgement(server: WebServer, protocol: str) -> None:
+    server.script = [Reply(200, b"<html>Sign in</html>", {"Content-Type": "text/html; charset=utf-8"})]
+    delivery = Delivery(sink(server, protocol))
+    with pytest.raises(ConnectorTaskFailed, match=r"Sign in.*check otlp\.endpoint"):
+        delivery.run(records_of("a"))
+    assert not any(delivery.committed.values())

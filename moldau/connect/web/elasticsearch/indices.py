@@ -37,6 +37,8 @@ _TYPES = {
 _TEXT = {"type": "text", "fields": {"keyword": {"type": "keyword", "ignore_above": 256}}}
 # A dynamic template yields to an index template that maps the field.
 _MILLIS = {"moldau_timestamp": {"path_match": "timestamp", "match_mapping_type": "long", "mapping": {"type": "date"}}}
+# Otherwise a first message that looks like a date makes the index reject all other messages.
+_MESSAGE = {"moldau_message": {"path_match": "message", "match_mapping_type": "date", "mapping": _TEXT}}
 
 
 class Indices:
@@ -108,7 +110,7 @@ class Indices:
             mapping = self._field(action.schema)
         if action.has_millis:
             mapping.get("properties", {}).pop("timestamp", None)
-            mapping["dynamic_templates"] = [_MILLIS]
+            mapping["dynamic_templates"] = [_MILLIS, _MESSAGE]
         return mapping
 
     def _field(self, schema: Schema | None) -> dict[str, Any]:

@@ -32,6 +32,10 @@ _SETUP = {
     "no write index is defined": "give the alias a write index",
     "pipeline with id": "create the ingest pipeline",
 }
+_REPLACES = (
+    "%s: %s replaces the document of an earlier record with the same key. To keep every record, set key.ignore=true; "
+    "if this is intended, set key.ignore=false"
+)
 _OBJECT_CONFLICTS = ("must be of type object", "non object mapping", "as object, but found a concrete value")
 
 
@@ -122,6 +126,7 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
             text = self._describe(items[first], results[first])
             advice = next((what for words, what in _SETUP.items() if words in text), "check the index and the rights")
             raise ConnectorTaskFailed(f"{text}; {advice}. No record was skipped")
+        self._warn_of_replacements(items)
         left: list[Item] = []
         again: set[tuple[str, str | None]] = set()
         why = None
@@ -166,6 +171,19 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
         if self.dot_replacement is None and any(each in text for each in _OBJECT_CONFLICTS):
             return f"{why}; if a field name has dots, set field.name.dot.replacement=_"
         return why
+
+    def _warn_of_replacements(self, items: Sequence[Item]) -> None:
+        """Once. A key may be only a file's name, and then all its lines would silently become one document."""
+        if self.ignores_keys is not None or _REPLACES in self._warned_s:
+            return
+        seen: set[tuple[str, str]] = set()
+        for item in items:
+            action: Action = item.route
+            if action.kind == "index" and action.id is not None:
+                if (action.index, action.id) in seen:
+                    self._remind(_REPLACES, item)
+                    return
+                seen.add((action.index, action.id))
 
     def _count_conflict(self, item: Item) -> None:
         self.counts["version_conflicts"] += 1
