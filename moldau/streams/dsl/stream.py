@@ -284,6 +284,12 @@ class Grouped:
         A window that idleness closed keeps its state for corrections: for `revise_for` after its close, and up to
         `revise_bytes` of such state in each partition of the table.
         """
+        for name in (WINDOW_START, WINDOW_END):
+            if name in self._group.kinds:
+                raise ValueError(
+                    f"the window adds a column {name}, so the group needs another name: "
+                    f'group_by({name.removeprefix("window_")}="{name}")'
+                )
         group = windowed(self._group, window, grace, keep, emit, time, revise_for, revise_bytes)
         return Grouped(self._step, self._register, group)
 

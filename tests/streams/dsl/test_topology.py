@@ -49,6 +49,7 @@ def views() -> Stream:
         (lambda: views().group_by("page").aggregate("a b", n=count()), "not a valid name for a table"),
         (lambda: views().group_by("page").aggregate("t", n=sum("user")), "needs a number"),
         (lambda: views().group_by("page").window(MINUTE).window(MINUTE), "was already called on this grouping"),
+        (lambda: views().group_by(window_start="at").window(MINUTE), 'another name: group_by.start="window_start"'),
         (lambda: views().to("a/b"), "not a valid name for a topic"),
     ],
 )
