@@ -20,13 +20,15 @@ import polars as pl
 
 from moldau.serialization.wire_format import BY_ID, ID_BYTES
 from moldau.streams.columnar.model_hooks import read_external, read_internal, write_external, write_internal
-from moldau.streams.columnar.records import RecordColumns
+from moldau.streams.columnar.records import Numbers, RecordColumns
 from moldau.streams.dsl.values.field_types import trimmed
 from moldau.streams.dsl.values.schema import FieldType, ValueType
 from moldau.streams.dsl.values.value_classes import is_model
 
 _PLAIN: dict[Any, Callable[[bytes], Any]] = {str: lambda data: data.decode(), bytes: bytes}
 _CANONICAL = frozenset({int, str, bytes, float, bool, type(None)})
+_NO_START = np.isin(np.arange(256), list(b"}],: \t\r\n"))  # by byte: no JSON value begins with it
+_NO_END = np.isin(np.arange(256), list(b"{[,: \t\r\n"))
 
 # JSON has no numbers for these floats. They are written as the strings that Jackson and Protobuf's JSON use.
 _NOT_FINITE = re.compile(rb'"(NaN|-?Infinity)"')
@@ -73,26 +75,29 @@ class ValueSerde:
         self._is_text = value.type is str
 
     def decode_batch(self, records: RecordColumns) -> list[Any] | None:
-        lines = records.lines if self._plain is None else None
-        return None if lines is None else self.decode_lines(lines, len(records))
+        lines = records.lines if self._plain is None and len(records) else None
+        return None if lines is None else self._decode_lines(lines, records.packed()[1][1:] - 1)
 
-    def decode_lines(self, lines: Any, count: int) -> list[Any] | None:
-        """Decode `count` values, one per line. Returns None if one is invalid or empty."""
-        if self._plain is not None:
+    def _decode_lines(self, lines: Any, feeds: Numbers) -> list[Any] | None:
+        """Decode one value per line. `feeds`: the position of each line's end. None if one may be invalid or empty."""
+        # msgspec takes any whitespace as a separator. The count proves one value per line only if no line is blank and
+        # no value continues on the next line.
+        data = np.frombuffer(lines, np.uint8)
+        if _NO_START[data[0]] or _NO_START.take(data[feeds[:-1] + 1]).any() or _NO_END.take(data[feeds - 1]).any():
             return None
         try:
             found: list[Any] = self._json.decode_lines(lines)
         except Exception:  # noqa: BLE001 - __post_init__ may raise anything
             return None
-        return found if len(found) == count else None
+        return found if len(found) == len(feeds) else None
 
     def decode(self, values: Sequence[bytes]) -> list[Any]:
         """Raises Broken."""
-        if self._plain is None:
-            joined = b"\n".join(values)
+        if self._plain is None and len(values) > 1:
+            joined = b"\n".join([*values, b""])
             # If there are as many lines as values, no value contains a line feed.
-            feeds = np.count_nonzero(np.frombuffer(joined, np.uint8) == ord("\n"))  # `bytes.count` is far slower
-            if feeds == len(values) - 1 and (found := self.decode_lines(joined, len(values))) is not None:
+            feeds = np.flatnonzero(np.frombuffer(joined, np.uint8) == ord("\n"))
+            if len(feeds) == len(values) and (found := self._decode_lines(joined, feeds)) is not None:
                 return found
         rows = []
         for value in self._each(values):

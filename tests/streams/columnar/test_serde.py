@@ -7,6 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from moldau.streams.columnar.records import from_lists
 from moldau.streams.columnar.serde import Broken, ValueSerde, key_of
 from moldau.streams.dsl.values.schema import value_type
 
@@ -47,3 +48,13 @@ def test_keys_of_groups() -> None:
     assert key_of(["ü"]) == "ü".encode()
     assert key_of([7]) == b"7"
     assert key_of(["a", 7]) == b'["a",7]'
+
+
+@pytest.mark.parametrize(
+    "others", [[b""], [b" "], [b'{"a":', b"3}"], [b'{"a": ', b"3}"], [b'{"a"', b":3}"], [b'{"a":3', b"}"]]
+)
+def test_two_values_in_one_record_do_not_make_up_for_a_missing_one(others: list[bytes]) -> None:
+    values = [b'{"a":1}{"a":2}', *others, *[b'{"a":0}'] * 300]
+    with pytest.raises(Broken):
+        FORMAT.decode(values)
+    assert FORMAT.decode_batch(from_lists(values, values, [0] * len(values), range(len(values)))) is None
