@@ -131,7 +131,8 @@ class ShuffleWriter:
         return frame.select([*internal_columns(frame), *(self._what.fields or ())]).with_columns(added)
 
     def _values(self, batch: ColumnBatch) -> pl.Series:
-        if (original := batch.original_json()) is not None:
+        # Fields that are not declared must not make a value too large for the topic.
+        if (original := batch.original_json()) is not None and (original.bin.size() <= CHUNK_BYTES).all():
             return original
         texts = json_values(batch)
         return pl.Series(texts, dtype=pl.Binary) if texts else self._encode(batch.selected())

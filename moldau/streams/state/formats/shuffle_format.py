@@ -46,7 +46,9 @@ decode_checkpoint = msgspec.msgpack.Decoder(OperatorCheckpoint).decode
 
 
 def frame_to_bytes(frame: pl.DataFrame) -> bytes:
-    return frame.write_ipc_stream(None).getvalue()
+    # In a list or struct, polars writes string views with all buffers of the frame that this one was sliced from.
+    level = pl.CompatLevel.oldest() if any(dtype.is_nested() for dtype in frame.dtypes) else None
+    return frame.write_ipc_stream(None, compat_level=level).getvalue()
 
 
 def row_bytes(frame: pl.DataFrame) -> int:
