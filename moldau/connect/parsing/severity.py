@@ -24,7 +24,7 @@ _FIELD = re.compile(rb"(?<![a-z_-])(?:log[_.-]?)?level(?:name)?(?:\"\s?:\s?|=)\"
 # Only a field of the line itself: not one that is quoted, nested or mentioned in a sentence.
 _OWN_FIELD = re.compile(
     rb'(?:[^\s="{]++\s++)*?(?:\{[^{]*?"(?:log[_.-]?)?level(?:name)?"\s?:\s?"'
-    rb'|(?<![a-z]\s)(?:[\w.@/-]++=(?:"(?:[^"\\]|\\.)*+"|[^\s"]*+)\s++)*?(?:log[_.-]?)?level(?:name)?="?)(\w+)'
+    rb'|(?<![a-z]\s)(?:[\w.@/-]++=(?:"(?>(?:[^"\\]|\\.)*)"|[^\s"]*+)\s++)*?(?:log[_.-]?)?level(?:name)?="?)(\w+)'
 )
 _OWN_STATUS = re.compile(rb'\] "[A-Z]+ [^"]*" ([1-5])\d\d (?:\d+|-)')
 _COLOUR = re.compile(r"\x1b\[[0-9;:]*[mK]")

@@ -31,7 +31,7 @@ NAMED_ZONES: dict[str, int | None] = {
     for name in names.split()
 }  # fmt: skip
 _CLOCK = (
-    r"(?P<clock>\d\d?:\d\d)(?::(?P<second>[0-5]\d|60)(?:[.,](?P<fraction>\d++))?+)?+(?!:?\d)"
+    r"(?P<clock>\d\d?:\d\d)(?>(?::(?P<second>[0-5]\d|60)(?:[.,](?P<fraction>\d++))?)?)(?!:?\d)"
     r"(?:\s?(?P<half>[AP]M|[ap]m|[ap]\.m\.)(?![\w-]))?"
 )
 _REGION = r"(?:Africa|America|Asia|Atlantic|Australia|Europe|Indian|Pacific|Etc)(?:/[A-Z][\w+-]{1,30}){1,2}"
