@@ -52,27 +52,40 @@ def _checked(pattern: str, length_of: Callable[[re.Match[str]], int]) -> Callabl
     return find
 
 
-_AT = re.compile(r"@|%40|\\u0040")
-_DOMAIN = re.compile(r"(?:[\w-]{1,63}+\.){1,12}(xn--[\w-]{1,59}|[^\W\d_]{2,63})")
-_REVERSED_LOCAL_PART = re.compile(r"""[\w.%+'-]*[\w%+-]|"[^"]{1,64}\"""")
+# Logs are full of escapes: nginx writes a quote as \x22, rsyslog a line break as #012, and our sources write a byte
+# that is not UTF-8 as \xfc.
+AT_SIGN = re.compile(r"\\?@|%(?:25)?40|\\u0040|\\x40|&#(?:0?64|x40);")
+_MARKS = r"\u0300-\u036f\u0900-\u0963\u0981-\u0eff"  # accents and vowel signs, which \w lacks
+_CJK = r"[\u3040-\u30ff\u4e00-\u9fff\uac00-\ud7af]"  # their sentences have no space around an address
+_DOMAIN = re.compile(
+    rf"(?:(?>(?:[\w{_MARKS}-]|\\x[89a-f][0-9a-f]){{1,63}})\.){{1,12}}"
+    rf"(xn--[\w-]{{1,59}}|[A-Za-z]{{2,63}}+(?={_CJK})|[^\W\d_](?:[^\W\d_]|[{_MARKS}]){{1,62}})"
+)
+_REVERSED_LOCAL_PART = re.compile(
+    rf"[A-Za-z0-9_.%+-]++(?={_CJK})|"
+    rf"""(?:[\w{_MARKS}.%+'-]|(?<=[89a-f]x)\\)*(?:[\w%+-]|(?<=[89a-f]x)\\)|"[^"]{{1,64}}\""""
+)
+_ESCAPE = re.compile(r"\\x[0-7][0-9A-Fa-f]|#0[0-3][0-7]")
 # getty@tty1.service, logo@2x.png
 _NO_DOMAINS = {"service", "socket", "slice", "scope", "timer", "mount", "png", "jpg", "jpeg", "gif", "svg", "webp"}
 
 
 def _emails(text: str) -> Spans:
-    if "@" not in text and "%40" not in text and "\\u0040" not in text:
+    if "@" not in text and "40" not in text and "64;" not in text:
         return
-    for sign in _AT.finditer(text):
+    for sign in AT_SIGN.finditer(text):
         domain = _DOMAIN.match(text, sign.end())
         if domain is None or (domain[1] in _NO_DOMAINS and domain[0].count(".") == 1):
             continue
         at = sign.start()
         if local := _REVERSED_LOCAL_PART.match(text[max(0, at - 256) : at][::-1]):
-            yield at - local.end(), domain.end()
+            start = at - local.end()
+            escape = _ESCAPE.match(text, start - 1, at - 1) if start else None
+            yield escape.end() if escape else start, domain.end()
 
 
 def _email_hints(content: bytes) -> Iterator[int]:
-    return chain(positions(content, b"@"), positions(content, b"%40"))
+    return chain.from_iterable(positions(content, part) for part in (b"@", b"%40", b"%2540", b"&#"))
 
 
 # By the issuers' prefixes and lengths, so that timestamps and most ids are no candidates.
@@ -80,13 +93,16 @@ _ISSUED = re.compile(
     r"4(?:\d{12}|\d{15}|\d{18})|(?:5\d|2[2-7])\d{14}|3[47]\d{13}|3[0689](?:\d{12}|\d{14})|(?:35|6\d)\d{14,17}"
 )
 _DOUBLED = bytes.maketrans(b"0123456789", b"0246813579")
-_GROUP = re.compile(r"%20|([0-9]+)")
+_GROUP = re.compile(r"%20|\\xa0|([0-9]+)")
 _HEXADECIMAL = re.compile(r"[0-9a-fA-F]*")
 _CARD = (
-    r"[2-6](?:(?<![0-9].)(?<![0-9]\..)|(?<=%[0-9A-F]{2}.)|(?<=\\u[0-9a-f]{4}.))[0-9]{3}"
-    r"(?:[0-9]{9,15}|(?:[ +-]|%20)[0-9]{4,6}(?:(?:[ +-]|%20)[0-9]{1,6}){1,3})(?![0-9])"
+    r"[2-6](?:(?<![0-9].)(?<![0-9]\..)"
+    r"|(?<=%[0-9A-F]{2}.)|(?<=%25[0-9A-F]{2}.)|(?<=\\u[0-9a-fA-F]{4}.)|(?<=\\x[0-9a-fA-F]{2}.)|(?<=[#\\]0[0-7]{2}.))"
+    r"[0-9]{3}(?:[0-9]{9,15}|(?:[ +-]|%20)[0-9]{4,6}(?:(?:[ +-]|%20)[0-9]{1,6}){1,3}"
+    # A rarer separator must be the same throughout, so that two decimal numbers are no candidate.
+    r"|([._\xa0\u2009-\u2014\u202f\u3000]|\\xa0|  | - )[0-9]{4,6}(?:\1[0-9]{1,6}){1,3})(?![0-9])"
 )
-_OUTLINE = bytes.maketrans(b"123456789+-", b"000000000  ")
+_OUTLINE = bytes.maketrans(b"123456789+-._" + bytes(range(128, 256)), b"000000000" + b" " * 132)
 _LARGE_INTEGER = re.compile(rb"\xcf(?!\x00\x00[\x00-\x02])")
 _LARGE_FLOAT = _hints_by(rb"\xcb[\x42\x43]")
 
@@ -119,6 +135,7 @@ def _card_hints(content: bytes) -> Iterator[int]:
     outline = content.replace(b'":1', b'":x').translate(_OUTLINE)
     yield from positions(outline, b"0" * 13)
     yield from positions(outline, b"0000 0000")
+    yield from positions(outline, b"  0000")  # a separator of several bytes
     yield from positions(outline, b"%000000")
     if b"\xcf" in content:
         for found in _LARGE_INTEGER.finditer(content):

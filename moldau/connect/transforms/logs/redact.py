@@ -17,14 +17,14 @@ from moldau.connect.settings import BadSettings, Secret, Setting
 from moldau.connect.transforms.base import Record
 from moldau.connect.transforms.data import parsed
 from moldau.connect.transforms.logs.base import LogTransform
-from moldau.connect.transforms.logs.detectors import BUILT_IN, Detector, Spans
+from moldau.connect.transforms.logs.detectors import AT_SIGN, BUILT_IN, Detector, Spans
 from moldau.connect.transforms.logs.paths import glob_matcher
 from moldau.connect.transforms.logs.redactor import Redactor, Replacer
 from moldau.connect.transforms.schemas import SchemaFitter
 
 logger = logging.getLogger(__name__)
 
-_SEPARATORS = re.compile(r"%20|[ ()+-]")
+_SEPARATORS = re.compile(r"%20|\\xa0|[\W_]")
 
 
 class _Mask:
@@ -50,7 +50,7 @@ class _KeyedHash:
         if name in ("card", "iban", "phone"):
             found = _SEPARATORS.sub("", found)
         elif name == "email":
-            found = found.lower().replace("%40", "@")
+            found = AT_SIGN.sub("@", found.lower())
         return f"[{name}:{self._digest(found)[:12].hex()}]"
 
     def number(self, found: str) -> int:

@@ -60,7 +60,7 @@ class Redactor:
         for first in range(0, len(parts), _CHUNK):
             chunk = parts[first : first + _CHUNK]
             content = b"\n".join(chunk)
-            hints = [*positions(content, b"\\u")]  # JSON can escape any character
+            hints = [*positions(content, b"\\u"), *positions(content, b"\\x")]  # an escape can be any character
             for search in searches:
                 hints += search(content)
             starts = list(accumulate(map((1).__add__, map(len, chunk)), initial=0)) if hints else []
