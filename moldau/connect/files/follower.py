@@ -29,6 +29,7 @@ from moldau.connect.files.file_system import SAMPLE_BYTES, UTF_16, FileId, FileS
 from moldau.connect.files.generations import HEAD_BYTES, FileGenerations
 from moldau.connect.files.gzip_files import GZIP, GzipFiles
 from moldau.connect.files.listings import DirectoryListings
+from moldau.connect.files.oversized import boundary_before
 from moldau.connect.files.positions import FilePosition, LineBlock, last_line_end, whole_characters
 from moldau.connect.files.rotation_names import is_dated, oldest_first, original_path, without_numbers
 from moldau.connect.files.rotations import RotationSearch, SearchContext, claim_copies
@@ -540,6 +541,8 @@ class FileFollower:
         if end := self._end_of_cr_lines(tracker, handle, data):
             return self._block_of(tracker, handle, data[:end], "\r")
         if len(data) == MAX_LINE_BYTES:
+            if len(feed) == 1:
+                data = data[: boundary_before(data.decode("latin-1"), len(data))]
             return self._block_of(tracker, handle, data[: whole_characters(data, tracker.encoding)])
         return None
 
