@@ -385,14 +385,15 @@ class SourceTask:
 
     def _skip(self, what: str, value: object) -> None:
         """Skip a record if errors.tolerance allows it. Raises ConnectorTaskFailed otherwise."""
-        origin = _origin(*self._place)
+        redact = self._task.redactor.without_known  # a transform may have put a secret into what its error quotes
+        what, origin = redact(what), _origin(*self._place)
         if self._settings.tolerance == "none":
             raise caused_by(ConnectorTaskFailed(f"{what}; errors.tolerance=all skips such records"), None, origin)
         self._task.skipped += 1
         self._task.recent_errors.append(reported_error(what, origin=origin))
         if self._settings.log_errors:
             shown = f": {value!r}" if self._settings.log_records else ""
-            logger.error("%s: %s%s", self._config.name, what, shown)
+            logger.error("%s: %s%s", self._config.name, what, redact(shown))
 
 
 def _topics(records: Sequence[SourceRecord]) -> Iterable[str]:

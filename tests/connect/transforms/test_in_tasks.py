@@ -181,5 +181,8 @@ def test_a_secret_in_a_record_is_hidden(
     config |= {"transforms.key.header": "key", "transforms.key.value.literal": "${env:API_KEY}"}
     text = previewed(rig, tmp_path / "c.json", config)
     assert (text.count("[hidden]"), "s3cret" in text) == (2, False)
-    rig.once(config)
-    assert ("[hidden]" in caplog.text, "s3cret" in caplog.text) == (True, False)
+    rig.grow(1)
+    for each in (config, rig.source() | {name: config[name] for name in config.keys() - rig.sink().keys()}):
+        caplog.clear()
+        rig.once(each)
+        assert ("[hidden]" in caplog.text, "s3cret" in caplog.text) == (True, False)
