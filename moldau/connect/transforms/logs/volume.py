@@ -159,6 +159,8 @@ class Deduplicate(_Windowed):
 
     def _identity(self, data: Any, value: Any, record: Record) -> bytes | None:
         if self.by is None:
+            if type(value) is dict and value.get("timestamp_missing"):  # the time of reading differs for equal lines
+                data = value = value | {"timestamp": None}
             return _digest([record.topic, record.key, data if type(data) is bytes else value])
         identity = self._by(value, record)
         return None if _is_missing(identity) else _digest(identity)

@@ -46,6 +46,12 @@ def test_deduplicate_is_bounded_by_time_and_count() -> None:
     assert passing("Deduplicate", {}, [{"a": 1, "b": 2}, {"b": 2, "a": 1}, {"a": "1", "b": 2}]) == [0, 2]
 
 
+def test_deduplicate_compares_a_line_s_own_time_but_not_the_time_of_reading() -> None:
+    values = [{"message": "a", "timestamp": T + ms} for ms in (0, 1)]
+    assert passing("Deduplicate", {}, values) == [0, 1]
+    assert passing("Deduplicate", {}, [each | {"timestamp_missing": True} for each in values]) == [0]
+
+
 @pytest.mark.parametrize(("kind", "own"), [("Deduplicate", {}), ("Throttle", {"limit": "1"})])
 def test_a_sink_that_reads_again_gets_the_same_records(kind: str, own: dict[str, str]) -> None:
     chain = chain_of(kind, own)
