@@ -97,7 +97,8 @@ def _event(record: LogRecord, shared: dict[str, Any]) -> ParsedLine:
         "trace_flags": (record.flags or 0) & 0xFF,
     }
     fields = _joined({name: value for name, value in stated.items() if value} | shared, _attributes(record.attributes))
-    body = _plain(record.body, 0)
+    raw = record.body.bytes_value if record.body else None  # a line whose encoding the sender did not know
+    body = _plain(record.body, 0) if raw is None else raw.decode(errors="backslashreplace")
     nanoseconds = record.time_unix_nano or record.observed_time_unix_nano or 0
     if not 0 <= nanoseconds < 1 << 64:
         raise Malformed("it has a time that is not an unsigned 64-bit number")

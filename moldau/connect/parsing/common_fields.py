@@ -16,13 +16,14 @@ from moldau.connect.parsing.timestamps import TimestampParser
 _TIMES = ("timestamp", "@timestamp", "time", "ts", "t", "datetime", "date", "asctime")
 _LEVELS = ("severity", "level", "lvl", "levelname", "loglevel", "log.level", "log_level", "priority")
 _MESSAGES = ("message", "msg", "event", "text")
-# Those of journald, MongoDB, Serilog, Log4j, PostgreSQL and nginx. They are copied, and stay in the record.
+# Those of journald, MongoDB, Serilog, Log4j, PostgreSQL, nginx, .NET and CSV exports. They also stay in the record.
 _OTHER_TIMES = (
     *("_SOURCE_REALTIME_TIMESTAMP", "__REALTIME_TIMESTAMP", "t.$date", "@t"),
     *("timeMillis", "instant.epochSecond", "time_iso8601", "time_local"),
+    *("Timestamp", "TIMESTAMP", "Time", "TIME"),
 )
-_OTHER_LEVELS = ("PRIORITY", "@l", "error_severity")
-_OTHER_MESSAGES = ("MESSAGE", "@m")
+_OTHER_LEVELS = ("PRIORITY", "@l", "error_severity", "LogLevel", "Level", "LEVEL", "Severity", "SEVERITY")
+_OTHER_MESSAGES = ("MESSAGE", "@m", "Message", "RenderedMessage")
 _MONGODB_LEVELS = {"F": CRITICAL, "E": ERROR, "W": WARNING, "I": INFO} | {
     f"D{number}": DEBUG for number in ("", *"12345")
 }

@@ -16,7 +16,7 @@ SEVERITIES = (CRITICAL, ERROR, WARNING, INFO, DEBUG, PLAIN)
 # How far into a line a level may be.
 _LEVEL_WITHIN = 160
 
-_PRIORITY = re.compile(rb"<(\d{1,3})>")
+_PRIORITY = re.compile(rb"<(0?\d\d?|1[0-8]\d|19[01])>")
 _BY_PRIORITY = (CRITICAL, CRITICAL, CRITICAL, ERROR, WARNING, INFO, INFO, DEBUG)
 _STATUS = re.compile(rb'" ([1-5])\d\d (?:\d+|-)')
 _BY_STATUS = {b"5": ERROR, b"4": WARNING}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import random
+import urllib.request
 from contextlib import suppress
 from typing import Any
 
@@ -37,6 +38,14 @@ def request_of(*records: dict[str, Any], resource: str = "shop") -> dict[str, An
 
 def protobuf(request: dict[str, Any]) -> bytes:
     return bytes(ParseDict(request, ExportLogsServiceRequest(), max_recursion_depth=500).SerializeToString())
+
+
+def test_a_body_of_bytes_is_text() -> None:
+    with listening(OtlpSource, "http") as listener:
+        body = protobuf(request_of({"body": {"bytesValue": "YW5u/w=="}}))
+        request = urllib.request.Request(f"http://127.0.0.1:{listener.port}/v1/logs", body, {"Content-Type": PROTOBUF})
+        urllib.request.urlopen(request, timeout=60).close()
+    assert [each["message"] for each in listener.values] == ["ann\\xff"]
 
 
 RECORD = {

@@ -26,6 +26,12 @@ def test_a_row_that_does_not_fit_is_unparsed(line: str) -> None:
     assert value_of_line(TYPED, line) is None
 
 
+@pytest.mark.parametrize("header", ["Timestamp,LogLevel,Message", "TIME,LEVEL,MESSAGE"])
+def test_common_fields_may_have_capitals(header: str) -> None:
+    found = parser_of({"parser": "csv"}).with_header(header).parse("2026-11-24 14:49:01,Information,up")
+    assert (found.timestamp, found.severity, found.message) == (AT, "info", "up")
+
+
 def test_each_file_has_the_columns_of_its_header() -> None:
     parser = parser_of({"parser": "csv"})
     assert parser.needs_header

@@ -11,6 +11,7 @@ from moldau.connect.parsing.severity import (
     severity_of_status,
     stated_severity,
 )
+from tests.support.line_parsers import parser_of
 
 
 @pytest.mark.parametrize(
@@ -61,3 +62,8 @@ def test_only_a_level_of_the_line_itself_is_stated(line: bytes, severity: str) -
 
 def test_the_summary_still_judges_by_words() -> None:
     assert severity_of(b"Failed password for root") == "error"
+
+
+@pytest.mark.parametrize(("line", "severity"), [("<191>x", "debug"), ("<3>x", "error"), ("<999>x", "plain")])
+def test_a_priority_is_at_most_191(line: str, severity: str) -> None:
+    assert parser_of({"parser": "auto"}).value(line, {}, 0)["severity"] == severity
