@@ -36,12 +36,14 @@ def test_messages_are_stored_redacted(tmp_path: Path, kind: str) -> None:
     logger = [need("logger"), "--tcp", "--server", "127.0.0.1", "--port", str(port), "--prio-prefix", "--tag", "shop"]
     with FakeS3() if kind == "fake" else S3Server(tmp_path / "store") as store, project.cleaned_up():
         login = {"AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY}
-        project.start(*FREE_PORTS, S3_URL=store.url, S3_BUCKET=BUCKET, SYSLOG_ADDRESS=f"127.0.0.1:{port}", **login)
+        variables = {"S3_URL": store.url, "S3_BUCKET": BUCKET, "SYSLOG_ADDRESS": f"127.0.0.1:{port}", **login}
+        project.start(*FREE_PORTS, "--set=up.drain.timeout.ms=40000", **variables)
         project.wait_for("listener", lambda: is_open(port))
         subprocess.run(logger, input=sample(project), text=True, check=True)
         assert project.stop() == 0, project.output
         files = [str(path) for path in download(client_for(store.url), "topics/syslog", tmp_path / "files")]
     assert files, project.output
+    assert "still under way" not in project.output  # the shutdown does not wait for the sink's flush interval
     query = """
         SELECT app, severity, message, epoch_ms(timestamp)::date = make_date(year::int, month::int, day::int)
         FROM read_parquet(?, union_by_name = true) ORDER BY split_part(message, ' ', 2)::int

@@ -274,7 +274,8 @@ class SinkTask:
             except TargetUnavailable as error:
                 self._target.failed(error)
         is_ending = is_retry and self._is_at_end()
-        if (is_ending or time.monotonic() >= self._commit_due_s) and self._commit(draining=is_ending):
+        draining = is_ending or (self._task.is_draining and not is_retry)
+        if (is_ending or time.monotonic() >= self._commit_due_s) and self._commit(draining=draining):
             self._commit_due_s = time.monotonic() + self._commit_s
         if self._target.failures == failures:
             self._target.end()

@@ -61,6 +61,7 @@ class WorkerTask:
         self.share: Mapping[str, str] = {}  # of a source's work
         self.stopping = ShutdownFlag()
         self.is_paused = False
+        self.is_draining = False  # a stop is near: a sink holds no records back for a fuller batch
         self.state = TaskState.UNASSIGNED
         self.trace = ""
         self.failure: BaseException | None = None

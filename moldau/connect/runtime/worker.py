@@ -211,12 +211,15 @@ class ConnectWorker:
             running.forget_topics()
 
     def stop_sources(self) -> None:
-        """Stop all source connectors at the same time. Sinks keep running, and the file is not changed."""
+        """Stop all source connectors at the same time. Sinks write what they buffer. The file is not changed."""
         with self._changing:
             sources = [each for each in self._connectors.values() if each.config.is_source]
             for each in sources:
                 each.state = TaskState.STOPPED
             self._stop(sources)
+            for connector in self._connectors.values():
+                for task in connector.tasks:
+                    task.is_draining = True
 
     def change_offsets(self, name: str, changes: list[ConnectorOffsetChange] | None) -> None:
         """Alter a stopped connector's offsets; None resets them. Raises UnknownConnector, ConfigError."""
