@@ -102,7 +102,8 @@ _CARD = (
     # A rarer separator must be the same throughout, so that two decimal numbers are no candidate.
     r"|([._\xa0\u2009-\u2014\u202f\u3000]|\\xa0|  | - )[0-9]{4,6}(?:\1[0-9]{1,6}){1,3})(?![0-9])"
 )
-_OUTLINE = bytes.maketrans(b"123456789+-._" + bytes(range(128, 256)), b"000000000" + b" " * 132)
+# With % as a digit, groups that %20 separates are one long number.
+_OUTLINE = bytes.maketrans(b"%123456789+-._" + bytes(range(128, 256)), b"0" * 10 + b" " * 132)
 _LARGE_INTEGER = re.compile(rb"\xcf(?!\x00\x00[\x00-\x02])")
 _LARGE_FLOAT = _hints_by(rb"\xcb[\x42\x43]")
 
@@ -134,9 +135,9 @@ def _card_hints(content: bytes) -> Iterator[int]:
     # No card begins with 1, but the timestamp in each value of JSON does.
     outline = content.replace(b'":1', b'":x').translate(_OUTLINE)
     yield from positions(outline, b"0" * 13)
-    yield from positions(outline, b"0000 0000")
-    yield from positions(outline, b"  0000")  # a separator of several bytes
-    yield from positions(outline, b"%000000")
+    # Without a third group, it is rather a version or a fraction.
+    yield from (at for at in positions(outline, b"0000 0000") if outline.startswith((b"0", b" 0"), at + 9))
+    yield from positions(outline, b"0000  ")  # a separator of several bytes
     if b"\xcf" in content:
         for found in _LARGE_INTEGER.finditer(content):
             if is_card(str(int.from_bytes(content[found.end() : found.end() + 8]))):
