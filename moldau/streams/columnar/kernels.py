@@ -53,7 +53,7 @@ def read_records(data: Any, batches: Any, begins: Any, sizes: Any, timestamps: A
                 return batch
             for field in range(2):
                 length, at = _varint(data, at, stop)
-                if at < 0 or length >= stop - at:  # the count of headers follows
+                if at < 0 or max(length, 0) >= stop - at:  # the count of headers follows
                     return batch
                 begins[field, record], sizes[field, record] = at, max(length, -1)
                 at += max(length, 0)

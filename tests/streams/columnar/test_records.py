@@ -112,3 +112,12 @@ def test_a_truncated_lz4_block_is_corrupt() -> None:
     data[61 + 7] -= 1  # the size of the first block
     with pytest.raises(CorruptData):
         _compiled(whole._replace(batches=[RecordBatch(data)]), kernels)
+
+
+def test_a_tombstone_without_a_count_of_headers_is_corrupt() -> None:
+    whole = part([[Record(0, 0, None, None)]])
+    data = bytearray(whole.batches[0].data())[:-1]
+    data[11] -= 1  # the size of the batch
+    data[61] -= 2  # that of the record, as a varint
+    with pytest.raises(CorruptData):
+        _compiled(whole._replace(batches=[RecordBatch(data)]), kernels)
