@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any
 
-from confluent_kafka import KafkaException, Message, Producer, TopicPartition
+from confluent_kafka import KafkaError, KafkaException, Message, Producer, TopicPartition
 
 from moldau.client.config import Connection
 from moldau.client.diagnostics.authorization_errors import (
@@ -122,7 +122,9 @@ class TransactionalWriter:
         except KafkaException as error:
             if error.args[0].code() in PERMANENT:
                 raise Unwritable(f"topic {topic} rejects the record: {error.args[0].str()}") from error
-            raise WriteFailed(f"{topic}: {error}") from error
+            if error.args[0].code() == KafkaError._STATE:
+                raise WriteFailed("an earlier write of the transaction has failed") from error
+            raise WriteFailed(f"{topic}: {error.args[0].str()}") from error
         if self._room > 0:
             self._room -= _WRITE_BYTES + len(key or b"") + len(value or b"")
             self._writes.append((topic, key, value, timestamp, partition, headers, written))
