@@ -18,6 +18,7 @@ from moldau.connect.s3.settings import S3Settings
 from moldau.core.base.errors import MoldauError
 
 _CODE = re.compile(r"<Code>(\w+)</Code>(?:\s*<Message>([^<]*))?")
+_CAUSE = re.compile(r'(?:message|error): "([^"]+)"')  # the system's, such as "Connection refused"
 _STATUS = re.compile(r"status code: (\d{3})")
 # Errors with a status of 400 to 499 that pass by themselves.
 _TRANSIENT_STATUSES = ("408", "409", "429", "499")
@@ -95,7 +96,9 @@ def _is_foreign_404(text: str) -> bool:
 
 
 def _translated(error: Exception, what: str) -> MoldauError:
-    text = str(error).partition("\n\nDebug source")[0]
+    text, _, details = str(error).partition("\n\nDebug source")
+    if "error sending request" in text and (cause := _CAUSE.search(details)):
+        text += f": {cause[1]}"
     found, status = _CODE.search(text), _STATUS.search(text)
     code = found[1] if found else ""
     why = f"{code}: {found[2]}" if found and found[2] else " ".join(text.split())

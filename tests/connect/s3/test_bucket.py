@@ -17,6 +17,7 @@ from tests.support.apps.fake_s3 import FakeS3
 from tests.support.apps.s3_memory import PLACE, drain, objects, records_of, rows
 from tests.support.apps.s3_server import ACCESS_KEY, KMS_KEY, S3Server, client_for, settings_for
 from tests.support.apps.web_server import Reply, Request
+from tests.support.brokers.ports import free_port
 
 
 class Responder(ThreadingHTTPServer):
@@ -192,3 +193,9 @@ def test_a_web_page_is_no_empty_listing() -> None:
         sink.start()
         with pytest.raises(StoreUnavailable, match="does not list"):
             sink.open([PLACE])
+
+
+def test_a_failed_connection_names_its_cause() -> None:
+    bucket = open_bucket(S3Sink("lake", settings_for(f"http://127.0.0.1:{free_port()}")))
+    with pytest.raises(StoreUnavailable, match="Connection refused"):
+        bucket.get("key")
