@@ -1,4 +1,4 @@
-"""What a client makes of a worker's answers. `tests/connect/runtime/test_rest_client.py` runs it against `moldau
+"""What a client makes of a worker's answers. `tests/connect/runtime/api/test_rest_client.py` runs it against `moldau
 connect`.
 """
 

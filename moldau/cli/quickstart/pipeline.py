@@ -24,7 +24,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.diagnostics.connectivity import FailureWatch
 from moldau.connect.files.offsets import source_offset
-from moldau.connect.runtime.offset_admin import list_offsets
+from moldau.connect.runtime.offsets.offset_admin import list_offsets
 from moldau.connect.runtime.tasks import TaskFenced, TaskState, WorkerTask
 from moldau.connect.runtime.worker import ConnectWorker
 from moldau.connect.runtime.worker_settings import WorkerSettings

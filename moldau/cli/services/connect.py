@@ -26,8 +26,8 @@ from moldau.worker.user_code import describe_user_error
 if TYPE_CHECKING:
     from moldau.client.config import Connection
     from moldau.connect.cluster.member import ClusterMember
+    from moldau.connect.runtime.api.rest import RestApi
     from moldau.connect.runtime.connector_file import ConnectorFile
-    from moldau.connect.runtime.rest import RestApi
     from moldau.connect.runtime.worker import ConnectWorker
     from moldau.connect.runtime.worker_settings import WorkerSettings
     from moldau.worker.listener import ListenerSecurity
@@ -62,7 +62,7 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
     sys.path.insert(0, os.getcwd())  # for the user's own connector classes
     from moldau.cli.common.readiness import notify_ready
     from moldau.connect.runtime import config_files
-    from moldau.connect.runtime.rest import RestApi
+    from moldau.connect.runtime.api.rest import RestApi
     from moldau.connect.runtime.worker import ConnectWorker
     from moldau.connect.runtime.worker_settings import WorkerSettings
     from moldau.core.base.file_descriptors import raise_open_files_limit

@@ -25,9 +25,9 @@ from moldau.connect.cluster.member import ClusterMember
 from moldau.connect.cluster.membership import worker_of
 from moldau.connect.cluster.status_state import StatusState, connector_key, task_key, topic_key
 from moldau.connect.connector import Connector
-from moldau.connect.runtime import offset_admin
 from moldau.connect.runtime.config import validate_config
-from moldau.connect.runtime.offset_admin import ConnectorOffsetChange
+from moldau.connect.runtime.offsets import offset_admin
+from moldau.connect.runtime.offsets.offset_admin import ConnectorOffsetChange
 from moldau.connect.runtime.tasks import TaskState, WorkerTask
 from moldau.connect.runtime.views import (
     ConnectorExists,

@@ -29,7 +29,7 @@ from moldau.connect.cluster.config_store import Decision
 from moldau.connect.cluster.context import ClusterContext
 from moldau.connect.cluster.status_state import Status, StatusDetails, connector_key, task_key, topic_key
 from moldau.connect.runtime.config import validate_config
-from moldau.connect.runtime.division import divide, fence_tasks, producer_connection
+from moldau.connect.runtime.source.division import divide, fence_tasks, producer_connection
 from moldau.connect.runtime.tasks import TaskState, summary, trace_of
 from moldau.connect.settings import BadSettings
 from moldau.worker.backoff import Backoff

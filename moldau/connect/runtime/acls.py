@@ -8,7 +8,7 @@ from moldau.client.config import Connection
 from moldau.client.diagnostics.authorization_errors import GROUP, TOPIC, TRANSACTIONAL_ID
 from moldau.client.diagnostics.permission_check import RequiredAcl, require_permissions
 from moldau.connect.runtime.config import ConnectorConfig
-from moldau.connect.runtime.offsets_topic import SHARED_TOPIC
+from moldau.connect.runtime.offsets.offsets_topic import SHARED_TOPIC
 
 _LOGIN = ("sasl.", "ssl.", "security.", "bootstrap.servers")
 _SHARED = (

@@ -16,8 +16,8 @@ from moldau.client.config import from_java
 from moldau.client.connector_secrets import hide_value
 from moldau.connect.connector import Connector, SourceConnector
 from moldau.connect.converters import Converter
-from moldau.connect.runtime import topic_creation
 from moldau.connect.runtime.plugins import find
+from moldau.connect.runtime.source import topic_creation
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.settings import BadSettings, Setting, declared, parse_settings, under
 from moldau.connect.transforms import registry

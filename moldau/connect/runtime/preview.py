@@ -21,10 +21,11 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.connect.connector import SourceConnector
 from moldau.connect.records import Positions
-from moldau.connect.runtime import sink_conversion, source_conversion
 from moldau.connect.runtime.config import MAX_POLL_RECORDS, ConnectorConfig, SinkSettings
-from moldau.connect.runtime.dead_letter_queue import Failure
-from moldau.connect.runtime.sink_task import group_of
+from moldau.connect.runtime.sink import sink_conversion
+from moldau.connect.runtime.sink.dead_letter_queue import Failure
+from moldau.connect.runtime.sink.sink_task import group_of
+from moldau.connect.runtime.source import source_conversion
 from moldau.connect.transforms.base import Record
 from moldau.connect.transforms.chain import Chain, Step
 

@@ -8,9 +8,9 @@ from collections.abc import Callable, Mapping, Sequence
 
 from moldau.client.config import Connection
 from moldau.connect.connector import SourceConnector
-from moldau.connect.runtime.bulk_source_task import run_source
 from moldau.connect.runtime.config import ConnectorConfig, SourceSettings, validate_config
-from moldau.connect.runtime.sink_task import SinkTask
+from moldau.connect.runtime.sink.sink_task import SinkTask
+from moldau.connect.runtime.source.bulk_source_task import run_source
 from moldau.connect.runtime.tasks import WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.worker.backoff import Backoff

@@ -8,7 +8,7 @@ from typing import Protocol
 
 from moldau.client.pipeline.model import PipelineError
 from moldau.connect.connector import Connector, SourceConnector
-from moldau.connect.runtime.offset_admin import ConnectorOffsetChange
+from moldau.connect.runtime.offsets.offset_admin import ConnectorOffsetChange
 from moldau.connect.runtime.plugins import find
 from moldau.connect.runtime.tasks import TaskState, WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings

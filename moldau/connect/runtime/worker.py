@@ -13,11 +13,11 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from moldau.client.config import Connection
-from moldau.connect.runtime import offset_admin
 from moldau.connect.runtime.config import ConnectorConfig, validate_config
 from moldau.connect.runtime.connector_file import ConnectorFile, KeptConnector
-from moldau.connect.runtime.division import Division, divide, divides, fence_tasks, producer_connection
-from moldau.connect.runtime.offset_admin import ConnectorOffsetChange
+from moldau.connect.runtime.offsets import offset_admin
+from moldau.connect.runtime.offsets.offset_admin import ConnectorOffsetChange
+from moldau.connect.runtime.source.division import Division, divide, divides, fence_tasks, producer_connection
 from moldau.connect.runtime.task_control import TaskControl
 from moldau.connect.runtime.tasks import TaskState, WorkerTask, summary
 from moldau.connect.runtime.views import (

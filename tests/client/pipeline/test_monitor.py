@@ -15,7 +15,7 @@ from moldau.client.groups.group_admin import commit
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.pipeline.model import NodeKind, NodeState, PipelineNode, RecordPosition
 from moldau.client.pipeline.monitor import PipelineMonitor
-from moldau.connect.runtime.rest import RestApi
+from moldau.connect.runtime.api.rest import RestApi
 from moldau.connect.runtime.tasks import TaskState
 from moldau.connect.runtime.worker import ConnectWorker
 from moldau.connect.runtime.worker_settings import WorkerSettings

@@ -21,7 +21,7 @@ from moldau.client.pipeline.discovery import discover_programs
 from moldau.connect import BadSettings, Secret, Setting
 from moldau.connect.cluster.config_state import ConfigState, TopicRecord, connector_record, target_record
 from moldau.connect.cluster.herder import ClusterHerder
-from moldau.connect.runtime.rest import RestApi
+from moldau.connect.runtime.api.rest import RestApi
 from moldau.connect.runtime.tasks import TaskState
 from moldau.connect.runtime.worker import ConnectWorker
 from moldau.connect.runtime.worker_settings import WorkerSettings

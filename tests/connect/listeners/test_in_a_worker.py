@@ -20,9 +20,9 @@ import pytest
 from moldau.client.config import Connection
 from moldau.connect.listeners.http import HttpSource
 from moldau.connect.listeners.syslog import SyslogSource
-from moldau.connect.runtime.bulk_source_task import BulkSourceTask
 from moldau.connect.runtime.config import validate_config
 from moldau.connect.runtime.preview import preview
+from moldau.connect.runtime.source.bulk_source_task import BulkSourceTask
 from moldau.connect.runtime.tasks import TaskState
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.settings import BadSettings

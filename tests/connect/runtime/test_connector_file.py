@@ -13,7 +13,7 @@ from moldau.connect.runtime.views import StorageUnavailable
 from moldau.connect.runtime.worker import ConnectWorker
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.base.errors import ConfigError
-from tests.connect.runtime.test_rest import Api, serving
+from tests.connect.runtime.api.test_rest import Api, serving
 from tests.support.apps.connect_cluster import WorkerProcess
 from tests.support.apps.connect_rig import QUICK, ConnectRig
 

@@ -11,7 +11,8 @@ import pytest
 
 from moldau.client.admin.admin_client import Admin
 from moldau.connect import BadRecords
-from moldau.connect.runtime import sink_task, task_control, worker
+from moldau.connect.runtime import task_control, worker
+from moldau.connect.runtime.sink import sink_task
 from moldau.connect.runtime.tasks import WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.sql.postgresql.dialect import PostgreSQL as Connection

@@ -11,7 +11,7 @@ import pytest
 
 from moldau.connect import BadSettings, Schema
 from moldau.connect.records import SameKeyRecords
-from moldau.connect.runtime.component_plugins import components, find_component
+from moldau.connect.runtime.api.component_plugins import components, find_component
 from moldau.connect.transforms import Record
 from moldau.connect.transforms.chain import Chain
 from moldau.connect.transforms.java.date_format import DAY_MS, DateFormat

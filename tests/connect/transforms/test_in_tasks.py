@@ -17,7 +17,7 @@ from moldau.connect import SourceRecord
 from moldau.connect.converters.plain import StringConverter
 from moldau.connect.records import SameKeyRecords
 from moldau.connect.runtime.config import validate_config
-from moldau.connect.runtime.source_conversion import SourceConversion
+from moldau.connect.runtime.source.source_conversion import SourceConversion
 from moldau.connect.runtime.tasks import WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.serialization.errors import RegistryUnavailable

@@ -14,7 +14,7 @@ from moldau.client.config import Connection
 from moldau.client.connect_rest import ConnectClient
 from moldau.client.groups.group_admin import commit
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.connect.runtime.rest import RestApi as ConnectApi
+from moldau.connect.runtime.api.rest import RestApi as ConnectApi
 from moldau.connect.runtime.worker import ConnectWorker
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER

@@ -143,7 +143,7 @@ def _connect(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     from moldau.connect.runtime.config import SinkSettings, validate_config
     from moldau.connect.runtime.worker_settings import WorkerSettings
 
-    import_module("moldau.connect.runtime.rest")
+    import_module("moldau.connect.runtime.api.rest")
     import_module("moldau.worker.rest_server")
     sys.path.insert(0, os.getcwd())  # for the user's own connector classes
     flags, own = _flags(spec, run, _login_flag(spec), free_keys=True, arguments=[os.devnull])

@@ -157,7 +157,21 @@ def _declared(described: Any) -> str:
 
 _UNSIGNED_FLAG, _BINARY_CHARSET = 32, 63
 _PROTOCOL_TYPES = {
-    1: "tinyint", 2: "smallint", 9: "mediumint", 3: "int", 8: "bigint", 16: "bit", 6: "text", 245: "json",
-    0: "decimal", 246: "decimal", 4: "float", 5: "double",
-    7: "timestamp", 10: "date", 11: "time", 12: "datetime", 13: "year",
+    1: "tinyint",
+    2: "smallint",
+    9: "mediumint",
+    3: "int",
+    8: "bigint",
+    16: "bit",
+    6: "text",
+    245: "json",
+    0: "decimal",
+    246: "decimal",
+    4: "float",
+    5: "double",
+    7: "timestamp",
+    10: "date",
+    11: "time",
+    12: "datetime",
+    13: "year",
 }

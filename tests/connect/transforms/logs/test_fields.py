@@ -18,7 +18,7 @@ from moldau.connect.converters.json_converter import JsonConverter
 from moldau.connect.encoded_records import JsonValues, encoded_same_key
 from moldau.connect.records import SameKeyRecords
 from moldau.connect.runtime.config import validate_config
-from moldau.connect.runtime.source_conversion import SourceConversion
+from moldau.connect.runtime.source.source_conversion import SourceConversion
 from moldau.connect.runtime.tasks import WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.transforms import Record

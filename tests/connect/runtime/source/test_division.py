@@ -9,9 +9,9 @@ import pytest
 from confluent_kafka import KafkaException
 
 from moldau.client.errors import UnsupportedApi
-from moldau.connect.runtime import division
+from moldau.connect.runtime.source import division
 from moldau.connect.runtime.tasks import TaskState
-from tests.connect.runtime.test_rest import serving
+from tests.connect.runtime.api.test_rest import serving
 from tests.support.apps.connect_rig import ConnectRig, until
 from tests.support.apps.divided_source import Files
 

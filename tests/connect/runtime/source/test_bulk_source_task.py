@@ -11,9 +11,9 @@ import pytest
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
 from moldau.client.producer.bulk_producer import BulkProducer
-from moldau.connect.runtime import bulk_source_task
-from moldau.connect.runtime.bulk_source_task import BulkSourceTask
-from moldau.connect.runtime.source_task import SourceTask
+from moldau.connect.runtime.source import bulk_source_task
+from moldau.connect.runtime.source.bulk_source_task import BulkSourceTask
+from moldau.connect.runtime.source.source_task import SourceTask
 from tests.support.apps.connect_rig import ConnectRig, until
 
 FILES = {"connector.class": "FileStreamSource"}

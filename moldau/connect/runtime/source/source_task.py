@@ -27,12 +27,12 @@ from moldau.connect.connector import SourceConnector
 from moldau.connect.records import Partition, Position, SameKeyRecords, SourceBatch, SourceRecord
 from moldau.connect.runtime.acls import require_source_rights
 from moldau.connect.runtime.config import ConnectorConfig, SourceSettings
-from moldau.connect.runtime.offset_store import SourceOffsetStore, ensure_offsets_topic
-from moldau.connect.runtime.offsets_topic import offsets_topic
+from moldau.connect.runtime.offsets.offset_store import SourceOffsetStore, ensure_offsets_topic
+from moldau.connect.runtime.offsets.offsets_topic import offsets_topic
 from moldau.connect.runtime.registry_outage import RegistryOutage
-from moldau.connect.runtime.source_conversion import SourceConversion
+from moldau.connect.runtime.source.source_conversion import SourceConversion
+from moldau.connect.runtime.source.topic_creation import TopicCreation
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, TaskFenced, TaskState, WorkerTask
-from moldau.connect.runtime.topic_creation import TopicCreation
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.serialization.errors import RegistryUnavailable
 from moldau.worker.failures import caused_by, reported_error

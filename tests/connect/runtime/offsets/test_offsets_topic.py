@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from moldau.client.admin.admin_client import Admin
-from moldau.connect.runtime.offset_admin import list_offsets
-from moldau.connect.runtime.offsets_topic import offsets_topic
+from moldau.connect.runtime.offsets.offset_admin import list_offsets
+from moldau.connect.runtime.offsets.offsets_topic import offsets_topic
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from tests.support.apps.connect_rig import ConnectRig, until
 from tests.support.security.limited_user import team_in

@@ -12,9 +12,9 @@ from confluent_kafka import Message
 from moldau.connect.batching import BatchingSink, Reject, TargetUnavailable
 from moldau.connect.connector import BadRecords, SinkConnector
 from moldau.connect.records import Offsets, SinkRecord, TopicPartition
-from moldau.connect.runtime.dead_letter_queue import DeadLetterQueue, Failure, FailureStage
-from moldau.connect.runtime.sink_conversion import SinkBatch
-from moldau.connect.runtime.target_outage import TargetOutage
+from moldau.connect.runtime.sink.dead_letter_queue import DeadLetterQueue, Failure, FailureStage
+from moldau.connect.runtime.sink.sink_conversion import SinkBatch
+from moldau.connect.runtime.sink.target_outage import TargetOutage
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, WorkerTask
 from moldau.worker.tracing import HEADER, Tracer
 from moldau.worker.user_code import require_sync

@@ -27,13 +27,13 @@ from moldau.connect.connector import SinkConnector
 from moldau.connect.records import TopicPartition
 from moldau.connect.runtime.acls import require_sink_rights
 from moldau.connect.runtime.config import MAX_POLL_RECORDS, ConnectorConfig, SinkSettings
-from moldau.connect.runtime.dead_letter_queue import DeadLetterQueue
 from moldau.connect.runtime.registry_outage import RegistryOutage
-from moldau.connect.runtime.sink_conversion import SinkConversion
-from moldau.connect.runtime.sink_delivery import SinkDelivery
-from moldau.connect.runtime.target_outage import TargetOutage
+from moldau.connect.runtime.sink.dead_letter_queue import DeadLetterQueue
+from moldau.connect.runtime.sink.sink_conversion import SinkConversion
+from moldau.connect.runtime.sink.sink_delivery import SinkDelivery
+from moldau.connect.runtime.sink.target_outage import TargetOutage
+from moldau.connect.runtime.sink.topic_ids import SinkTopicIds
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, TaskState, WorkerTask
-from moldau.connect.runtime.topic_ids import SinkTopicIds
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.serialization.errors import RegistryUnavailable
 from moldau.worker.tracing import Tracer

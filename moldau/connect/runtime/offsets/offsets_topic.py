@@ -12,7 +12,7 @@ import re
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.diagnostics.permission_check import TOPIC, RequiredAcl, has_identity, missing_permissions
-from moldau.connect.runtime.offset_store import SourceOffsetStore
+from moldau.connect.runtime.offsets.offset_store import SourceOffsetStore
 from moldau.connect.runtime.worker_settings import WorkerSettings
 
 logger = logging.getLogger("moldau.connect")

@@ -18,11 +18,11 @@ from moldau.client.groups.group_admin import delete_offsets_of_group
 from moldau.connect.connector import SinkConnector
 from moldau.connect.records import TopicPartition
 from moldau.connect.runtime.config import ConnectorConfig
-from moldau.connect.runtime.division import divides, fence_tasks, producer_connection
-from moldau.connect.runtime.offset_store import SourceOffsetStore, ensure_offsets_topic
-from moldau.connect.runtime.offsets_topic import offsets_topic
-from moldau.connect.runtime.sink_task import group_of
-from moldau.connect.runtime.source_task import transactional_id
+from moldau.connect.runtime.offsets.offset_store import SourceOffsetStore, ensure_offsets_topic
+from moldau.connect.runtime.offsets.offsets_topic import offsets_topic
+from moldau.connect.runtime.sink.sink_task import group_of
+from moldau.connect.runtime.source.division import divides, fence_tasks, producer_connection
+from moldau.connect.runtime.source.source_task import transactional_id
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, MoldauError
 

@@ -9,7 +9,7 @@ import pytest
 
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
-from moldau.connect.runtime.rest import RestApi
+from moldau.connect.runtime.api.rest import RestApi
 from moldau.worker.rest_server import RestServer
 from tests.support.apps.connect_rig import until
 from tests.support.brokers.ports import free_port

@@ -9,7 +9,7 @@ import pytest
 from confluent_kafka import Producer
 
 from moldau.client.admin.admin_client import Admin
-from moldau.connect.runtime.offset_store import SourceOffsetStore, ensure_offsets_topic
+from moldau.connect.runtime.offsets.offset_store import SourceOffsetStore, ensure_offsets_topic
 from moldau.core.base.errors import ConfigError
 from tests.support.apps.connect_rig import ConnectRig
 

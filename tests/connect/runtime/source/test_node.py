@@ -6,7 +6,7 @@ import pytest
 
 from moldau.connect import BadSettings, Setting
 from moldau.connect.runtime.config import validate_config
-from moldau.connect.runtime.offset_admin import list_offsets
+from moldau.connect.runtime.offsets.offset_admin import list_offsets
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from tests.support.apps.connect_rig import until
 from tests.support.apps.connectors import Lines

@@ -12,7 +12,7 @@ from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.client.connect_rest import ConnectClient, ConnectRejected
 from moldau.connect import Secret, Setting
-from moldau.connect.runtime.rest import RestApi
+from moldau.connect.runtime.api.rest import RestApi
 from moldau.connect.runtime.worker import ConnectWorker
 from moldau.worker.rest_server import RestServer
 from tests.support.apps.connect_rig import ConnectRig, until

@@ -9,7 +9,7 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
 from moldau.connect.runtime import task_control
-from moldau.connect.runtime.sink_task import commit
+from moldau.connect.runtime.sink.sink_task import commit
 from moldau.connect.runtime.tasks import TaskState
 from moldau.worker.tracing import Tracer
 from tests.support.apps.connect_rig import ConnectRig, until

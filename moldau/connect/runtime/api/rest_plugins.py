@@ -8,7 +8,7 @@ from typing import Any
 from moldau import __version__
 from moldau.client.connector_secrets import hide_secrets, hide_value
 from moldau.connect.connector import SourceConnector
-from moldau.connect.runtime.component_plugins import components, find_component
+from moldau.connect.runtime.api.component_plugins import components, find_component
 from moldau.connect.runtime.config import SinkSettings, SourceSettings
 from moldau.connect.runtime.plugins import find, loadable
 from moldau.connect.settings import TYPE_NAMES, BadSettings, Secret, Setting, declared

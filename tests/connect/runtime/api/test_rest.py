@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from moldau.connect.runtime.rest import RestApi
+from moldau.connect.runtime.api.rest import RestApi
 from moldau.connect.runtime.worker import ConnectWorker
 from moldau.worker.rest_server import RestServer
 from tests.support.apps.connect_rig import ConnectRig, until

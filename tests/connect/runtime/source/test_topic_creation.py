@@ -6,7 +6,7 @@ import pytest
 
 from moldau.client.admin.admin_client import Admin
 from moldau.connect import BadSettings
-from moldau.connect.runtime.topic_creation import TopicCreation, check
+from moldau.connect.runtime.source.topic_creation import TopicCreation, check
 
 GROUPS = {
     "groups": "audit, wide",

@@ -10,7 +10,7 @@ import pytest
 from moldau.client.admin.admin_client import Admin
 from moldau.connect import BatchingSink, Offsets, SinkRecord, TargetUnavailable, TopicPartition
 from moldau.connect.batching import Reject
-from moldau.connect.runtime import sink_task
+from moldau.connect.runtime.sink import sink_task
 from moldau.connect.runtime.tasks import TaskState
 from tests.support.apps.connect_rig import ConnectRig, until
 from tests.support.wire.topic_admin import make_topic

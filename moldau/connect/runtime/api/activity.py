@@ -9,7 +9,7 @@ from moldau.client.connector_access import may_see_details
 from moldau.client.permissions import Permissions
 from moldau.client.pipeline.model import PipelineError
 from moldau.client.pipeline.reports import NEEDS_DESCRIBE_CONFIGS, ConnectorActivity, without_message
-from moldau.connect.runtime.rest_views import visible
+from moldau.connect.runtime.api.rest_views import visible
 from moldau.connect.runtime.views import ConnectorView
 from moldau.worker.failures import printable, readable_errors
 

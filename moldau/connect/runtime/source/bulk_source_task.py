@@ -21,9 +21,9 @@ from moldau.client.producer.bulk_producer import BulkProducer, supports_settings
 from moldau.connect.connector import SourceConnector
 from moldau.connect.records import SameKeyRecords, SourceRecord
 from moldau.connect.runtime.config import ConnectorConfig
-from moldau.connect.runtime.source_task import TRANSACTION_TIMEOUT_MS, SourceTask
+from moldau.connect.runtime.source.source_task import TRANSACTION_TIMEOUT_MS, SourceTask
+from moldau.connect.runtime.source.topic_size_limit import TopicSizeLimit
 from moldau.connect.runtime.tasks import WorkerTask
-from moldau.connect.runtime.topic_size_limit import TopicSizeLimit
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.worker.tracing import Tracer

@@ -19,7 +19,7 @@ from moldau.client.errors import NotFound, UnsupportedApi
 from moldau.client.producer.bulk_producer import BulkProducer
 from moldau.connect.connector import SourceConnector
 from moldau.connect.runtime.config import ConnectorConfig
-from moldau.connect.runtime.source_task import TRANSACTION_TIMEOUT_MS, transactional_id
+from moldau.connect.runtime.source.source_task import TRANSACTION_TIMEOUT_MS, transactional_id
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.base.errors import ErrorCode, KafkaError

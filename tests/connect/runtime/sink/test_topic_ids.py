@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from moldau.client.admin.admin_client import Admin
-from moldau.connect.runtime.topic_ids import SinkTopicIds, SinkTopicRecreated
+from moldau.connect.runtime.sink.topic_ids import SinkTopicIds, SinkTopicRecreated
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.wire.topic_admin import make_topic
 

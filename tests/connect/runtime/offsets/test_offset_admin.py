@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from moldau.connect.records import TopicPartition
-from moldau.connect.runtime.offset_admin import parse_offset_changes, sink_offsets
+from moldau.connect.runtime.offsets.offset_admin import parse_offset_changes, sink_offsets
 from moldau.core.base.errors import ConfigError
 
 

@@ -26,19 +26,19 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.connector_access import may_see_details
 from moldau.client.connector_secrets import restore_secrets
 from moldau.client.pipeline.reports import ACTIVITY_PATH
-from moldau.connect.runtime import rest_plugins
-from moldau.connect.runtime.activity import activity
+from moldau.connect.runtime.api import rest_plugins
+from moldau.connect.runtime.api.activity import activity
+from moldau.connect.runtime.api.metrics import worker_metrics
+from moldau.connect.runtime.api.rest_views import shown_config, shown_offsets, shown_trace, visible
 from moldau.connect.runtime.config import validate_config
 from moldau.connect.runtime.config_files import from_json, texts
-from moldau.connect.runtime.metrics import worker_metrics
-from moldau.connect.runtime.offset_admin import (
+from moldau.connect.runtime.offsets.offset_admin import (
     ConnectorOffsetChange,
     OffsetsNotAltered,
     list_offsets,
     parse_offset_changes,
 )
 from moldau.connect.runtime.plugins import is_same_plugin
-from moldau.connect.runtime.rest_views import shown_config, shown_offsets, shown_trace, visible
 from moldau.connect.runtime.tasks import TaskState
 from moldau.connect.runtime.views import (
     ClusterHerderApi,

@@ -12,7 +12,7 @@ from moldau.client.consumer.headers import all_headers, headers_of
 from moldau.connect.converters import ConversionFailed, Converter
 from moldau.connect.records import Offsets, RowRecords, SinkRecord
 from moldau.connect.runtime.config import ConnectorConfig
-from moldau.connect.runtime.dead_letter_queue import Failure, FailureStage
+from moldau.connect.runtime.sink.dead_letter_queue import Failure, FailureStage
 from moldau.connect.transforms.base import Record
 from moldau.connect.transforms.chain import Chain
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from moldau.client.connect_rest import ConnectClient, ConnectRejected
-from moldau.connect.runtime.rest import RestApi
+from moldau.connect.runtime.api.rest import RestApi
 from moldau.worker.rest_server import RestServer
 from tests.support.apps.connect_rig import ConnectRig, until
 
