@@ -77,6 +77,8 @@ class ClusterMember:
         self._context.changed.set()
         while self.tasks.has_sources and self._thread.is_alive():
             time.sleep(_UPDATE_MIN_S)
+        for task in list(self.tasks.running.values()):
+            task.is_draining = True
 
     def leave(self) -> list[str]:
         """Stop all tasks, then leave the group. Returns the names of those that did not stop in time."""

@@ -37,6 +37,9 @@ def create_converter(name: str, settings: Mapping[str, str], *, is_key: bool = F
     """The converter of that name, with or without its package. Raises BadSettings."""
     for full, module in _MODULES.items():
         if name in (full, short := full.rpartition(".")[2]):
+            if module == "plain" and settings.get("schemas.enable", "").strip().lower() == "false":
+                # Often left over from JsonConverter, and it describes what these converters do.
+                settings = {key: value for key, value in settings.items() if key != "schemas.enable"}
             try:
                 converter: Converter = getattr(importlib.import_module(f"{__name__}.{module}"), short)(settings)
             except ImportError as error:

@@ -5,15 +5,15 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Callable, Sequence
-from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
+from datetime import UTC, date, datetime, time, timedelta
 from functools import lru_cache
 from typing import Any
 from urllib.parse import quote
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from moldau.connect.records import SinkRecord, TopicPartition
 from moldau.connect.s3.settings import S3Settings
 from moldau.connect.settings import BadSettings
+from moldau.connect.time_zones import parse_zone
 
 NULL = "__HIVE_DEFAULT_PARTITION__"  # query engines read it as NULL
 
@@ -72,7 +72,10 @@ class Paths:
         self._kind = settings.partitioner.removesuffix("Partitioner")
         self._delimiter = settings.directory_delimiter
         self._fields = [(name, escaped(name)) for name in settings.partition_fields]
-        self._zone = _zone(settings.timezone_name)
+        try:
+            self._zone = parse_zone(settings.timezone_name)
+        except ValueError as error:
+            raise BadSettings({"timezone": str(error)}) from None
         if self._kind == "Field" and not self._fields:
             raise BadSettings({"partition.field.name": "FieldPartitioner requires it"})
         self._is_timed = self._kind not in ("Default", "Field")
@@ -186,17 +189,6 @@ class Paths:
         period_ms, of_day = self._settings.schedule_ms, self._local_ms(now_ms) % _DAY_MS
         wait_ms = period_ms - of_day % period_ms
         return now_ms + (min(wait_ms, _DAY_MS - of_day) if period_ms <= _DAY_MS else wait_ms)
-
-
-def _zone(name: str) -> tzinfo:
-    if name == "UTC":
-        return UTC
-    if found := re.fullmatch(r"([-+])([01][0-9]):([0-5][0-9])", name):
-        return timezone(int(f"{found[1]}1") * timedelta(hours=int(found[2]), minutes=int(found[3])))
-    try:
-        return ZoneInfo(name)
-    except (ZoneInfoNotFoundError, ValueError, OSError):
-        raise BadSettings({"timezone": f"{name!r} is not a time zone; use a name such as Europe/Prague"}) from None
 
 
 def _field(value: Any, name: str) -> Any:

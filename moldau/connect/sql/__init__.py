@@ -1,4 +1,4 @@
-"""The JdbcSource and JdbcSink connectors for PostgreSQL and SQLite.
+"""The JdbcSource and JdbcSink connectors, and the database dialects that they share.
 
 SQLAlchemy describes and creates tables. Rows bypass it and take each database's fastest path.
 """

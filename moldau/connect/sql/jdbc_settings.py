@@ -5,16 +5,15 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Mapping
-from datetime import UTC, timedelta, timezone, tzinfo
+from datetime import tzinfo
 from functools import cached_property
-from re import fullmatch
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from moldau.connect.connector import Connector
 from moldau.connect.settings import BadSettings, Secret, Setting, declared
 from moldau.connect.sql.address import Address, parse_address
 from moldau.connect.sql.database import Database
 from moldau.connect.sql.drivers import connect
+from moldau.connect.time_zones import parse_zone
 
 logger = logging.getLogger("moldau.connect")
 
@@ -75,16 +74,3 @@ class JdbcSettings(Connector):
                 if self.interrupted.wait(self.backoff_ms / 1000):
                     raise
         return connect(self.address(), writes=writes, once=self.once)
-
-
-def parse_zone(name: str) -> tzinfo:
-    """A zone by its name, or an offset as Java writes it, such as GMT+08:00. Raises ValueError."""
-    if name in ("UTC", "GMT", "Z", "Etc/UTC"):
-        return UTC
-    if found := fullmatch(r"(?:GMT|UTC)?([-+])([01]?[0-9])(?::?([0-5][0-9]))?", name):
-        offset = timedelta(hours=int(found[2]), minutes=int(found[3] or 0))
-        return timezone(-offset if found[1] == "-" else offset)
-    try:
-        return ZoneInfo(name)
-    except (ZoneInfoNotFoundError, ValueError, OSError):
-        raise ValueError(f"{name!r} is not a time zone; use a name such as Europe/Prague, or GMT+01:00") from None

@@ -319,3 +319,9 @@ def test_numbers_and_message_pack(name: str, value: object, written: str, bad: o
         converter.encode(bad, None)
     with pytest.raises(ConversionFailed):
         converter.decode(bytes.fromhex(written + "00"))
+
+
+def test_a_converter_without_schemas_accepts_only_that_they_are_off() -> None:
+    assert create_converter("StringConverter", {"schemas.enable": "false"}).encode("a", None) == b"a"
+    with pytest.raises(BadSettings, match=r"schemas\.enable"):
+        create_converter("StringConverter", {"schemas.enable": "true"})

@@ -6,11 +6,12 @@ from datetime import UTC, datetime, timedelta
 
 from moldau.connect.settings import BadSettings, Setting
 from moldau.connect.sql.database import Database
-from moldau.connect.sql.jdbc_settings import JdbcSettings, parse_zone
+from moldau.connect.sql.jdbc_settings import JdbcSettings
 from moldau.connect.sql.sink.base import BaseSqlSink
 from moldau.connect.sql.sink.debezium_types import INSTANTS
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.tables import UnusableTable
+from moldau.connect.time_zones import parse_zone
 
 __all__ = ["SqlSink", "UnusableTable"]
 

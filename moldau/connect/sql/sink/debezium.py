@@ -10,9 +10,9 @@ from moldau.connect.settings import BadSettings, Secret, Setting
 from moldau.connect.sql.address import parse_address
 from moldau.connect.sql.database import Database
 from moldau.connect.sql.drivers import connect
-from moldau.connect.sql.jdbc_settings import parse_zone
 from moldau.connect.sql.sink.base import BaseSqlSink
 from moldau.connect.sql.sink.options import SettingNames, SinkOptions
+from moldau.connect.time_zones import parse_zone
 
 logger = logging.getLogger("moldau.connect")
 

@@ -1,0 +1,20 @@
+"""Time zones in settings."""
+
+from __future__ import annotations
+
+from datetime import UTC, timedelta, timezone, tzinfo
+from re import fullmatch
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+
+def parse_zone(name: str) -> tzinfo:
+    """A zone by its name, or an offset as Java writes it, such as GMT+08:00. Raises ValueError."""
+    if name in ("UTC", "GMT", "Z", "Etc/UTC"):
+        return UTC
+    if found := fullmatch(r"(?:GMT|UTC)?([-+])([01]?[0-9])(?::?([0-5][0-9]))?", name):
+        offset = timedelta(hours=int(found[2]), minutes=int(found[3] or 0))
+        return timezone(-offset if found[1] == "-" else offset)
+    try:
+        return ZoneInfo(name)
+    except (ZoneInfoNotFoundError, ValueError, OSError):
+        raise ValueError(f"{name!r} is not a time zone; use a name such as Europe/Prague, or GMT+01:00") from None
