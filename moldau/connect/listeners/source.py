@@ -15,6 +15,7 @@ from moldau.connect.files import oversized
 from moldau.connect.listeners.endpoints import Endpoint, ServerTls, parse_endpoint
 from moldau.connect.listeners.queue import Taken
 from moldau.connect.listeners.server import Handlers, Server, ServerOptions
+from moldau.connect.parsing.parsed_line import COMMON
 from moldau.connect.parsing.settings import ParserSettings
 from moldau.connect.records import TOPIC_NAME, Positions, SameKeyRecords, SourceBatch
 from moldau.connect.settings import BadSettings, Secret, Setting
@@ -182,7 +183,7 @@ class ListenerSource(ParserSettings, SourceConnector):
                 found.append(value)
                 continue
             self._server.report("oversized_records", f"a record of {taken.sender} is split: it exceeds {most} bytes")
-            common = {name: value[name] for name in ("timestamp", "severity")} | {"message": ""}
+            common = {name: each for name, each in value.items() if name in COMMON} | {"message": ""}
             common |= self._own_fields(taken.sender)
             pieces = oversized.pieces(item.decode(errors="backslashreplace"), most - self._size_of(common))
             found += [common | {"message": piece} for piece in pieces]

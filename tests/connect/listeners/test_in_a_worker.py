@@ -142,6 +142,18 @@ def test_a_record_too_large_for_the_topic_is_split(rig: ConnectRig, schemas: str
 
 
 @pytest.mark.slow
+def test_a_record_that_a_transform_makes_too_large_is_split(rig: ConnectRig) -> None:
+    port, events = free_port(), [{"message": "aaaaaaa@b.org " * 60_000}, {"message": "next"}]
+    more = {"transforms": "r", "transforms.r.type": "Redact", "transforms.r.replacement": "[an email address]"}
+    with rig.worker() as worker:
+        (task,) = worker.create(config("HttpSource", port, **more, **{"ack.timeout.ms": "50000"})).tasks
+        until(lambda: task.state is TaskState.RUNNING)
+        assert post(port, json.dumps(events)).status == 200
+    *pieces, last = messages(rig)
+    assert (json.loads("".join(pieces))["message"], last) == ("[an email address] " * 60_000, "next")
+
+
+@pytest.mark.slow
 def test_transforms_apply(rig: ConnectRig) -> None:
     port = free_port()
     redact = {"transforms": "redact", "transforms.redact.type": "Redact", "transforms.redact.patterns": "email,card"}

@@ -94,6 +94,7 @@ class SourceTask:
         # records.
         self._wants_delivery_reports = self._transactional
         self._rejected: list[KafkaError] = []
+        self._splits_grown_records = False  # whether the source can send again in pieces what transforms made too large
         self._producer: Producer
 
     def run(self) -> bool:
@@ -112,6 +113,8 @@ class SourceTask:
         source.fixed_schemas = self._config.key_converter.fixed_schemas or self._config.value_converter.fixed_schemas
         if self._batch_bytes is not None:
             source.record_bytes = self._batch_bytes - _ENVELOPE_BYTES
+        if source.split_topic is not None and self._settings.tolerance == "none":
+            self._splits_grown_records = bool(self._settings.transforms)
         self._task.connector = source
         try:
             self._open()
@@ -376,7 +379,10 @@ class SourceTask:
             raise KafkaException(error)
         size = len(value or b"")
         limits = "raise producer.override.max.request.size and the topic's max.message.bytes"
-        self._skip(f"a record of {size} bytes for topic {topic} is too large: {error.str()}; {limits}", value)
+        what = f"a record of {size} bytes for topic {topic} is too large: {error.str()}; {limits}"
+        if self._splits_grown_records:  # as if the broker had rejected it: the next run has a lower limit
+            raise KafkaException(KafkaError(error.code(), what))
+        self._skip(what, value)
 
     def _count(self, topic: str, sent: int) -> None:
         if topic != self._offsets_topic:
