@@ -187,6 +187,27 @@ def test_only_the_first_start_begins_at_the_end(journal: Journal, is_empty: bool
     assert journal.messages(read_from="end") == ["new"]
 
 
+def test_the_stored_offset_is_the_cursor_of_journalctl(journal: Journal) -> None:
+    journal.say("read", "new")
+    command = ["journalctl", f"--directory={journal.folder}", "--output=json"]
+    first, last = (msgspec.json.decode(each)["__CURSOR"] for each in subprocess.check_output(command).splitlines())
+    partition = {"journal": str(journal.folder)}
+    source = JournaldSource("c", journal.settings)
+    source.once = True
+    source.start(Positions([(partition, {"cursor": first})]))
+    batch = source.poll(0)
+    source.stop()
+    assert batch is not None
+    assert [each.value["message"] for each in batch.records] == ["new"]
+    assert (batch.partition, batch.position) == (partition, {"cursor": last})
+
+
+def test_a_parsed_field_does_not_pass_for_the_list_of_cut_ones(journal: Journal) -> None:
+    journal.say(msgspec.json.encode({"msg": "x" * 9000, "truncated_fields": 5}).decode())
+    (value,) = journal.read(parser="json", record_max_bytes="8192")
+    assert (value["truncated_fields"], value["truncated_fields_"]) == (["message"], 5)
+
+
 def test_named_files_and_a_parser(journal: Journal) -> None:
     journal.say('{"msg": "inner", "level": "warn", "user": "ann"}', name="app")
     journal.say("other")
