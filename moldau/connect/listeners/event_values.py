@@ -6,9 +6,9 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any
 
-from moldau.connect.listeners.limits import DEPTH_MAX, Malformed, check_depth
+from moldau.connect.listeners.limits import DEPTH_MAX, Malformed, too_deep
 from moldau.connect.parsing.parsed_line import ParsedLine, value_of
-from moldau.connect.parsing.parsers import LineParsers
+from moldau.connect.parsing.parsers import LineParsers, is_deeper
 from moldau.connect.parsing.settings import ParserSettings
 
 
@@ -30,9 +30,9 @@ class EventValues:
         line = text.decode(errors="backslashreplace")
         event = self._json(line)
         if event is None:
-            raise Malformed("it is not a valid JSON object")
-        if text.count(b"[") + text.count(b"{") > DEPTH_MAX:
-            check_depth(event.fields)
+            raise Malformed("it is not a valid JSON object, or is nested too deeply")
+        if is_deeper(event.fields, line, DEPTH_MAX):
+            raise too_deep()
         if event.message == line:  # it has no message to parse
             return value_of(event, own, received_ms, time_ms)
         return self.of_event(event, own, received_ms, time_ms)

@@ -49,17 +49,6 @@ def too_deep() -> Malformed:
     return Malformed(f"it is nested more than {DEPTH_MAX} levels deep")
 
 
-def check_depth(value: Any) -> None:
-    """Raises Malformed."""
-    level = [value]
-    for _ in range(DEPTH_MAX + 1):
-        containers = [each.values() if type(each) is dict else each for each in level if type(each) in (dict, list)]
-        if not containers:
-            return
-        level = [each for container in containers for each in container]
-    raise too_deep()
-
-
 def gunzip(data: bytes, most: int) -> bytes:
     """Decompress one or more gzip members. Raises Malformed."""
     found, member, is_inside = bytearray(), zlib.decompressobj(_GZIP), False

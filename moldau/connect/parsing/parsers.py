@@ -24,6 +24,7 @@ _IS_LOGFMT = re.compile(r"\s*[\w.@/-]+=")
 _TIMED = re.compile(rf"\[?(?:{ISO}|{CTIME.replace('?P<', '?P<c_')})\]?(?:[\s,|:]++|-(?!\w))*(?P<message>.*)", re.DOTALL)
 
 _LONGEST_PREFIX = 256
+_DEPTH_MAX = 128  # transforms and converters recurse, and Python's limit would fail their task at each restart
 
 NAMES = ("auto", "json", "logfmt", "nginx", "apache", "syslog")
 
@@ -74,7 +75,11 @@ class LineParsers:
     def _json(self, line: str) -> ParsedLine | None:
         try:
             fields = _decoded(line)
-            return self._named(_flat(fields), line) if isinstance(fields, dict) else None
+            if not isinstance(fields, dict):
+                return None
+            if dict in map(type, fields.values()):
+                fields = _flatten(fields, "", {})
+            return None if is_deeper(fields, line, _DEPTH_MAX) else self._named(fields, line)
         except (ValueError, RecursionError, msgspec.DecodeError):
             return None
 
@@ -94,18 +99,32 @@ def _is_surely_syslog(found: ParsedLine, line: str) -> bool:
     return host is not None or found.fields["pid"] is not None or not line[0].isdigit()
 
 
-def _flat(fields: dict[str, Any], before: str = "") -> dict[str, Any]:
-    """{"http": {"status": 200}} -> {"http.status": 200}, as Kafka Connect's Flatten does it. Lists stay."""
-    if not before and dict not in map(type, fields.values()):
-        return fields
-    if len(before) > _LONGEST_PREFIX:  # it would be repeated in the name of each field
-        return {before[:-1]: fields}
-    found: dict[str, Any] = {}
-    for name, value in fields.items():
-        if isinstance(value, dict):
-            found.update(_flat(value, f"{before}{name}."))
-        else:
-            found[before + name] = value
+def is_deeper(fields: dict[str, Any], line: str, most: int) -> bool:
+    """Whether the fields that were read from a line of JSON are nested more than `most` levels deep."""
+    if len(line) <= 2 * most or line.count("[") + line.count("{") <= most:
+        return False
+    level: list[Any] = [fields]
+    for _ in range(most + 1):
+        containers = [each.values() if type(each) is dict else each for each in level if type(each) in (dict, list)]
+        if not containers:
+            return False
+        level = [each for container in containers for each in container]
+    return True
+
+
+def _flatten(fields: dict[str, Any], before: str, found: dict[str, Any]) -> dict[str, Any]:
+    """Add to `found`: {"http": {"status": 200}} -> {"http.status": 200}, as Kafka Connect's Flatten does it."""
+    for own, value in fields.items():
+        name = before + own
+        if isinstance(value, dict) and len(name) < _LONGEST_PREFIX:  # it is repeated in the name of each field
+            _flatten(value, f"{name}.", found)
+            continue
+        if name in found:
+            free = f"{name}_"
+            while free in found:  # with more underscores, many such fields would take cubic time
+                free += str(len(found))
+            found[free] = found[name]
+        found[name] = value
     return found
 
 

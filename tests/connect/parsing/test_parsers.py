@@ -212,6 +212,9 @@ def test_any_line_is_parsed_or_not(name: str, line: str) -> None:
         ("\x1b[2m2026-11-24T14:49:01Z\x1b[0m \x1b[33mWARN\x1b[0m up", {"timestamp": AT, "severity": "warning"}),
         ('{"msg":"up","loss":NaN,"best":-Infinity}', {"message": "up", "loss": "NaN", "best": "-Infinity"}),
         pytest.param('{"a":' * 20_000, None, id="deep"),
+        pytest.param('{"a":' + "[" * 128 + "]" * 128 + "}", None, id="too deep for converters"),
+        pytest.param('{"msg":"up","a":' + "[" * 127 + "]" * 127 + "}", {"message": "up"}, id="deepest"),
+        ('{"a.b.c":1,"a.b":{"c":2},"a":{"b.c":3}}', {"a.b.c": 3, "a.b.c_": 1, "a.b.c_2": 2}),
     ],
 )
 def test_fields_are_right_or_the_line_is_unparsed(line: str, fields: dict[str, Any] | None) -> None:
