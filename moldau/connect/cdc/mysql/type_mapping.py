@@ -22,8 +22,6 @@ Mapped = tuple[Schema, Convert | None]
 
 _SIGNED = {"tinyint": Schema("int8"), "smallint": schemas.INT16, "bigint": schemas.INT64}
 _UNSIGNED = {"tinyint": schemas.INT16, "int": schemas.INT64}
-_EXTENSIONS = Schema("map", optional=True, keys=schemas.STRING, items=schemas.STRING)
-_GEOMETRY = structs.replace(schemas.GEOMETRY, fields={**schemas.GEOMETRY.fields, "extensions": _EXTENSIONS})
 _VECTOR = structs.replace(schemas.semantic("array", "data.FloatVector"), items=schemas.FLOAT)
 _FLOAT = struct.Struct("<f")
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -68,7 +66,7 @@ def _mapped(settings: BinlogSettings, table: TableId, column: Column, padded: bo
         allowed = (each.replace(",", "\\,") for each in column.members)
         return (schemas.enum if kind == "enum" else schemas.enum_set)(allowed), None
     if kind in columns.SPATIAL:
-        return (schemas.POINT, _point) if kind == "point" else (_GEOMETRY, _geometry)
+        return (schemas.POINT, _point) if kind == "point" else (schemas.GEOMETRY, _geometry)
     if kind == "timestamp":
         digits = (column.length or 0) if padded else None
         zero = None if column.nullable or column.default else _instant(0, digits)

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 from moldau.connect.cdc.names import TableId
 
-DATA, KEEPALIVE = b"wk"
+DATA = ord("w")
 BEGIN, COMMIT, ORIGIN, RELATION, INSERT, UPDATE, DELETE, TRUNCATE, MESSAGE = b"BCORIUDTM"
 NEW_ROW, OLD_KEY = b"NK"
 KIND_AT = 25

@@ -82,13 +82,6 @@ class MySQL(MySQLWrites):
         self._connection.invalidate()
         super().close()
 
-    def query(self, statement: str, arguments: Sequence[Any] | None = None) -> Sequence[Any]:
-        """The rows of a statement."""
-        with self.driver.cursor() as cursor:
-            cursor.execute(statement, arguments)
-            rows: Sequence[Any] = cursor.fetchall()
-        return rows
-
     def quote(self, name: str | TableName) -> str:
         if isinstance(name, TableName):
             return super().quote(name)

@@ -78,7 +78,7 @@ class MySQLWrites(Database):
 
     @cached_property
     def _packet_bytes(self) -> int:
-        return int(self._rows("SELECT @@max_allowed_packet")[0][0]) - _PACKET_MARGIN
+        return int(self.query("SELECT @@max_allowed_packet")[0][0]) - _PACKET_MARGIN
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
@@ -106,11 +106,11 @@ class MySQLWrites(Database):
 
     def traits(self, name: TableName) -> TableTraits:
         quoted = self.quote(name)
-        found = self._rows(_TABLE, tuple(name))
+        found = self.query(_TABLE, tuple(name))
         table_type, engine, has_transactions = found[0] if found else ("VIEW", None, None)
         definition = None if table_type == "VIEW" else self._definition(name)  # first, to notice a concurrent change
         declared, not_null, required, numbered, comparable = {}, set(), set(), set(), set()
-        for column, type_, collation, nullable, _, default, extra, *_ in self._rows(f"SHOW FULL COLUMNS FROM {quoted}"):
+        for column, type_, collation, nullable, _, default, extra, *_ in self.query(f"SHOW FULL COLUMNS FROM {quoted}"):
             declared[column] = text = type_ if isinstance(type_, str) else type_.decode()
             if "auto_increment" in extra:
                 numbered.add(column)
@@ -123,13 +123,13 @@ class MySQLWrites(Database):
         self._described[name] = _Description(declared, definition)
         if definition is None:
             return TableTraits(is_view=True, not_null=frozenset(not_null))
-        references = [table for (table,) in self._rows(_REFERENCES, tuple(name))]
+        references = [table for (table,) in self.query(_REFERENCES, tuple(name))]
         unwritable = (
             f"the table {name} has the engine {engine}, which cannot roll back, so records could be written twice: "
             f"run ALTER TABLE {quoted} ENGINE=InnoDB"
         )
         return TableTraits(
-            row_by_row=name.table in references or bool(self._rows(_TRIGGERS, tuple(name))),
+            row_by_row=name.table in references or bool(self.query(_TRIGGERS, tuple(name))),
             is_ordered=bool(references),
             has_checks=bool(re.search(r"CHECK \(|GENERATED ALWAYS|PARTITION BY", definition)),
             unique=self._unique(quoted),
@@ -142,13 +142,13 @@ class MySQLWrites(Database):
 
     def _unique(self, quoted: str) -> frozenset[frozenset[str]]:
         indexes: dict[str, list[str | None]] = {}
-        for _, repeats, index, _, column, _, _, prefix, *_ in self._rows(f"SHOW INDEX FROM {quoted}"):
+        for _, repeats, index, _, column, _, _, prefix, *_ in self.query(f"SHOW INDEX FROM {quoted}"):
             if not int(repeats):
                 indexes.setdefault(index, []).append(None if prefix else column)
         return frozenset(frozenset(() if None in each else filter(None, each)) for each in indexes.values())
 
     def _definition(self, name: TableName) -> str:
-        return _COUNTER.sub("", self._rows(f"SHOW CREATE TABLE {self.quote(name)}")[0][1])
+        return _COUNTER.sub("", self.query(f"SHOW CREATE TABLE {self.quote(name)}")[0][1])
 
     def own_type(self, column: TypeEngine[Any]) -> TypeEngine[Any]:
         if isinstance(column, sa.DateTime):
@@ -243,7 +243,7 @@ class MySQLWrites(Database):
     ) -> Sequence[Any] | None:
         same = " AND ".join(self._pairs(keys, key))
         select = f"SELECT {self._names(columns)} FROM {self.quote(table.name)} WHERE {same} LIMIT 1 FOR UPDATE"
-        return next(iter(self._rows(select)), None)
+        return next(iter(self.query(select)), None)
 
     def _names(self, columns: Sequence[str]) -> str:
         return ", ".join(map(self.quote, columns))
@@ -283,12 +283,13 @@ class MySQLWrites(Database):
                     raise ValueError(error.args[1]) from error
                 raise
             has_warnings = cursor.warning_count
-        for _, code, message in self._rows("SHOW WARNINGS") if has_warnings else ():
+        for _, code, message in self.query("SHOW WARNINGS") if has_warnings else ():
             if code in _CHANGED_VALUE:
                 raise ValueError(message)
         return count
 
-    def _rows(self, statement: str, arguments: Sequence[Any] | None = None) -> Sequence[Any]:
+    def query(self, statement: str, arguments: Sequence[Any] | None = None) -> Sequence[Any]:
+        """The rows of a statement."""
         with self.driver.cursor() as cursor:
             cursor.execute(statement, arguments)
             rows: Sequence[Any] = cursor.fetchall()
