@@ -18,6 +18,7 @@ import sqlalchemy as sa
 
 from moldau.connect.settings import Secret
 from moldau.connect.sql.mysql.address import MySQLAddress, mysql_address
+from moldau.security.redaction import is_secret_name
 
 
 @dataclass(frozen=True)
@@ -220,7 +221,8 @@ def _from_jdbc(asked: Mapping[str, str]) -> dict[str, str]:
         elif name in _WITHOUT_EFFECT.split():
             continue
         elif (name, value) not in _GRANTED and not (name == "sslfactory" and value == _NO_CHECKS and "ssl" in asked):
-            raise ValueError(f"the parameter {name}={value} is not supported")
+            shown = name if is_secret_name(name) else f"{name}={value}"
+            raise ValueError(f"the parameter {shown} is not supported")
     return parameters
 
 

@@ -98,3 +98,8 @@ def test_addresses_of_sqlite() -> None:
     assert parse_address("jdbc:sqlite:/var/my shop%20.db") == SQLiteAddress("/var/my shop%20.db")
     assert parse_address("sqlite:////var/my%20shop.db") == SQLiteAddress("/var/my shop.db")
     assert parse_address("sqlite:///shop.db") == SQLiteAddress("shop.db")
+
+
+def test_a_misspelled_password_is_not_shown() -> None:
+    with pytest.raises(ValueError, match=r"^the parameter sslPassword is not supported$"):
+        parse_address("jdbc:postgresql://db.example/shop?sslPassword=sesame")

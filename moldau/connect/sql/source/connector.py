@@ -102,10 +102,14 @@ class SqlSource(SqlSourceSettings, SourceConnector):
                 batch = next(self._batches)
             except (sa.exc.DBAPIError, driver_error) as error:
                 self._failures += 1
-                if self._failures > self.retries:
-                    raise
-                logger.warning("%s: a query failed, retrying: %s", self.name, getattr(error, "orig", error))
-                if self.interrupted.wait(self.interval_ms / 1000):
+                reason: object = getattr(error, "orig", error)
+                if self.masked_query:  # errors quote parts of the statement, which no redaction would recognize
+                    reason = f"{type(reason).__name__} (query.masked hides the details)"
+                if self._failures <= self.retries:
+                    logger.warning("%s: a query failed, retrying: %s", self.name, reason)
+                if self._failures > self.retries or self.interrupted.wait(self.interval_ms / 1000):
+                    if self.masked_query:
+                        raise RuntimeError(f"the query failed: {reason}") from None
                     raise
                 database, self._database = self._database, None
                 database.close()

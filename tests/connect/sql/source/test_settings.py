@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import traceback
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from typing import Any
@@ -244,3 +245,12 @@ def test_connection_attempts(sqlite: Target, caplog: pytest.LogCaptureFixture) -
     with pytest.raises(ConnectionError):
         read(sqlite, {"connection.attempts": "3", "connection.backoff.ms": "0"})
     assert caplog.text.count("trying again") == 2
+
+
+def test_the_errors_of_a_masked_query_do_not_quote_it(sqlite: Target, caplog: pytest.LogCaptureFixture) -> None:
+    sqlite.sql("CREATE TABLE t (id int)")
+    settings = {"query.masked": "SELECT * FROM sesame;", "topic.prefix": "t", "mode": "bulk"}
+    with pytest.raises(Exception, match="OperationalError") as raised:
+        read(sqlite, settings | {"query.retry.attempts": "1"})
+    assert "retrying" in caplog.text
+    assert "sesame" not in caplog.text + "".join(traceback.format_exception(raised.value))
