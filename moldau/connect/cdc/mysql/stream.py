@@ -7,6 +7,7 @@ import struct
 import uuid
 import zlib
 from collections.abc import Callable
+from functools import partial
 from typing import Any, NamedTuple
 
 from moldau.connect.cdc.incremental import IncrementalSnapshot
@@ -275,6 +276,11 @@ class Stream:
         source = self._source(transaction, event, table)
         if kind == "TRUNCATE":
             if "t" in settings.skipped_operations:
+                settings.counts["skipped_truncates"] += 1
+                if settings.counts["skipped_truncates"] == 1:
+                    logger.warning(
+                        "%s skips a truncate of %s; skipped.operations=none includes it", settings.name, table
+                    )
                 return []
             current = self._catalog.describe(table) or Table(table, (), ())
             return CapturedTable(settings, current).events.truncate(source)
@@ -332,7 +338,7 @@ class Stream:
         if mapped.is_signal and op == "c":
             self._note_signals(transaction, images)
         if self._incremental.watched == table.id:
-            self._note_changes(table, images)
+            self._note_changes(mapped.captured, op, images)
         if mapped.is_captured:
             self._add_changes(transaction, event, mapped, op, images)
 
@@ -341,14 +347,23 @@ class Stream:
             if not transaction.is_written(row) and (signal := parse_signal(self._settings, str(kind), data)):
                 transaction.signals.append(signal)
 
-    def _note_changes(self, table: Table, images: list[list[Any]]) -> None:
+    def _note_changes(self, captured: CapturedTable, op: str, images: list[list[Any]]) -> None:
+        """Keep the waiting chunk from following these changes with older values."""
         try:
-            indexes = table.indexes(self._chunks.identity)
+            indexes = captured.table.indexes(self._chunks.identity)
         except KeyError:  # the chunk was read after a later change of the table
             self._incremental.discard_chunk()
             return
-        for image in images:
-            self._incremental.changed(tuple(image[at] for at in indexes))
+        identities = [tuple(image[at] for at in indexes) for image in images]
+        if not (self._settings.skips_unchanged or {"c", "u"} & {*self._settings.skipped_operations}) or op == "d":
+            for identity in identities:
+                self._incremental.changed(identity)
+            return
+        # The change may give no record, so its row stays in the chunk, with the new values.
+        for at in range(1, len(images), 2) if op == "u" else range(len(images)):
+            if op == "u" and identities[at - 1] != identities[at]:
+                self._incremental.changed(identities[at - 1])
+            self._incremental.changed(identities[at], partial(_replaced, (captured, images[at])))
 
     def _add_changes(
         self, transaction: Transaction, event: Event, mapped: _Mapped, op: str, images: list[list[Any]]
@@ -371,6 +386,10 @@ class Stream:
                 transaction.add(events.create(values(after), own), row)
             elif before:
                 transaction.add(events.delete(values(before), own), row)
+
+
+def _replaced(new: Any, _: Any) -> Any:
+    return new
 
 
 def _time_us(transaction: Transaction, event: Event) -> int:

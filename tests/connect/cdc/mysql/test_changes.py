@@ -59,6 +59,9 @@ def test_operations_key_changes_and_truncates(rig: Rig) -> None:
     counts = [each.value["event_count"] for each in rig.records if each.topic == "db.transaction"]
     assert counts == [None, 1, None, 2, None, 2]
     assert rig.run() == []
+    del rig.settings["skipped.operations"]
+    rig.sql("TRUNCATE items")
+    assert (rig.run(), rig.source.counts["skipped_truncates"]) == ([], 1)
 
 
 def test_schema_changes_while_it_is_stopped_mislabel_nothing(rig: Rig) -> None:

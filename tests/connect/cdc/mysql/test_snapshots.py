@@ -162,3 +162,17 @@ def test_a_signal_starts_a_snapshot(rig: Rig) -> None:
     assert rig.records[0].value["source"]["snapshot"] == "incremental"
     assert rig.source.counts["skipped_snapshots"] == 1
     assert rig.run() == []
+
+
+@pytest.mark.parametrize("skipping", [{"skipped.operations": "u"}, {"skip.messages.without.change": "true"}])
+def test_a_skipped_update_does_not_take_its_row_out_of_a_chunk(mariadb_rig: Rig, skipping: dict[str, str]) -> None:
+    rig = mariadb_rig
+    fill(rig, "a", 1)
+    fill(rig, "b", 3)
+    rig.settings |= skipping | {"table.include.list": "shop.a", "column.exclude.list": "shop.b.n"}
+    rig.run()
+    rig.settings |= {"table.include.list": "shop.a,shop.b", "max.batch.size": "2"}
+    # The chunk is read after the first batch, and waits while the rest is streamed.
+    rig.sql("INSERT INTO a VALUES (1, 0)", "INSERT INTO a VALUES (2, 0)")
+    rig.sql("UPDATE b SET n = 1", "DELETE FROM b WHERE id = 2")
+    assert [row for op, row in rig.run() if op == "r"] == [{"id": 0}, {"id": 1}]
