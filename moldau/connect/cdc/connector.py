@@ -226,10 +226,11 @@ class CaptureSource(SourceConnector):
         self.propagated_columns = self.patterns("column.propagate.source.type")
         self.propagated_types = self.patterns("datatype.propagate.source.type")
         self._keys = self._parsed("message.key.columns", lambda: _key_rules(self.key_columns or ""), _key_rules(""))
+        self.placeholder_bytes = self._parsed("unavailable.value.placeholder", self._placeholder_bytes, b"")
         self.masks = []
         for name in filter(is_mask_setting, self._given):
             try:
-                self.masks.append(mask_rule(name, self._given[name]))
+                self.masks.append(mask_rule(name, self._given[name], self.placeholder_bytes))
             except ValueError as error:
                 self._problems[name] = str(error)
         self._selects = under(self._given, f"{_OVERRIDES}.")
@@ -244,6 +245,10 @@ class CaptureSource(SourceConnector):
         }
         headers = tuple((f"__debezium.context.{name}", value.encode()) for name, value in context.items())
         self.headers: tuple[tuple[str, bytes | None], ...] = headers if self.extended_headers else ()
+
+    def _placeholder_bytes(self) -> bytes:
+        text = self.placeholder
+        return bytes.fromhex(text[4:]) if text.startswith("hex:") else text.encode()
 
     def _parsed(self, name: str, parse: Callable[[], T], otherwise: T) -> T:
         try:

@@ -15,6 +15,7 @@ from moldau.connect.cdc.schemas import INT64, STRING, TRANSACTION_BLOCK, optiona
 from moldau.connect.cdc.transactions import TransactionMetadata
 from moldau.connect.converters.json_payloads import to_json
 from moldau.connect.records import Schema, SourceRecord
+from moldau.core.base.errors import ConfigError
 
 Row = Sequence[Any]  # a value for each of a table's columns, as its schema describes it
 Source = Mapping[str, Any]
@@ -87,6 +88,8 @@ class TableEvents:
             for name, each in known.items()
             if connector.columns.match(f"{table}.{name}")
         ]
+        for used in (self.key_fields, self.fields):
+            _require_distinct(table, columns, used)
         self.key_schema = self._struct("Key", self.key_fields) if self.key_fields else None
         row = optional(self._struct("Value", self.fields))
         fields = {"before": row, "after": row, "source": source_schema, "transaction": TRANSACTION_BLOCK, "op": STRING}
@@ -185,6 +188,16 @@ class TableEvents:
             self.value_schema,
             key_schema,
         )
+
+
+def _require_distinct(table: TableId, columns: Sequence[Column], fields: Sequence[Field]) -> None:
+    places: dict[str, int] = {}
+    for field in fields:
+        if (first := places.setdefault(field.name, field.at)) != field.at:
+            raise ConfigError(
+                f"the columns {columns[first].name} and {columns[field.at].name} of {table} would both be the field "
+                f"{field.name}; set field.name.adjustment.mode=avro_unicode"
+            )
 
 
 def _values(fields: Sequence[Field], row: Row) -> dict[str, Any]:

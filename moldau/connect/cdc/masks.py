@@ -31,11 +31,18 @@ class MaskRule(NamedTuple):
     apply: Callable[[Schema, int | None], tuple[Schema, Mask] | None]
 
 
-def mask_rule(name: str, columns: str) -> MaskRule:
-    """Raises ValueError."""
+def mask_rule(name: str, columns: str, placeholder: bytes) -> MaskRule:
+    """Raises ValueError. A shortened or hashed `placeholder` would pass for the column's new value, so it is kept."""
+    kept = {str: placeholder.decode(errors="replace"), bytes: placeholder}
+
+    def of_values(mask: Mask) -> Mask:
+        return lambda value: value if value is None or value == kept.get(type(value)) else mask(value)
+
     if found := _TRUNCATE.fullmatch(name):
         most = int(found[1])
-        return MaskRule(Patterns(columns), lambda schema, _: _truncating(schema, most))
+        return MaskRule(
+            Patterns(columns), lambda schema, _: _truncating(schema, most, of_values(lambda value: value[:most]))
+        )
     if found := _MASK.fullmatch(name):
         stars = "*" * int(found[1])
         return MaskRule(Patterns(columns), lambda schema, _: _masking(schema, lambda _: stars))
@@ -44,7 +51,7 @@ def mask_rule(name: str, columns: str) -> MaskRule:
     digest = _hasher(found[2], found[3].encode(), str.encode if found[1] else _java_serialized)
     return MaskRule(
         Patterns(columns),
-        lambda schema, length: _masking(schema, lambda text: None if text is None else digest(text)[:length]),
+        lambda schema, length: _masking(schema, of_values(lambda text: digest(text)[:length])),
     )
 
 
@@ -52,10 +59,10 @@ def _with(schema: Schema, parameters: Mapping[str, str]) -> Schema:
     return structs.replace(schema, parameters={**schema.parameters, **parameters})
 
 
-def _truncating(schema: Schema, most: int) -> tuple[Schema, Mask] | None:
+def _truncating(schema: Schema, most: int, mask: Mask) -> tuple[Schema, Mask] | None:
     if schema.type not in ("string", "bytes"):
         return None
-    return _with(schema, {"truncateLength": str(most)}), lambda value: None if value is None else value[:most]
+    return _with(schema, {"truncateLength": str(most)}), mask
 
 
 def _masking(schema: Schema, mask: Mask) -> tuple[Schema, Mask] | None:

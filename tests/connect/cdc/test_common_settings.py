@@ -13,6 +13,7 @@ from moldau.connect.cdc.postgresql.position import Cursor, PendingTable, StreamP
 from moldau.connect.cdc.postgresql.source import PostgresSource
 from moldau.connect.cdc.stored_state import pack, unpack
 from moldau.connect.settings import BadSettings
+from moldau.core.base.errors import ConfigError
 
 REQUIRED = {"database.hostname": "db.example", "database.user": "u", "database.dbname": "d", "topic.prefix": "p"}
 ORDERS = TableId("public", "orders")
@@ -79,6 +80,24 @@ def test_columns_are_masked_and_left_out_of_values_but_not_of_keys() -> None:
     assert record.key == {"id": "7"}
     assert record.value["after"] == {"card": "***", "note": "ab", "mail": hashlib.sha256(b"sm").hexdigest()}
     assert events.update(None, row, {}) == []
+
+
+@pytest.mark.parametrize("mask", ["column.truncate.to.2.chars", "column.mask.hash.v2.SHA-256.with.salt.s"])
+def test_the_placeholder_of_an_unchanged_value_is_not_masked(mask: str) -> None:
+    source = connector({mask: ".*"})
+    columns = [Column("note", schemas.STRING), Column("image", schemas.BYTES)]
+    events = TableEvents(source, ORDERS, columns, [], schemas.source_schema("postgresql", {}))
+    row = [source.placeholder, source.placeholder.encode()]
+    [record] = events.update(None, row, {})
+    assert list(record.value["after"].values()) == row
+
+
+def test_two_columns_cannot_share_a_field() -> None:
+    columns = [Column(name, schemas.STRING) for name in ("größe", "grüße")]
+    settings, source = {"field.name.adjustment.mode": "avro"}, schemas.source_schema("postgresql", {})
+    with pytest.raises(ConfigError, match="größe and grüße"):
+        TableEvents(connector(settings), ORDERS, columns, [], source)
+    TableEvents(connector(settings | {"column.exclude.list": ".*grüße"}), ORDERS, columns, [], source)
 
 
 def test_names_are_adjusted_for_avro() -> None:

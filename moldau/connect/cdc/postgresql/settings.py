@@ -133,11 +133,6 @@ class PostgresSettings(CaptureSource):
         self._identities: list[_IdentityRule] = self._parsed(
             "replica.identity.autoset.values", self._identity_rules, []
         )
-        self.placeholder_bytes = self._parsed("unavailable.value.placeholder", self._placeholder_bytes, b"")
-
-    def _placeholder_bytes(self) -> bytes:
-        text = self.placeholder
-        return bytes.fromhex(text[4:]) if text.startswith("hex:") else text.encode()
 
     def _identity_rules(self) -> list[_IdentityRule]:
         rules = []
