@@ -18,11 +18,11 @@ import pymysql
 from pymysqlreplication import BinLogStreamReader
 from pymysqlreplication.event import RotateEvent
 
-from moldau.connect.cdc.mysql.cells import packed_integer
 from moldau.connect.cdc.mysql.connection import Connection, code_of
 from moldau.connect.cdc.mysql.offsets import Place
 from moldau.connect.cdc.mysql.server import Server
 from moldau.connect.cdc.mysql.settings import BinlogSettings
+from moldau.connect.cdc.mysql.values.cells import packed_integer
 from moldau.core.base.errors import ConfigError
 
 ROTATE, HEARTBEAT, PAYLOAD = 4, 27, 40

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import NamedTuple
 
-from moldau.connect.cdc.mysql.cells import inflated
-from moldau.connect.cdc.mysql.charsets import Charsets
+from moldau.connect.cdc.mysql.values.cells import inflated
+from moldau.connect.cdc.mysql.values.charsets import Charsets
 from moldau.connect.cdc.names import TableId
 
 _TOKEN = re.compile(

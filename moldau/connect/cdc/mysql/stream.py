@@ -11,10 +11,8 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from moldau.connect.cdc.incremental import IncrementalSnapshot
-from moldau.connect.cdc.mysql import cells
 from moldau.connect.cdc.mysql.binlog import HEARTBEAT, ROTATE, Binlog, Event
 from moldau.connect.cdc.mysql.catalog import Catalog, require_plain
-from moldau.connect.cdc.mysql.charsets import Charsets
 from moldau.connect.cdc.mysql.chunks import Chunks
 from moldau.connect.cdc.mysql.columns import Table, Unreadable
 from moldau.connect.cdc.mysql.offsets import GtidSet, Order, Place, order_of
@@ -26,6 +24,8 @@ from moldau.connect.cdc.mysql.statements import Statement, parse_statement, read
 from moldau.connect.cdc.mysql.table_map import TableMap, table_id
 from moldau.connect.cdc.mysql.tables import CapturedTable, source_block
 from moldau.connect.cdc.mysql.transaction import Transaction
+from moldau.connect.cdc.mysql.values import cells
+from moldau.connect.cdc.mysql.values.charsets import Charsets
 from moldau.connect.cdc.names import TableId
 from moldau.connect.cdc.signals import parse_signal
 from moldau.connect.cdc.transactions import TransactionMetadata

@@ -15,11 +15,11 @@ from typing import Any
 
 from msgspec import structs
 
-from moldau.connect.cdc.mysql import cells
-from moldau.connect.cdc.mysql.binary_json import json_text
-from moldau.connect.cdc.mysql.cells import Reader, packed_integer
-from moldau.connect.cdc.mysql.charsets import Charsets
 from moldau.connect.cdc.mysql.columns import ADDRESSES, BINARIES, INTEGERS, SPATIAL, TEXTS, Column, Table, Unreadable
+from moldau.connect.cdc.mysql.values import cells
+from moldau.connect.cdc.mysql.values.binary_json import json_text
+from moldau.connect.cdc.mysql.values.cells import Reader, packed_integer
+from moldau.connect.cdc.mysql.values.charsets import Charsets
 from moldau.connect.cdc.names import TableId
 
 _INTEGERS = {1: ("tinyint", 1), 2: ("smallint", 2), 9: ("mediumint", 3), 3: ("int", 4), 8: ("bigint", 8)}

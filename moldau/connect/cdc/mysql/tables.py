@@ -9,7 +9,7 @@ from typing import Any
 from moldau.connect.cdc import events, schemas
 from moldau.connect.cdc.mysql.columns import Table
 from moldau.connect.cdc.mysql.settings import BinlogSettings
-from moldau.connect.cdc.mysql.type_mapping import mapped
+from moldau.connect.cdc.mysql.values.type_mapping import mapped
 from moldau.connect.cdc.names import TableId
 from moldau.connect.cdc.schemas import INT32, INT64, STRING, optional
 from moldau.connect.cdc.transactions import TransactionMetadata
