@@ -168,6 +168,10 @@ class Stream:
         if self._transaction is not None:  # the server crashed while it wrote the last one, and rolled it back
             self._roll_back(self._transaction, "")
         resumed, self._resumed = self._resumed, None
+        if resumed is not None and (resumed.event or resumed.row) and resumed.server_id not in (None, self._server.id):
+            # This server may have committed in another order, or split the rows into other events.
+            logger.warning("%s reads a transaction again from its start: the server changed", self._settings.name)
+            resumed = None
         start = Place(self._binlog.file, event.start, self.place.gtids, server_id=self._server.id)
         self._transaction = Transaction(start, gtid, commit_us, (resumed.event, resumed.row) if resumed else (0, 0))
         self._counts_annotations &= resumed is not None

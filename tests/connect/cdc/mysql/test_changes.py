@@ -104,6 +104,17 @@ def test_it_resumes_inside_a_large_transaction(rig: Rig, by_file: bool) -> None:
     assert [each.value["status"] for each in rig.records if each.topic == "db.transaction"] == ["BEGIN", "END"]
 
 
+def test_another_server_repeats_a_transaction_that_was_read_in_part(rig: Rig, caplog) -> None:
+    rig.settings["max.batch.size"] = "7"
+    rig.sql(ITEMS)
+    rig.run()
+    rig.sql(insert(range(60), "REPEAT('x', 3000)"))
+    assert 0 < len(rig.run(records=1)) < 60
+    rig.position = {**rig.position, "moldau_server_id": 4711}
+    assert ids(rig.run()) == [f"c{each}" for each in range(60)]
+    assert "the server changed" in caplog.text
+
+
 @pytest.mark.prove
 def test_a_row_larger_than_a_packet(mysql_rig: Rig) -> None:
     mysql_rig.sql("CREATE TABLE items (id INT PRIMARY KEY, note LONGTEXT)")
