@@ -119,6 +119,7 @@ class SinkTask:
         self._held_until_s = 0.0
         self._paused: set[TopicPartition] = set()
         self._assignments = 0  # how many it has had
+        self._is_joining = True  # it waits for an assignment, so having no partitions is not the end for --once
         self._failure: BaseException | None = None  # from a rebalance callback, which must not raise
         self._sink: SinkConnector
         self._conversion: SinkConversion
@@ -257,7 +258,7 @@ class SinkTask:
                 break
 
     def _is_at_end(self) -> bool:
-        return self._task.once and self._assignments > 0 and self._at_end >= self._assigned and not self._held
+        return self._task.once and not self._is_joining and self._at_end >= self._assigned and not self._held
 
     def _do_what_is_due(self) -> None:
         """Repeat what failed, give the sink its tick, and commit. An outage ends when all of that succeeds."""
@@ -422,6 +423,7 @@ class SinkTask:
             self._unopened = places
             self._open()
             self._assignments += 1
+            self._is_joining = False
             self._at_end.clear()
         except Exception as error:  # noqa: BLE001 - raised again outside of the callback
             self._failure = error
@@ -447,6 +449,7 @@ class SinkTask:
     def _leave(self, partitions: Sequence[KafkaPartition]) -> None:
         places = [TopicPartition(each.topic, each.partition) for each in partitions]
         self._assigned -= set(places)
+        self._is_joining = True
         self._held = [message for message in self._held if _place(message) in self._assigned]
         self._delivery.forget()
         unopened, self._unopened = self._unopened, []

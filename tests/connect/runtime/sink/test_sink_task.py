@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+import time
+from collections.abc import Sequence
+
 import pytest
 from confluent_kafka import KafkaError, KafkaException
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
+from moldau.connect import SinkRecord, TopicPartition
 from moldau.connect.runtime import task_control
 from moldau.connect.runtime.sink.sink_task import commit
 from moldau.connect.runtime.tasks import TaskState
 from moldau.worker.tracing import Tracer
 from tests.support.apps.connect_rig import ConnectRig, until
-from tests.support.apps.connectors import written
+from tests.support.apps.connectors import JsonLines, written
 
 
 def test_through_a_topic_into_a_sink(rig: ConnectRig) -> None:
@@ -131,3 +135,34 @@ def test_a_pattern_finds_a_topic_that_is_created_later(rig: ConnectRig) -> None:
         until(lambda: len(written(rig.output)) == 1)
         worker.create(rig.source(name="later", topic="lines-later"))
         until(lambda: len(written(rig.output)) == 2)
+
+
+class SlowUntilRevoked(JsonLines):
+    """Too slow to reach the end of its topic before it loses its partitions."""
+
+    _delay_s = 0.1
+
+    def put(self, records: Sequence[SinkRecord]) -> None:
+        super().put(records)
+        time.sleep(self._delay_s)
+
+    def close(self, partitions: Sequence[TopicPartition]) -> None:
+        self._delay_s = 0.0
+
+
+def test_once_does_not_end_during_a_rebalance(rig: ConnectRig) -> None:
+    producer = rig.connection.producer({})
+    for number in range(1000):
+        producer.produce("lines", b"%d" % number)
+    producer.flush()
+    config = rig.sink(**{"consumer.override.max.poll.records": "1", "consumer.override.heartbeat.interval.ms": "50"})
+    with rig.worker(once=True, offset_flush_interval_ms="600000") as worker:
+        (task,) = worker.create(config | {"connector.class": f"{__name__}:SlowUntilRevoked"}).tasks
+        until(lambda: bool(written(rig.output)))
+        other = rig.connection.consumer({"group.id": "connect-out", "enable.auto.commit": False})
+        joined: list[object] = []
+        other.subscribe(["lines"], on_assign=lambda _, partitions: joined.append(partitions))
+        until(lambda: other.poll(0) is not None or bool(joined))
+        other.close()
+        until(lambda: not task.alive)
+    assert set(written(rig.output)) == set(range(1000))
