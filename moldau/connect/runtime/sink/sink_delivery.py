@@ -105,10 +105,10 @@ class SinkDelivery:
         """Pass records to the sink. `await_in_flight` waits for the result, so that the next ones are fetched
         meanwhile.
         """
+        self._dead.flush()  # first: in `put` or `flush`, the sink may store offsets after the skipped records
         if not batch.records:
             self.written |= batch.after
             return
-        self._dead.flush()  # first: the sink may store offsets beyond the skipped records
         self._count = _Count(len(batch.records))
         if isinstance(self._sink, BatchingSink):
             self._sink.reject = self._rejecter(batch.sources, self._count)

@@ -8,8 +8,10 @@ import pytest
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.consumer.bulk_reader import BulkReader
+from moldau.connect import Offsets
+from moldau.connect.runtime.sink.dead_letter_queue import DeadLetterQueue
 from tests.support.apps.connect_rig import ConnectRig, until
-from tests.support.apps.connectors import written
+from tests.support.apps.connectors import JsonLines, written
 
 
 def test_refused_records_go_to_the_dead_letter_topic(rig: ConnectRig) -> None:
@@ -44,3 +46,24 @@ def test_another_task_may_create_the_topic_first(rig: ConnectRig, monkeypatch: p
         (task,) = worker.create(rig.sink(**dead)).tasks
         until(lambda: task.records >= 2)
     assert (task.restarts, task.skipped) == (0, 1)
+
+
+def test_a_dead_letter_is_stored_before_the_sink_may_store_its_offset(
+    rig: ConnectRig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    calls: list[str] = []
+    flush = DeadLetterQueue.flush
+
+    def flush_dead(queue: DeadLetterQueue) -> None:
+        calls.append("dead letters")
+        flush(queue)
+
+    def flush_sink(_sink: JsonLines, offsets: Offsets) -> Offsets:
+        calls.append("sink")
+        return offsets
+
+    monkeypatch.setattr(DeadLetterQueue, "flush", flush_dead)
+    monkeypatch.setattr(JsonLines, "flush", flush_sink)
+    rig.produce(b"{")
+    assert rig.once(rig.sink(**{"errors.tolerance": "all", "errors.deadletterqueue.topic.name": "first"})).skipped == 1
+    assert calls[:2] == ["dead letters", "sink"]
