@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from moldau.connect.runtime.connector_file import ConnectorFile
     from moldau.connect.runtime.worker import ConnectWorker
     from moldau.connect.runtime.worker_settings import WorkerSettings
+    from moldau.security.redaction import Redactor
     from moldau.worker.listener import ListenerSecurity
     from moldau.worker.rest_server import RestServer
 
@@ -108,13 +109,14 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
             notify_ready()
             worker.wait(stopping.wait)
             failures = worker.failures() if once else []
+            redactors = {task.name: task.redactor for _, task in worker.local_tasks()}
         finally:
             if cluster is not None:
                 cluster.request_stop()
             late = worker.close() + ([] if cluster is None else cluster.leave())
             listener.close()
     if failures:
-        raise _first_failure(failures)
+        raise _first_failure(failures, redactors)
     return Exit.ERROR if late else Exit.OK
 
 
@@ -136,15 +138,18 @@ def _stop_sources_on_signal(worker: ConnectWorker, cluster: ClusterMember | None
         signal.signal(signal.SIGUSR1, before)
 
 
-def _first_failure(failures: list[tuple[str, BaseException]]) -> BaseException:
+def _first_failure(failures: list[tuple[str, BaseException]], redactors: Mapping[str, Redactor]) -> BaseException:
     """Return the first failure as the command's error, after printing the others."""
     from moldau.connect.runtime.tasks import summary
 
     for name, other in failures[1:]:
-        message(f"{name} failed: {summary(other)}")
+        message(f"{name} failed: {redactors[name].without_known(summary(other))}")
     name, error = failures[0]
-    # A connector may raise anything: do not report that as a bug in Moldau.
-    return error if describe_error(error) is not None else CliError(f"{name} failed: {describe_user_error(error)}")
+    redact = redactors[name].without_known
+    if (known := describe_error(error)) is None:  # a connector may raise anything: that is not a bug in Moldau
+        return CliError(f"{name} failed: {redact(describe_user_error(error))}")
+    text = redact(known.message)
+    return error if text == known.message else CliError(text, hint=known.hint, code=known.code)
 
 
 def _connector_file(

@@ -13,6 +13,7 @@ from moldau.connect.runtime.plugins import find
 from moldau.connect.runtime.tasks import TaskState, WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.settings import password_names
+from moldau.connect.transforms.registry import chain_passwords
 from moldau.core.base.errors import ConfigError, MoldauError
 
 
@@ -90,9 +91,10 @@ def connector_class(name: str, worker: WorkerSettings) -> type[Connector] | None
 
 
 def given_passwords(given: Mapping[str, str], worker: WorkerSettings) -> list[str]:
-    """The given settings that the class declares as secret. They are stored, for a worker that lacks the class."""
+    """The given settings that its classes declare as secret. They are stored, for a worker that lacks a class."""
     kind = connector_class(given.get("connector.class", ""), worker)
-    return [] if kind is None else [name for name in password_names(kind) if name in given]
+    own = [] if kind is None else [name for name in password_names(kind) if name in given]
+    return own + chain_passwords(given)
 
 
 class Herder(Protocol):

@@ -31,6 +31,7 @@ from moldau.connect.runtime.views import (
 )
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.settings import BadSettings
+from moldau.connect.transforms.registry import chain_passwords
 
 __all__ = ["ConnectWorker", "ConnectorExists", "UnknownConnector", "WorkerConnector"]
 
@@ -62,7 +63,10 @@ class WorkerConnector:
 
     def view(self) -> ConnectorView:
         config, tasks = self.config, [task_view(task) for task in self.tasks]
-        return ConnectorView(config.name, config.given, config.kind, self.state, "", tasks, self.topics)
+        passwords = chain_passwords(config.given)
+        return ConnectorView(
+            config.name, config.given, config.kind, self.state, "", tasks, self.topics, stored_passwords=passwords
+        )
 
 
 class ConnectWorker:

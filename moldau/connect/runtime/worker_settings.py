@@ -15,6 +15,7 @@ from moldau.connect import converters
 from moldau.connect.converters import Converter
 from moldau.connect.runtime.plugins import find
 from moldau.connect.settings import BadSettings, Secret, Setting, declared, parse_settings, password_names, under
+from moldau.connect.transforms.registry import chain_passwords
 from moldau.core.base import config_providers
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.security.redaction import Redactor
@@ -177,9 +178,9 @@ class WorkerSettings:
 
     def redactor(self, given: Mapping[str, str], client: Mapping[str, str]) -> Redactor:
         """Removes the secrets of a connector, of this worker and of its `client` settings from a message."""
-        passwords: list[str] = []
+        passwords = chain_passwords(given)
         with suppress(MoldauError):
-            passwords = password_names(find(self._providers.expanded(given.get("connector.class", ""))))
+            passwords += password_names(find(self._providers.expanded(given.get("connector.class", ""))))
         return Redactor(self._secrets | self._secrets_of(given, passwords) | secret_values(client))
 
     def _secrets_of(self, settings: Mapping[str, str], passwords: Collection[str]) -> set[str]:

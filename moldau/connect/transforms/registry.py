@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple, TypeVar
 
-from moldau.connect.settings import BadSettings, Setting, declared
+from moldau.connect.settings import BadSettings, Secret, Setting, declared
 from moldau.connect.transforms.base import Predicate, Transform
 from moldau.connect.transforms.chain import Step
 from moldau.connect.transforms.python_function import FunctionPredicate, FunctionTransform, load_user_object
@@ -103,6 +103,11 @@ def chain_settings(settings: Mapping[str, str]) -> dict[str, Setting[Any]]:
                     known += declared(kind).values()
             found |= {f"{group}.{name}.{each.name}": each for each in known}
     return found
+
+
+def chain_passwords(settings: Mapping[str, str]) -> list[str]:
+    """The given settings that a transform or predicate declares as secret."""
+    return [name for name, each in chain_settings(settings).items() if each.type is Secret and name in settings]
 
 
 def _by_alias(group: str, settings: Mapping[str, str], problems: dict[str, str]) -> dict[str, dict[str, str]]:

@@ -10,7 +10,7 @@ import pytest
 
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
-from moldau.connect import SourceBatch
+from moldau.connect import Secret, Setting, SourceBatch
 from tests.support.apps.connectors import Lines, written
 from tests.support.brokers.in_process import InProcessBroker
 
@@ -51,6 +51,8 @@ def test_every_wrong_setting_is_named(tmp_path: Path, capsys: pytest.CaptureFixt
 class Broken(Lines):
     """A mistake in a connector."""
 
+    pin = Setting("pin", Secret, None, doc="A secret that its error quotes.")
+
     def poll(self, wait_s: float) -> SourceBatch | None:
         raise ValueError("no such\nthing")
 
@@ -59,7 +61,7 @@ def test_every_connector_that_fails_is_named_with_its_reason(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "in").touch()
-    worker, source = files(tmp_path, **{"connector.class": f"{__name__}:Broken"})
+    worker, source = files(tmp_path, **{"connector.class": f"{__name__}:Broken", "pin": "thing"})
     Path(worker).write_text(f"{WORKER}moldau.restart.delay.ms=1\n")
     other = tmp_path / "other.json"
     other.write_text(Path(source).read_text().replace('"lines"', '"more"'))
@@ -67,9 +69,9 @@ def test_every_connector_that_fails_is_named_with_its_reason(
         command = ["connect", "run", "--once", worker, source, str(other), "-b", f"127.0.0.1:{broker.port}"]
         assert run(command) == Exit.ERROR
     *_, other_one, first = capsys.readouterr().err.splitlines()
-    assert other_one == "more-0 failed: ValueError: no such thing"
+    assert other_one == "more-0 failed: ValueError: no such [hidden]"
     assert first.startswith(f"error: lines-0 failed: {__file__}, line ")
-    assert first.endswith(": ValueError: no such thing")
+    assert first.endswith(": ValueError: no such [hidden]")
 
 
 def test_an_address_that_is_taken(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

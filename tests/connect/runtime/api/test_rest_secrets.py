@@ -14,6 +14,7 @@ from moldau.client.connect_rest import ConnectClient, ConnectRejected
 from moldau.connect import Secret, Setting
 from moldau.connect.runtime.api.rest import RestApi
 from moldau.connect.runtime.worker import ConnectWorker
+from moldau.connect.transforms import Record, Transform
 from moldau.worker.rest_server import RestServer
 from tests.support.apps.connect_rig import ConnectRig, until
 from tests.support.apps.connectors import JsonLines
@@ -31,6 +32,15 @@ class Talkative(JsonLines):
 
     def start(self) -> None:
         raise ConnectionError(f"{self.url} rejected {self.pin.value!r}, {self.note} and S-in@url")
+
+
+class Salted(Transform):
+    """Changes nothing."""
+
+    salt = Setting("salt", Secret, doc="A secret whose name does not say so.")
+
+    def apply(self, record: Record) -> Record:
+        return record
 
 
 class Served(NamedTuple):
@@ -55,6 +65,7 @@ def test_no_response_has_a_secret(
     served: Served, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     _, client, config = served
+    config |= {"transforms": "t", "transforms.t.type": f"python:{__name__}:Salted", "transforms.t.salt": "S-salt"}
     plugin = f"/connector-plugins/{config['connector.class']}/config"
     said: list[Any] = [client.ask("POST", "/connectors", {"name": "out", "config": config})]
     until(lambda: bool(client.connector("out").failed) and "rejected" in caplog.text)
