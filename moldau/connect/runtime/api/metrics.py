@@ -29,7 +29,9 @@ def worker_metrics(worker: Herder, cluster: Callable[[], ClusterHerderApi | None
     metrics.add(
         "moldau_connect_events",
         "Counters that the connectors report.",
-        lambda: (Sample({**labels, "event": event}, n) for labels, task in tasks() for event, n in task.counts.items()),
+        lambda: (
+            Sample({**labels, "event": event}, n) for labels, task in tasks() for event, n in dict(task.counts).items()
+        ),
     )
     metrics.add(
         "moldau_connect_task_gauge",
