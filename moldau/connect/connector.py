@@ -67,6 +67,7 @@ class TaskResource(ABC):
     """What a source keeps open for as long as its task runs, such as a listening socket and the records it received.
 
     The worker opens it before it contacts a broker, and passes it to every instance of the source. Thread-safe.
+    Internal, like `open_resource`, `resource` and `wants_commit`: they are for the built-in listeners, and may change.
     """
 
     is_paused: Callable[[], bool] = staticmethod(lambda: False)  # set by the worker
@@ -99,8 +100,8 @@ class SourceConnector(Connector, ABC):
     node: str | None = None  # set by the worker: the setting `node`, for sources that add it to their records
     share: Mapping[str, str] = {}  # set by the worker: this task's element of what `divide` returned
     divide_interval_s: float | None = None  # how often the worker calls `divide` again; None: never
-    # Set by the worker if no transform is configured: the key and value converters. A source that can write their
-    # bytes faster by itself returns `EncodedRecords`.
+    # Set by the worker if no transform needs decoded records: the key and value converters. A source that can write
+    # their bytes faster by itself returns `EncodedRecords`, or `EncodedSameKeyRecords` if it `gives_same_keys`.
     converters: tuple[Converter, Converter] | None = None
     resource: TaskResource | None = None  # set by the worker: what `open_resource` returned for this task
 

@@ -153,7 +153,7 @@ class ConnectorConfig:
 
     @property
     def tasks(self) -> int:
-        """The task count. A source has one task; a sink's tasks share its partitions."""
+        """The task count, unless a source divides its work. A sink's tasks share its partitions."""
         return 1 if self.is_source else self.common.tasks_max
 
     @contextmanager

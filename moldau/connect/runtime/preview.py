@@ -84,7 +84,8 @@ def _of_source(config: ConnectorConfig, timeout_s: float) -> Iterator[tuple[Reco
         divider.stop()
     for share in shares:
         source = _source(config)
-        source.share = share
+        if share:
+            source.share = share
         try:
             source.start(Positions())
             deadline = time.monotonic() + timeout_s

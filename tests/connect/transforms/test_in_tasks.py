@@ -186,3 +186,9 @@ def test_a_secret_in_a_record_is_hidden(
         caplog.clear()
         rig.once(each)
         assert ("[hidden]" in caplog.text, "s3cret" in caplog.text) == (True, False)
+
+
+def test_a_source_does_not_route_into_the_offsets_topic(rig: ConnectRig) -> None:
+    rig.grow(1)
+    source = rig.source() | functions(routed=True) | {"transforms.to.replacement": "own-offsets"}
+    assert "keeps its own state in this topic" in str(rig.once(source, offset_storage_topic="own-offsets").failure)

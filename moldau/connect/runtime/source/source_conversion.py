@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from itertools import groupby
 from operator import attrgetter
@@ -42,6 +42,7 @@ class SourceConversion:
     """The steps between a source task's connector and its producer."""
 
     def __init__(self, config: ConnectorConfig, task: WorkerTask) -> None:
+        self.worker_topics: Collection[str] = ()  # a router that follows the data must not reach them
         self._config = config
         self._chain = config.make_chain(task.counts)
         self._pending: tuple[Sequence[SourceRecord], _Transformed] | None = None  # transformed, but not yet converted
@@ -123,6 +124,8 @@ class SourceConversion:
     def _converters(self, topic: str) -> tuple[Converter, Converter]:
         if self._chain and not TOPIC_NAME.fullmatch(topic):
             raise ConversionFailed("the transforms gave it a topic name that is not valid")
+        if self._chain and topic in self.worker_topics:
+            raise ConversionFailed("the worker keeps its own state in this topic")
         return self._config.key_converter.for_topic(topic), self._config.value_converter.for_topic(topic)
 
 

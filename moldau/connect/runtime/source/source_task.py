@@ -106,10 +106,13 @@ class SourceTask:
         source.once = self._task.once
         if self._settings.node is not None:
             source.node = self._settings.node
-        source.share = self._task.share
-        if self._task.resource is not None:  # a user's source may have an attribute of this name
+        # A user's source may have attributes of its own with these three names.
+        if self._task.share:
+            source.share = self._task.share
+        if self._task.resource is not None:
             source.resource = self._task.resource
-        source.converters = self._conversion.direct_converters
+        if type(source).converters is None and source.converters is None:
+            source.converters = self._conversion.direct_converters
         source.fixed_schemas = self._config.key_converter.fixed_schemas or self._config.value_converter.fixed_schemas
         if self._batch_bytes is not None:
             source.record_bytes = self._batch_bytes - _ENVELOPE_BYTES
@@ -134,6 +137,8 @@ class SourceTask:
 
     def _open(self) -> None:
         topic = self._offsets_topic = offsets_topic(self._connection, self._worker, self._config.instance)
+        of_cluster = (self._worker.config_topic, self._worker.status_topic) if self._worker.config_topic else ()
+        self._conversion.worker_topics = {topic, *of_cluster}
         replicas = self._worker.offsets_replicas
         own_id = self._transactional_id if self._transactional else None
         require_source_rights(self._connection, self._config, topic, own_id)

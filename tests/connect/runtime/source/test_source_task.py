@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from moldau.client.consumer.bulk_reader import BulkReader
-from moldau.connect import SourceBatch, SourceRecord
+from moldau.connect import Setting, SourceBatch, SourceRecord
 from moldau.connect.runtime.tasks import TaskState, summary
 from tests.support.apps.connect_rig import ConnectRig, until
 from tests.support.apps.connectors import Lines
@@ -122,3 +122,16 @@ def test_a_record_that_the_cluster_refuses_is_explained(rig: ConnectRig, kind: s
         until(lambda: task.failure is not None)
         assert task.failure is not None
         assert "topic ..: Broker: Invalid topic" in summary(task.failure)
+
+
+class OnAShare(Lines):
+    """Has settings with the names of attributes that the worker sets."""
+
+    share = Setting("share", str, doc="A network share.")  # type: ignore[assignment]
+    converters = Setting("converters", str, None, doc="Its own.")  # type: ignore[assignment]
+
+
+def test_a_source_may_have_its_own_share_and_converters(rig: ConnectRig) -> None:
+    rig.grow(2)
+    rig.once(rig.source(share="logs") | {"connector.class": f"{__name__}:OnAShare"})
+    assert rig.values() == rig.expected()
