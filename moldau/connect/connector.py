@@ -9,6 +9,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from moldau.connect.records import Offsets, Positions, SinkRecord, SourceBatch, TopicPartition
@@ -47,8 +48,12 @@ class Connector:
         self.name = name
         self.settings: Mapping[str, Any] = parse_settings(declared(type(self)), settings, type(self).__name__)
         self.counts: Counter[str] = Counter()  # exported as metrics: self.counts["unparsed_lines"] += 1
-        self.gauges: dict[str, float] = {}  # metrics that also fall: self.gauges["slot_lag_bytes"] = lag
         self.check()
+
+    @cached_property
+    def gauges(self) -> dict[str, float]:
+        """Metrics that also fall: `self.gauges["slot_lag_bytes"] = lag`."""
+        return {}
 
     def check(self) -> None:
         """Raise BadSettings for an invalid combination of settings. Do not open anything or block here."""

@@ -92,7 +92,8 @@ def _open_resource(config: ConnectorConfig, task: WorkerTask) -> None:
     source = config.make()
     assert isinstance(source, SourceConnector)
     assert isinstance(config.common, SourceSettings)
-    source.counts, source.gauges, source.once, source.node = task.counts, task.gauges, task.once, config.common.node
+    task.equip(source)
+    source.node = config.common.node
     try:
         if (resource := source.open_resource()) is not None:
             task.keep(resource)

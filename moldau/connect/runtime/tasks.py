@@ -137,6 +137,11 @@ class WorkerTask:
         if self.stopping.is_requested:
             resource.drain()
 
+    def equip(self, connector: Connector) -> None:
+        """Give a new instance this task's metrics, which outlast it."""
+        connector.counts, connector.once = self.counts, self.once
+        vars(connector)["gauges"] = self.gauges  # a user's setting of that name takes precedence
+
     def working(self, state: TaskState = TaskState.RUNNING) -> None:
         """A source calls this after it has fenced its predecessor and before it writes.
 

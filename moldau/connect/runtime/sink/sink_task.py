@@ -130,9 +130,7 @@ class SinkTask:
         """Run until a stop is requested."""
         sink = self._config.make()
         assert isinstance(sink, SinkConnector)
-        sink.counts = self._task.counts
-        sink.gauges = self._task.gauges
-        sink.once = self._task.once
+        self._task.equip(sink)
         sink.skips_bad_records = self._settings.tolerance == "all"
         self._config.key_converter.exact_numbers = self._config.value_converter.exact_numbers = sink.exact_numbers
         self._sink = self._task.connector = sink

@@ -101,9 +101,7 @@ class SourceTask:
         """Returns True at the end of the source or on a stop, False after `longest_s`."""
         source = self._config.make()
         assert isinstance(source, SourceConnector)
-        source.counts = self._task.counts
-        source.gauges = self._task.gauges
-        source.once = self._task.once
+        self._task.equip(source)
         if self._settings.node is not None:
             source.node = self._settings.node
         # A user's source may have attributes of its own with these three names.

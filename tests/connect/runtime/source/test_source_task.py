@@ -129,6 +129,7 @@ class OnAShare(Lines):
 
     share = Setting("share", str, doc="A network share.")  # type: ignore[assignment]
     converters = Setting("converters", str, None, doc="Its own.")  # type: ignore[assignment]
+    gauges = Setting("gauges", str, None, doc="The instruments to read.")  # type: ignore[assignment]
 
 
 def test_a_source_may_have_its_own_share_and_converters(rig: ConnectRig) -> None:
