@@ -167,7 +167,8 @@ def test_nothing_is_in_them_that_should_not_be(wheel: Path, sdist: Path) -> None
         is_package = name.endswith((".py", ".pyi", ".md", "py.typed", ".toml", "LICENSE", "PKG-INFO", ".gitignore"))
         is_page = "moldau/console/" in name and name.endswith((".html", ".css", ".js", ".svg"))
         is_sample = "moldau/cli/platform/templates/" in name and name.endswith((".log", ".csv", ".jsonl"))
-        assert is_package or is_page or is_sample or ".dist-info/" in name, name
+        is_template = "moldau/cli/services/connector_templates/" in name and name.endswith(".in")
+        assert is_package or is_page or is_sample or is_template or ".dist-info/" in name, name
         for private in (str(ROOT).encode(), str(Path.home()).encode() + b"/", b"BEGIN PRIVATE KEY"):
             assert private not in data, f"{name} names {private.decode()}"
 
