@@ -33,7 +33,7 @@ class MaskRule(NamedTuple):
 
 def mask_rule(name: str, columns: str, placeholder: bytes) -> MaskRule:
     """Raises ValueError. A shortened or hashed `placeholder` would pass for the column's new value, so it is kept."""
-    kept = {str: placeholder.decode(errors="replace"), bytes: placeholder}
+    kept: dict[type, str | bytes] = {str: placeholder.decode(errors="replace"), bytes: placeholder}
 
     def of_values(mask: Mask) -> Mask:
         return lambda value: value if value is None or value == kept.get(type(value)) else mask(value)

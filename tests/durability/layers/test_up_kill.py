@@ -6,6 +6,7 @@ import threading
 
 import pytest
 
+from moldau.cli.main import run
 from tests.support.apps.platform_project import BROKER, PIPELINE, PROGRAM, Project
 from tests.support.scale import amount
 
@@ -38,7 +39,13 @@ def test_every_line_arrives_once_and_no_process_is_left(tmp_path):
 
     def flows():
         target = project.lines
-        project.wait_for("progress", lambda: len(project.stored()) > target)
+        try:
+            project.wait_for("progress", lambda: len(project.stored()) > target)
+        except AssertionError:
+            # A stalled part logs nothing. These show which one it is.
+            for command in ("group describe errors", "group describe connect-database", "txn list"):
+                run([*command.split(), "-b", project.addresses["broker"]])
+            raise
 
     writer = threading.Thread(target=load)
     writer.start()

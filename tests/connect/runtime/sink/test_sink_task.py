@@ -18,6 +18,7 @@ from moldau.connect.runtime.tasks import TaskState
 from moldau.worker.tracing import Tracer
 from tests.support.apps.connect_rig import ConnectRig, until
 from tests.support.apps.connectors import JsonLines, written
+from tests.support.wire.topic_admin import make_topic
 
 
 def test_through_a_topic_into_a_sink(rig: ConnectRig) -> None:
@@ -161,7 +162,9 @@ def test_once_does_not_end_during_a_rebalance(rig: ConnectRig) -> None:
         until(lambda: bool(written(rig.output)))
         other = rig.connection.consumer({"group.id": "connect-out", "enable.auto.commit": False})
         joined: list[object] = []
-        other.subscribe(["lines"], on_assign=lambda _, partitions: joined.append(partitions))
+        # With the same topic it could get the partition, and the task would rightly have nothing left to do.
+        make_topic(rig.connection.bootstrap, "other", 1)
+        other.subscribe(["other"], on_assign=lambda _, partitions: joined.append(partitions))
         until(lambda: other.poll(0) is not None or bool(joined))
         other.close()
         until(lambda: not task.alive)
