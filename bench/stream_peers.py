@@ -43,7 +43,7 @@ INPUTS = {
 }
 SQL = installation.HERE / "flink_sql"
 RISING_FROM = 1.05  # a JVM is warm once a run's rate is below this multiple of its best one so far
-WARM_UP_S = 120.0  # no further pass over the queries begins after this time
+WARM_UP_S = 600.0  # no further pass over the queries begins after this time
 CLOSING_ID = 0  # of the last event of a topic, which closes the windows before it
 
 

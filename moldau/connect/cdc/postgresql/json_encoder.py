@@ -76,7 +76,7 @@ RunEncoder = Callable[[Sequence[bytes], int, Callable[[SourceRecord], None], tup
 
 
 def json_converters(settings: PostgresSettings) -> tuple[JsonConverter, JsonConverter] | None:
-    """The key and value converters, if the fast path can stand in for them."""
+    """The key and value converters, if the fast path writes the same bytes as they do."""
     key, value = settings.converters or (None, None)
     if isinstance(key, JsonConverter) and isinstance(value, JsonConverter) and not settings.transaction_metadata:
         return key, value
