@@ -15,6 +15,7 @@ from hypothesis import HealthCheck, settings
 
 from tests.support import requirements, scale
 from tests.support.simulation import seeds
+from tests.support.threads import OwnThreads, own_threads
 
 LONG, LONG_S = ("interop", "peer", "slow", "prove"), 400
 
@@ -54,6 +55,13 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     for item in items if config.getoption("timeout", None) is None else ():
         if any(item.get_closest_marker(kind) for kind in LONG) and item.get_closest_marker("timeout") is None:
             item.add_marker(pytest.mark.timeout(LONG_S))
+
+
+@pytest.fixture
+def threads() -> Generator[OwnThreads]:
+    """The threads that the test starts."""
+    with own_threads() as own:
+        yield own
 
 
 @pytest.fixture

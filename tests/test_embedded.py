@@ -9,7 +9,6 @@ import os
 import socket
 import subprocess
 import sys
-import threading
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -23,6 +22,7 @@ from moldau.core.base.files import Buffer, OsFiles
 from moldau.core.metadata.topics.topic_creation import NewTopic
 from moldau.core.server.broker import wait_for_pending
 from moldau.embedded import UnsyncedFiles
+from tests.support.threads import OwnThreads
 
 
 def folders(parent: Path) -> list[str]:
@@ -41,9 +41,7 @@ def ping(broker: Broker) -> None:
 
 
 @pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop])
-def test_an_ephemeral_broker_leaves_nothing_behind(new_loop: object, temporary: Path) -> None:
-    threads = set(threading.enumerate())
-
+def test_an_ephemeral_broker_leaves_nothing_behind(new_loop: object, temporary: Path, threads: OwnThreads) -> None:
     async def run() -> None:
         async with Broker() as broker:
             assert broker.bootstrap_servers == f"127.0.0.1:{broker.port}"
@@ -55,7 +53,8 @@ def test_an_ephemeral_broker_leaves_nothing_behind(new_loop: object, temporary: 
     with asyncio.Runner(loop_factory=new_loop) as runner:  # type: ignore[arg-type]
         runner.run(run())
     assert folders(temporary) == []
-    assert set(threading.enumerate()) <= threads
+    assert threads.started
+    assert not threads.alive()
 
 
 async def send(bootstrap: str, values: list[bytes]) -> None:

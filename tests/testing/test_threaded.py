@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import socket
-import threading
 from pathlib import Path
 
 import pytest
@@ -14,6 +13,7 @@ import moldau.testing
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, StorageError
 from moldau.testing.threaded import ThreadedBroker
 from tests.support.log.log_batches import make_batch
+from tests.support.threads import OwnThreads
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import Topic, fetch_one, produce
 
@@ -29,15 +29,14 @@ def test_it_keeps_its_directory_over_a_restart(tmp_path: Path) -> None:
         assert broker.faults is not None
 
 
-def test_an_ephemeral_one_leaves_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_ephemeral_one_leaves_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, threads: OwnThreads) -> None:
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
-    threads = set(threading.enumerate())
     with ThreadedBroker() as broker:
         assert len(os.listdir(tmp_path)) == 1
-        assert set(threading.enumerate()) - threads
+        assert threads.alive()
         assert broker.bootstrap_servers == f"127.0.0.1:{broker.port}"
     assert os.listdir(tmp_path) == []
-    assert set(threading.enumerate()) <= threads
+    assert not threads.alive()
 
 
 def test_what_cannot_start_says_why_and_may_be_tried_again(tmp_path: Path) -> None:

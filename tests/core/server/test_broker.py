@@ -35,6 +35,7 @@ from tests.support.brokers.in_process import HeldFiles, InProcessBroker
 from tests.support.brokers.ports import free_port
 from tests.support.clients.group_members import wait_until
 from tests.support.log.log_batches import make_batch
+from tests.support.threads import OwnThreads
 from tests.support.wire.connection import Closed, Wire
 from tests.support.wire.simple_requests import fetch_one, fetch_request, new_topic, produce, produce_request
 
@@ -47,11 +48,6 @@ def files() -> Iterator[HeldFiles]:
     held = HeldFiles()
     yield held
     held.release()
-
-
-def threads() -> set[threading.Thread]:
-    """Those that are there; some of earlier tests may still be about to end."""
-    return set(threading.enumerate())
 
 
 # -- starts
@@ -153,8 +149,7 @@ def test_a_second_start_on_the_same_directory_is_refused_with_a_reason(tmp_path:
         assert produce(wire, topic, BATCH).error_code == 0, "the first one does not mind"
 
 
-def test_a_start_that_fails_gives_everything_back(tmp_path: Path) -> None:
-    before = threads()
+def test_a_start_that_fails_gives_everything_back(tmp_path: Path, threads: OwnThreads) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         protocols = {"listener.security.protocol.map": "ONE:PLAINTEXT,TWO:PLAINTEXT"}
@@ -163,7 +158,7 @@ def test_a_start_that_fails_gives_everything_back(tmp_path: Path) -> None:
             broker.start()
         with pytest.raises(ConnectionRefusedError):
             Wire("127.0.0.1", broker.broker.endpoints[0].port)
-    assert threads() <= before
+    assert not threads.alive()
     with InProcessBroker(tmp_path) as again, again.connect() as wire:
         new_topic(wire)
 
@@ -380,12 +375,11 @@ def test_a_disk_that_fails_says_so_and_the_stop_is_not_clean(tmp_path: Path, fil
     assert not (tmp_path / CLEAN).exists()
 
 
-def test_a_stop_leaves_no_thread_and_no_lock(tmp_path: Path) -> None:
-    before = threads()
+def test_a_stop_leaves_no_thread_and_no_lock(tmp_path: Path, threads: OwnThreads) -> None:
     broker = InProcessBroker(tmp_path)
     broker.start()
     assert broker.stop()
-    assert threads() <= before
+    assert not threads.alive()
     with InProcessBroker(tmp_path):
         pass
 
