@@ -8,14 +8,18 @@ from __future__ import annotations
 from moldau.client.errors import Unreachable
 from moldau.eventstore.decider import Decider
 from moldau.eventstore.errors import Conflict, EventsDeleted, InvalidEvent, StoreError, UnknownEvent
-from moldau.eventstore.memory_log import MemoryLog
+from moldau.eventstore.events.metadata import event_context
+from moldau.eventstore.logs.memory_log import MemoryLog
 from moldau.eventstore.positions import Position
-from moldau.eventstore.projection import Progress, Projection
-from moldau.eventstore.store import Appended, Batch, Recorded, Store
+from moldau.eventstore.projections.projection import Progress, Projection
+from moldau.eventstore.records import Appended, Batch, Committed, Recorded
+from moldau.eventstore.store import Store
+from moldau.eventstore.writing.transaction import Transaction
 
 __all__ = [
     "Appended",
     "Batch",
+    "Committed",
     "Conflict",
     "Decider",
     "EventsDeleted",
@@ -27,6 +31,8 @@ __all__ = [
     "Recorded",
     "Store",
     "StoreError",
+    "Transaction",
     "UnknownEvent",
     "Unreachable",
+    "event_context",
 ]

@@ -27,8 +27,8 @@ from moldau.eventstore import (
     StoreError,
     UnknownEvent,
 )
-from moldau.eventstore.log import EncodedEvent, EventLog
-from moldau.eventstore.topic_log import TopicLog
+from moldau.eventstore.logs.log import EncodedEvent, EventLog
+from moldau.eventstore.logs.topic_log import TopicLog
 from moldau.worker.tracing import Tracer
 from tests.support.apps.account_views import BALANCES
 from tests.support.apps.accounts import ACCOUNTS, EVENTS, Account, Deposit, Deposited, Opened, Refused

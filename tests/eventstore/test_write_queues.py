@@ -7,7 +7,7 @@ from typing import Any
 
 from moldau.client.errors import Unreachable
 from moldau.eventstore import Decider, MemoryLog, Store
-from moldau.eventstore.write_queues import WriteQueues
+from moldau.eventstore.writing.write_queues import WriteQueues
 from tests.support.apps.accounts import EVENTS, Deposited
 
 

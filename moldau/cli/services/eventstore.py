@@ -25,7 +25,7 @@ from moldau.core.base.errors import MoldauError
 
 if TYPE_CHECKING:
     from moldau.eventstore import Progress
-    from moldau.eventstore.log import EncodedEvent, StoredEvent
+    from moldau.eventstore.logs.log import EncodedEvent, StoredEvent
     from moldau.worker.listener import ListenerSecurity
 
 T = TypeVar("T")
@@ -51,7 +51,7 @@ def _run(work: Coroutine[Any, Any, T]) -> T:
 @connection_options
 def create(connection: Connection, topic: str, partitions: int) -> None:
     """Create the topic of an event store."""
-    from moldau.eventstore.topic_log import TopicLog
+    from moldau.eventstore.logs.topic_log import TopicLog
 
     async def work() -> int:
         log = TopicLog(connection, topic, partitions)
@@ -83,7 +83,7 @@ def read(connection: Connection, topic: str, stream: str | None, after: int, lim
 
 
 async def _read(connection: Connection, topic: str, stream: str | None, after: int, limit: int) -> list[StoredEvent]:
-    from moldau.eventstore.topic_log import TopicLog
+    from moldau.eventstore.logs.topic_log import TopicLog
 
     log = TopicLog(connection, topic, partitions=0)
     found: list[StoredEvent] = []
@@ -137,7 +137,7 @@ def append(
     Example:
       moldau eventstore append accounts acc-1 --expected 0 '{"type": "account-opened", "owner": "Ann"}'
     """
-    from moldau.eventstore.topic_log import TopicLog
+    from moldau.eventstore.logs.topic_log import TopicLog
 
     payloads = [_payload(text) for text in events]
 
@@ -158,8 +158,8 @@ def _payload(text: str) -> EncodedEvent:
     """The event as it was typed, so that long numbers keep their digits. Raises CliError if no store could read it."""
     import msgspec
 
-    from moldau.eventstore.codec import check_depth
-    from moldau.eventstore.log import EncodedEvent
+    from moldau.eventstore.events.codec import check_depth
+    from moldau.eventstore.logs.log import EncodedEvent
 
     data = text.strip().encode()
     try:
@@ -215,7 +215,7 @@ def project(
     from moldau.cli.common.readiness import notify_ready
     from moldau.client.pipeline.reports import ProjectionReport
     from moldau.eventstore import Projection, Store
-    from moldau.eventstore.projection_status import ProjectionStatus
+    from moldau.eventstore.projections.projection_status import ProjectionStatus
     from moldau.worker.failures import LastFailure, caused_by, record_of
     from moldau.worker.listener import open_listener
     from moldau.worker.tracing import tracer_from_environment

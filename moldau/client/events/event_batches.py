@@ -5,24 +5,24 @@ An event is a record with its stream as the key, its JSON as the value, and thes
     moldau.type      the name of its type
     moldau.version   the stream's version after this event
     moldau.id        the id of the append; optional
+    moldau.metadata  a JSON object; optional
     traceparent      the span of the append, if tracing is on
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.protocol.batch import CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC, RecordBatch, checksum
 from moldau.core.protocol.compression import MAX_DECOMPRESSED, decompress
+from moldau.core.protocol.event_records import EXPECT_HEADER, ID_HEADER, VERSION_HEADER
 from moldau.core.protocol.primitives import read_zigzag, zigzag
 
 TYPE_HEADER = b"moldau.type"
-VERSION_HEADER = b"moldau.version"
-ID_HEADER = b"moldau.id"
+METADATA_HEADER = b"moldau.metadata"
 TRACE_HEADER = b"traceparent"
-ID_BYTES_MAX = 36
 
 _RECORD_BYTES_MIN = 7
 _TIMESTAMP_BYTES = 10
@@ -39,45 +39,48 @@ class EventRecord(NamedTuple):
     id: str
     data: bytes
     trace: str = ""
+    metadata: bytes = b""
 
 
 def _octets(data: bytes) -> bytes:
     return zigzag(len(data)) + data
 
 
-_TYPE, _VERSION, _ID, _TRACE = map(_octets, (TYPE_HEADER, VERSION_HEADER, ID_HEADER, TRACE_HEADER))
+_TYPE, _VERSION, _ID, _TRACE, _METADATA, _EXPECT = map(
+    _octets, (TYPE_HEADER, VERSION_HEADER, ID_HEADER, TRACE_HEADER, METADATA_HEADER, EXPECT_HEADER)
+)
 
 
 def encode_events(
-    stream: str, events: Sequence[tuple[str, bytes]], version: int, id: str, now_ms: int, trace: str = ""
+    writes: Sequence[tuple[str, int, Sequence[tuple[str, bytes, bytes]]]],
+    id: str,
+    now_ms: int,
+    trace: str = "",
+    checks: Mapping[str, int] | None = None,
 ) -> bytes:
-    """One batch with (type, JSON) events; the first becomes `version` of the stream."""
-    key = _octets(stream.encode())
-    own = _ID + _octets(id.encode()) if id else b""
-    headers = b"\x06" if id else b"\x04"  # three, or two
+    """One batch from (stream, expected version, events), with events as (type, JSON, metadata).
+
+    `checks`: the versions that other streams must have. They are stored with the last record.
+    """
+    shared = [_ID + _octets(id.encode())] if id else []
     if trace:
-        own += _TRACE + _octets(trace.encode())
-        headers = b"\x08" if id else b"\x06"
+        shared.append(_TRACE + _octets(trace.encode()))
+    count = sum(len(events) for _, _, events in writes)
     parts: list[bytes] = []
-    for number, (type, data) in enumerate(events):
-        body = b"".join(
-            (
-                b"\0\0",  # attributes, and the time of the batch
-                zigzag(number),
-                key,
-                zigzag(len(data)),
-                data,
-                headers,
-                _TYPE,
-                _octets(type.encode()),
-                _VERSION,
-                _octets(b"%d" % (version + number)),
-                own,
-            )
-        )
-        parts += (zigzag(len(body)), body)
+    number = 0
+    for stream, expected, events in writes:
+        key = _octets(stream.encode())
+        for version, (type, data, metadata) in enumerate(events, expected + 1):
+            headers = [_TYPE + _octets(type.encode()), _VERSION + _octets(b"%d" % version), *shared]
+            if metadata:
+                headers.append(_METADATA + _octets(metadata))
+            if checks and number == count - 1:
+                headers += [_EXPECT + _octets(f"{at}:{name}".encode()) for name, at in checks.items()]
+            # The first two bytes are the attributes, and the time of the batch.
+            body = b"".join((b"\0\0", zigzag(number), key, zigzag(len(data)), data, zigzag(len(headers)), *headers))
+            parts += (zigzag(len(body)), body)
+            number += 1
     records = b"".join(parts)
-    count = len(events)
     length = HEADER_SIZE - LENGTH_FROM + len(records)
     head = HEADER.pack(0, length, -1, MAGIC, 0, 0, count - 1, now_ms, now_ms, -1, -1, -1, count)
     covered = head[CRC_FROM:] + records
@@ -106,13 +109,14 @@ def read_events(batch: RecordBatch) -> Iterator[EventRecord]:
             delta, position = read_zigzag(data, position)
             key, position = _take(data, position)
             value, position = _take(data, position)
-            type, version, id, trace = _read_headers(data, position)
+            type, version, id, trace, metadata = _read_headers(data, position)
         except (IndexError, ValueError):
             raise CorruptData(f"the batch at offset {base_offset} holds a broken record") from None
         if not length > 0 or stop > len(data):
             raise CorruptData("a record is longer than its batch")
         time_ms = base_timestamp + time if stamp is None else stamp
-        yield EventRecord(base_offset + delta, time_ms, key.decode("utf-8", "replace"), version, type, id, value, trace)
+        stream = key.decode("utf-8", "replace")
+        yield EventRecord(base_offset + delta, time_ms, stream, version, type, id, value, trace, metadata)
         position = stop
 
 
@@ -129,9 +133,9 @@ def _take(data: bytes, position: int) -> tuple[bytes, int]:
     return data[position:stop], stop
 
 
-def _read_headers(data: bytes, position: int) -> tuple[str, int, str, str]:
+def _read_headers(data: bytes, position: int) -> tuple[str, int, str, str, bytes]:
     count, position = read_zigzag(data, position)
-    type, version, id, trace = "", 0, "", ""
+    type, version, id, trace, metadata = "", 0, "", "", b""
     for _ in range(count):
         name, position = _take(data, position)
         value, position = _take(data, position)
@@ -143,4 +147,6 @@ def _read_headers(data: bytes, position: int) -> tuple[str, int, str, str]:
             id = value.decode("utf-8", "replace")
         elif name == TRACE_HEADER:
             trace = value.decode("ascii", "replace")
-    return type, version, id, trace
+        elif name == METADATA_HEADER:
+            metadata = value
+    return type, version, id, trace, metadata

@@ -13,7 +13,7 @@ import pytest
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.client.admin.offsets import delete_records
-from moldau.eventstore.topic_log import TopicLog
+from moldau.eventstore.logs.topic_log import TopicLog
 from tests.support.apps.event_store_connections import connection_to
 from tests.support.brokers.in_process import InProcessBroker
 

@@ -18,7 +18,7 @@ from moldau.client.declarative.ledger import Ledger
 from moldau.client.diagnostics.authorization_errors import GROUP, TOPIC, TRANSACTIONAL_ID
 from moldau.client.diagnostics.permission_check import RequiredAcl, missing_permissions, require_permissions
 from moldau.core.base.errors import KafkaError
-from moldau.eventstore.topic_log import TopicLog
+from moldau.eventstore.logs.topic_log import TopicLog
 from moldau.security import acl_text
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.security.limited_user import advised, team_in

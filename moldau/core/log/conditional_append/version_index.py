@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.log.conditional_append.claims import VersionClaim
-from moldau.core.protocol.partitioner import partition_of
+from moldau.core.protocol.event_records import partition_of_stream
 
 ENTRY = Struct(">qqQ")  # version, offset, digest
 NO_PRODUCER = -1
@@ -124,7 +124,7 @@ class VersionIndex:
         return None
 
     def _new_key_refusal(self, number: int, key: bytes) -> Refusal | None:
-        own = partition_of(key, self._partitions)
+        own = partition_of_stream(key, self._partitions)
         if own != self._partition:
             where = f"expected={own} actual={self._partition}"
             return _rejection(number, f"{NOT_ITS_PARTITION} {where}: produce with partitioner=murmur2_random")

@@ -11,7 +11,7 @@ from sqlalchemy import Engine, create_engine, select
 
 from moldau.eventstore.errors import StoreError
 from moldau.eventstore.positions import Position
-from moldau.eventstore.view_database import (
+from moldau.eventstore.projections.view_database import (
     PROJECTIONS,
     REBUILDING,
     CheckpointConflict,

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from moldau.eventstore.index import StreamIndex
-from moldau.eventstore.log import EventPage, StoredEvent
+from moldau.eventstore.logs.index import StreamIndex
+from moldau.eventstore.logs.log import EventPage, StoredEvent
 
 
 def event(offset: int, stream: str, version: int, id: str = "") -> StoredEvent:
@@ -51,7 +51,7 @@ def test_an_index_of_another_log_is_emptied(tmp_path: Path) -> None:
 
 
 def test_what_is_read_often_is_joined(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("moldau.eventstore.index.JOIN_THRESHOLD", 3)
+    monkeypatch.setattr("moldau.eventstore.logs.index.JOIN_THRESHOLD", 3)
     index = StreamIndex("", "one")
     every = [event(offset, "a", offset + 1) for offset in range(60)]
     pieces = 0

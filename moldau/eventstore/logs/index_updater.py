@@ -9,8 +9,8 @@ from __future__ import annotations
 import asyncio
 
 from moldau.eventstore.errors import StoreError
-from moldau.eventstore.index import StreamIndex
-from moldau.eventstore.log import EventLog
+from moldau.eventstore.logs.index import StreamIndex
+from moldau.eventstore.logs.log import EventLog
 
 # How long another client's open transaction may block a reader.
 BLOCKED_PAUSE_S = 0.02

@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 from moldau.core.base.extras import install_command
 from moldau.eventstore.errors import StoreError
 from moldau.eventstore.positions import Position
-from moldau.eventstore.store import Recorded
+from moldau.eventstore.records import Recorded
 
 try:
     from sqlalchemy import Column, Connection, Engine, MetaData, String, Table, create_engine, inspect, select

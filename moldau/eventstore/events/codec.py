@@ -10,7 +10,7 @@ from typing import Any, Union
 import msgspec
 
 from moldau.eventstore.errors import InvalidEvent, UnknownEvent
-from moldau.eventstore.log import EncodedEvent, StoredEvent
+from moldau.eventstore.logs.log import EncodedEvent, StoredEvent
 from moldau.worker.user_code import require_sync, sync_result
 
 Upcast = Callable[[dict[str, Any]], msgspec.Struct]
@@ -24,7 +24,7 @@ _UNREADABLE = (msgspec.MsgspecError, UnicodeError, RecursionError)
 class EventCodec:
     """The event types of one store. `upcast` maps a retired type's name to a function that converts its fields."""
 
-    def __init__(self, events: Iterable[type[msgspec.Struct]], upcast: Mapping[str, Upcast]) -> None:
+    def __init__(self, events: Iterable[type[Any]], upcast: Mapping[str, Upcast]) -> None:
         """Raises TypeError or ValueError unless each type has a unique tag."""
         self._names: dict[type, str] = {}
         types = tuple(events)
@@ -102,16 +102,14 @@ class EventCodec:
         fields.pop(self._tag_field, None)
         return sync_result(upcast(fields), f"the upcaster of {stored.type!r}")
 
-    def decode_all(self, data: Sequence[bytes]) -> list[Any] | None:
-        """Decode many events in one call, which is much faster. Returns None on failure: decode them one by one then.
-
-        An item of `data` may hold several comma-separated events.
-        """
+    def decode_many(self, stored: Sequence[StoredEvent]) -> list[Any]:
+        """Raises UnknownEvent. One call of the decoder for all events is much faster than one for each."""
         try:
-            found: list[Any] = self._many.decode(b"[" + b",".join(data) + b"]")
+            found: list[Any] = self._many.decode(b"[" + b",".join([event.data for event in stored]) + b"]")
         except _UNREADABLE:
-            return None
-        return found
+            found = []
+        # Joined with others, an empty value or one with two objects can pass for valid JSON.
+        return found if len(found) == len(stored) else [self.decode(event) for event in stored]
 
     def _problem(self, stored: StoredEvent, why: str) -> str:
         where = (

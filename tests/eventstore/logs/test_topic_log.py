@@ -10,9 +10,10 @@ from confluent_kafka import Producer
 
 from moldau.client.admin.offsets import delete_records
 from moldau.client.errors import Unreachable
-from moldau.eventstore import Conflict, Store, StoreError, index_updater
-from moldau.eventstore.log import EncodedEvent
-from moldau.eventstore.topic_log import TopicLog
+from moldau.eventstore import Conflict, Store, StoreError
+from moldau.eventstore.logs import index_updater
+from moldau.eventstore.logs.log import EncodedEvent
+from moldau.eventstore.logs.topic_log import TopicLog
 from tests.support.apps.accounts import ACCOUNTS, EVENTS, Account, Deposit, Deposited, Opened
 from tests.support.apps.event_store_connections import connection_to
 from tests.support.brokers.in_process import InProcessBroker

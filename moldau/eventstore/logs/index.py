@@ -4,17 +4,18 @@ It avoids scanning a partition for one stream. It is derived from the log and ma
 it is a temporary file; with one, several processes may share it.
 
     events       stream, version -> partition, offset, time, type, id, data
-    joined       stream -> the concatenated JSON of its events up to a version, so a hot stream is read as one row
+    metadata     stream, version -> the metadata of events that have some
     positions    partition -> the next offset to index
 """
 
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 
 from moldau.eventstore.errors import StoreError
-from moldau.eventstore.log import EventPage, StoredEvent
+from moldau.eventstore.logs.log import EventPage, StoredEvent, StreamQuery
 
 FORMAT = "2"
 CACHE_KIB = 32 << 10  # writes to many streams are interleaved
@@ -26,12 +27,12 @@ CREATE TABLE IF NOT EXISTS events (
     stream TEXT, version INTEGER, partition INTEGER, offset INTEGER, time_ms INTEGER, type TEXT, id TEXT, data BLOB,
     PRIMARY KEY (stream, version)
 );
-CREATE TABLE IF NOT EXISTS joined (stream TEXT PRIMARY KEY, version INTEGER, data BLOB);
+CREATE TABLE IF NOT EXISTS metadata (stream TEXT, version INTEGER, metadata BLOB, PRIMARY KEY (stream, version));
 """
 # Ids are found by scanning a stream until one has more events than this. An SQL index on ids doubles the time to fill
 # this file, and most streams are short.
 ID_INDEX_THRESHOLD = 1000
-JOIN_THRESHOLD = 100  # `joined` is rewritten after this many new events plus a quarter of those it holds
+_VERSION_MAX = 2**63 - 1
 
 _COLUMNS = "stream, version, partition, offset, time_ms, type, id, data"
 
@@ -51,7 +52,7 @@ class StreamIndex:
         run("BEGIN IMMEDIATE")  # or two processes that start together could both empty it
         about = dict(run("SELECT name, value FROM about"))
         if about != {"identity": identity, "format": FORMAT}:
-            for table in ("events", "joined", "positions", "about"):
+            for table in ("events", "metadata", "positions", "about"):
                 run(f"DELETE FROM {table}")
             self._database.executemany("INSERT INTO about VALUES (?, ?)", [("identity", identity), ("format", FORMAT)])
         run("COMMIT")
@@ -74,9 +75,13 @@ class StreamIndex:
             known, start = self._offsets(partition)
             if page.start_offset > start:
                 run("DELETE FROM events WHERE partition = ? AND offset < ?", (partition, page.start_offset))
-                run("DELETE FROM joined")
-            new: Iterable[StoredEvent] = page.events if known == 0 else (e for e in page.events if e.offset >= known)
-            self._database.executemany("INSERT OR REPLACE INTO events VALUES (?, ?, ?, ?, ?, ?, ?, ?)", new)
+                run("DELETE FROM metadata WHERE (stream, version) NOT IN (SELECT stream, version FROM events)")
+            new = [event for event in page.events if event.offset >= known]
+            described = [(event.stream, event.version, event.metadata) for event in new if event.metadata]
+            self._database.executemany("INSERT OR REPLACE INTO metadata VALUES (?, ?, ?)", described)
+            self._database.executemany(
+                "INSERT OR REPLACE INTO events VALUES (?, ?, ?, ?, ?, ?, ?, ?)", (event[:8] for event in new)
+            )
             values = (partition, max(known, page.next_offset), page.start_offset)
             run("INSERT OR REPLACE INTO positions VALUES (?, ?, ?)", values)
         except BaseException:
@@ -98,44 +103,28 @@ class StreamIndex:
             )
         return next_offset or 0, start_offset or 0
 
-    def first_version(self, stream: str) -> int:
-        """The oldest version of a stream that the log still has; 0 for none."""
-        row = self._database.execute("SELECT min(version) FROM events WHERE stream = ?", (stream,)).fetchone()
-        return row[0] or 0
-
     def version(self, stream: str) -> int:
         """The newest version of a stream; 0 for none."""
         row = self._database.execute("SELECT max(version) FROM events WHERE stream = ?", (stream,)).fetchone()
         return row[0] or 0
 
-    def data(self, stream: str, after: int = 0) -> tuple[list[bytes], int]:
-        """The JSON of a stream's events after version `after`, in order, and the stream's version.
-
-        An item may hold several comma-separated events.
-        """
-        run = self._database.execute
-        if after:
-            query = "SELECT version, data FROM events WHERE stream = ? AND version > ? ORDER BY version"
-            rows = run(query, (stream, after)).fetchall()
-            return [data for _, data in rows], rows[-1][0] if rows else after
-        row = run("SELECT version, data FROM joined WHERE stream = ?", (stream,)).fetchone()
-        known, pieces = (0, []) if row is None else (row[0], [row[1]])
-        found = run(
-            "SELECT version, data FROM events WHERE stream = ? AND version > ? ORDER BY version", (stream, known)
+    def select(self, query: StreamQuery) -> Sequence[StoredEvent]:
+        """The events that a query asks for."""
+        text = (
+            f"SELECT {_COLUMNS}, coalesce(metadata, x'') FROM events LEFT JOIN metadata USING (stream, version) "
+            f"WHERE stream = ? AND version > ? AND version <= ? ORDER BY version {'DESC' * query.backwards} LIMIT ?"
         )
-        newer = found.fetchall()
-        if not newer:
-            return pieces, known
-        pieces += [data for _, data in newer]
-        version: int = newer[-1][0]
-        if len(newer) >= JOIN_THRESHOLD + known // 4:
-            run("INSERT OR REPLACE INTO joined VALUES (?, ?, ?)", (stream, version, b",".join(pieces)))
-        return pieces, version
+        values = query.stream, query.after, _VERSION_MAX if query.upto is None else query.upto, query.limit
+        return [StoredEvent(*row) for row in self._database.execute(text, values)]
 
-    def events(self, stream: str, first: int, count: int) -> Sequence[StoredEvent]:
-        """Up to `count` events of a stream from version `first` on."""
-        query = f"SELECT {_COLUMNS} FROM events WHERE stream = ? AND version >= ? ORDER BY version LIMIT ?"
-        return [StoredEvent(*row) for row in self._database.execute(query, (stream, first, count))]
+    @contextmanager
+    def consistent_read(self) -> Iterator[None]:
+        """Reads inside it do not see what another process indexes meanwhile."""
+        self._database.execute("BEGIN")
+        try:
+            yield
+        finally:
+            self._database.execute("COMMIT")
 
     def appended(self, stream: str, id: str) -> tuple[int, int, int] | None:
         """First version, last version and last offset of what was appended with `id`."""

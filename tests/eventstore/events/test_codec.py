@@ -8,9 +8,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from moldau.eventstore.codec import EventCodec
 from moldau.eventstore.errors import InvalidEvent, UnknownEvent
-from moldau.eventstore.log import EncodedEvent, StoredEvent
+from moldau.eventstore.events.codec import EventCodec
+from moldau.eventstore.logs.log import EncodedEvent, StoredEvent
 from tests.support.apps.accounts import EVENTS, Deposited, Opened
 
 

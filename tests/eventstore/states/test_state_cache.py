@@ -9,8 +9,8 @@ from typing import Any, NamedTuple
 import msgspec
 import pytest
 
-from moldau.eventstore import state_cache
-from moldau.eventstore.state_cache import CachedState, StateCache, is_cacheable
+from moldau.eventstore.states import state_cache
+from moldau.eventstore.states.state_cache import CachedState, StateCache, is_cacheable
 from tests.support.apps.accounts import ACCOUNTS, Account
 
 

@@ -27,7 +27,8 @@ from moldau.client.errors import Unreachable
 from moldau.client.pipeline.model import RecordPosition
 from moldau.eventstore.errors import EventsDeleted
 from moldau.eventstore.positions import Position
-from moldau.eventstore.store import Recorded, Store
+from moldau.eventstore.records import Recorded
+from moldau.eventstore.store import Store
 from moldau.worker.backoff import Backoff
 from moldau.worker.failures import caused_by
 from moldau.worker.user_code import require_sync, sync_result
@@ -35,8 +36,8 @@ from moldau.worker.user_code import require_sync, sync_result
 if TYPE_CHECKING:
     from sqlalchemy import Connection, Engine, Table
 
-    from moldau.eventstore.projection_status import ProjectionStatus
-    from moldau.eventstore.view_database import ViewDatabase
+    from moldau.eventstore.projections.projection_status import ProjectionStatus
+    from moldau.eventstore.projections.view_database import ViewDatabase
 
 Handler = Callable[["Connection", Recorded], object]
 H = TypeVar("H", bound=Callable[..., None])
@@ -114,7 +115,7 @@ class Projection:
         the checkpoint were deleted from the topic; with `skip_deleted` it logs a warning and continues without them.
         `status` is kept current for the HTTP listener of `moldau eventstore project`.
         """
-        from moldau.eventstore.view_database import CheckpointConflict, DatabaseUnavailable, ViewDatabase
+        from moldau.eventstore.projections.view_database import CheckpointConflict, DatabaseUnavailable, ViewDatabase
 
         if progress is not None:
             require_sync(progress, "progress")

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
-from moldau.eventstore.log import EncodedEvent
-from moldau.eventstore.memory_log import MemoryLog
+from moldau.eventstore.logs.log import EncodedEvent
+from moldau.eventstore.logs.memory_log import MemoryLog
 
 
 def test_time_is_given_and_nobody_waits_for_ever() -> None:

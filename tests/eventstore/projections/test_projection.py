@@ -13,10 +13,11 @@ import pytest
 from sqlalchemy import Connection, create_engine, event, select
 
 from moldau.client.errors import Unreachable
-from moldau.eventstore import EventsDeleted, MemoryLog, Position, Progress, Projection, Recorded, Store, projection
+from moldau.eventstore import EventsDeleted, MemoryLog, Position, Progress, Projection, Recorded, Store
 from moldau.eventstore.errors import UnknownEvent
-from moldau.eventstore.log import EncodedEvent, EventPage
-from moldau.eventstore.view_database import DatabaseUnavailable, ViewDatabase
+from moldau.eventstore.logs.log import EncodedEvent, EventPage
+from moldau.eventstore.projections import projection
+from moldau.eventstore.projections.view_database import DatabaseUnavailable, ViewDatabase
 from tests.support.apps.account_views import BALANCES, balances
 from tests.support.apps.accounts import EVENTS, Deposited, Opened
 from tests.support.apps.postgresql import PostgreSQL
@@ -232,12 +233,14 @@ def test_unknown_events_are_skipped_unless_they_have_a_handler(tmp_path: Path) -
 
     async def case(store: Store) -> None:
         values = [b'{"type":"new"}', b'{"name":"\xe4","type":"new"}']
-        await store._log.append("a", [EncodedEvent(type, value) for type in ("new", "") for value in values], 6, "")
-        await store._log.append("b", [EncodedEvent("new", b'{"deep":' + b"[" * 100_000)], 6, "")
+        await store.parts.log.append(
+            "a", [EncodedEvent(type, value) for type in ("new", "") for value in values], 6, ""
+        )
+        await store.parts.log.append("b", [EncodedEvent("new", b'{"deep":' + b"[" * 100_000)], 6, "")
         await store.append("a", [Deposited(1)])
         await BALANCES.run(store, url, once=True)
         assert rows(url)["a"] == 6
-        await store._log.append("a", [EncodedEvent("deposited", b'{"type":"deposited"}')], 11, "")
+        await store.parts.log.append("a", [EncodedEvent("deposited", b'{"type":"deposited"}')], 11, "")
         with pytest.raises(UnknownEvent):
             await BALANCES.run(store, url, once=True)
 
@@ -301,13 +304,13 @@ def test_a_failed_handler_loses_no_event_on_an_autocommit_engine(empty_database:
 
 def delete_before(store: Store, start: int, on_fetch: Callable[[], None] = lambda: None) -> None:
     """Have the store's log behave as after DeleteRecords."""
-    fetch = store._log.fetch
+    fetch = store.parts.log.fetch
 
     async def truncated(partition: int, offset: int, wait_s: float = 0) -> EventPage:
         on_fetch()
         return (await fetch(partition, max(offset, start), wait_s))._replace(start_offset=start)
 
-    store._log.fetch = truncated  # type: ignore[method-assign]
+    store.parts.log.fetch = truncated  # type: ignore[method-assign]
 
 
 def test_a_view_stops_before_deleted_events(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

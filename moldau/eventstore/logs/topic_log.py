@@ -1,25 +1,20 @@
-"""An event log on a topic with conditional append: the broker checks stream versions.
-
-An append is one Produce request with one batch, retried until its outcome is known. Retries are safe because the broker
-recognizes a stream's latest append by its `moldau.id`.
-"""
+"""An event log on a topic: creates it, fetches from it, and chooses how streams are read and written."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-import re
-import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TypeVar
 
 from moldau.client.admin.replication_factor import BROKER_DEFAULT, FACTOR_REJECTED, factors_to_try
 from moldau.client.config import Connection
 from moldau.client.diagnostics.permission_check import RequiredAcl, explanation, missing_permissions
-from moldau.client.errors import NotFound, Unreachable
+from moldau.client.errors import NotFound
 from moldau.client.events.async_topic import AsyncTopic
-from moldau.client.events.event_batches import encode_events, read_events
+from moldau.client.events.event_batches import read_events
 from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.protocol.event_records import partition_of_stream
 from moldau.core.protocol.messages.create_topics import (
     CreatableTopic,
     CreatableTopicConfig,
@@ -32,19 +27,15 @@ from moldau.core.protocol.messages.describe_configs import (
     DescribeConfigsResource,
     DescribeConfigsResponse,
 )
-from moldau.core.protocol.partitioner import partition_of
-from moldau.eventstore.errors import Conflict, StoreError
-from moldau.eventstore.log import EncodedEvent, EventPage, StoredEvent
-from moldau.worker.backoff import Backoff
+from moldau.eventstore.errors import StoreError
+from moldau.eventstore.logs.broker_streams import BrokerStreams
+from moldau.eventstore.logs.checked_writer import CheckedWriter
+from moldau.eventstore.logs.log import EncodedEvent, EventPage, StoredEvent, StreamPage, StreamQuery, StreamWrite
+from moldau.eventstore.logs.outages import with_retries
 
 CONDITION = "moldau.append.condition"
 CONDITIONS = {CONDITION: "key-version", "retention.ms": "-1", "retention.bytes": "-1"}
 TOPIC = 2  # ConfigResource type
-CANARY = "moldau.canary"
-
-_CONFLICT = re.compile(r"MOLDAU_VERSION_CONFLICT expected=(\d+) actual=(\d+)( pending=1)?")
-_FIRST_PAUSE_S = 0.02
-_LONGEST_PAUSE_S = 0.25  # adds to the time that an election takes
 
 logger = logging.getLogger("moldau.eventstore")
 
@@ -54,12 +45,25 @@ T = TypeVar("T")
 class TopicLog:
     """`partitions` applies when the topic is created. With 0 the topic must already exist."""
 
-    def __init__(self, connection: Connection, topic: str, partitions: int = 1) -> None:
+    def __init__(
+        self,
+        connection: Connection,
+        topic: str,
+        partitions: int = 1,
+        *,
+        replication_factor: int | None = None,
+        retention_ms: int = -1,
+        index: str = "",
+    ) -> None:
         self.partitions = partitions
         self.identity = ""
-        self._connection = connection
+        self.connection = connection
+        self._replication_factor = replication_factor
+        self._configs = {**CONDITIONS, "retention.ms": str(retention_ms)}
+        self._index_path = index
         self._topic = AsyncTopic(connection, topic)
-        self._verified = False  # the broker was seen to reject a wrong version
+        self._writer = CheckedWriter(self, self._topic, connection)
+        self._streams = BrokerStreams(self, self._topic, connection, index)
 
     async def open(self) -> None:
         topic = self._topic
@@ -67,8 +71,8 @@ class TopicLog:
         rights = [
             RequiredAcl(operations, "topic", topic.name, optional="read,write")
         ]  # a program may only read or append
-        if missing := await asyncio.to_thread(missing_permissions, self._connection, rights):
-            raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, explanation(self._connection, missing))
+        if missing := await asyncio.to_thread(missing_permissions, self.connection, rights):
+            raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, explanation(self.connection, missing))
         try:
             await topic.open()
         except NotFound:
@@ -84,7 +88,8 @@ class TopicLog:
         """Create the topic unless it exists. Raises StoreError if the brokers do not check versions."""
         name = self._topic.name
         dry_run = await self._request_topic(BROKER_DEFAULT, validate_only=True)
-        for factor in factors_to_try(dry_run.replication_factor):
+        wanted = self._replication_factor
+        for factor in factors_to_try(dry_run.replication_factor) if wanted is None else [wanted]:
             made = await self._request_topic(factor, validate_only=False)
             if made.error_code not in FACTOR_REJECTED:
                 break
@@ -96,7 +101,7 @@ class TopicLog:
 
     async def _request_topic(self, replication_factor: int, *, validate_only: bool) -> CreatableTopicResult:
         wanted = CreatableTopic(self._topic.name, self.partitions, replication_factor)
-        wanted.configs = [CreatableTopicConfig(key, value) for key, value in CONDITIONS.items()]
+        wanted.configs = [CreatableTopicConfig(key, value) for key, value in self._configs.items()]
         request = CreateTopicsRequest([wanted], 30_000, validate_only)
         return (await self._topic.ask_controller(request, CreateTopicsResponse)).topics[0]
 
@@ -119,7 +124,7 @@ class TopicLog:
                 f"the store creates the topic, or create it with {CONDITION}=key-version and retention.ms=-1"
             )
         limits = [f"{key}={values[key]}" for key in ("retention.ms", "retention.bytes") if _is_limited(values.get(key))]
-        if limits:
+        if limits and self._configs == CONDITIONS:
             logger.warning(
                 "The event topic %s has %s: old events will be deleted, and their streams can then no longer be "
                 "loaded. Set retention.ms=-1 and retention.bytes=-1 on the topic",
@@ -128,53 +133,35 @@ class TopicLog:
             )
 
     def fork(self) -> TopicLog:
-        log = TopicLog(self._connection, self._topic.name, self.partitions)
+        log = TopicLog(self.connection, self._topic.name, self.partitions)
         log.identity = self.identity
         log._topic.id, log._topic.leaders = self._topic.id, list(self._topic.leaders)
         log._topic.brokers = self._topic.brokers
         return log
 
+    def sibling(self, suffix: str, *, retention_ms: int = -1, create: bool = True) -> TopicLog:
+        return TopicLog(
+            self.connection,
+            f"{self._topic.name}-{suffix}",
+            self.partitions if create else 0,
+            replication_factor=self._replication_factor,
+            retention_ms=retention_ms,
+            index=self._index_path and f"{self._index_path}-{suffix}",
+        )
+
     def partition_of(self, stream: str) -> int:
-        return partition_of(stream.encode(), self.partitions)
+        return partition_of_stream(stream.encode(), self.partitions)
 
     async def append(self, stream: str, events: Sequence[EncodedEvent], expected: int, id: str, trace: str = "") -> int:
-        if not self._verified:
-            await self._verify_version_check(self.partition_of(stream))
-        batch = encode_events(stream, events, expected + 1, id, time.time_ns() // 1_000_000, trace)
-        return await self._send(stream, expected, batch)
+        return await self._writer.append(stream, events, expected, id, trace)
 
-    async def _send(self, stream: str, expected: int, batch: bytes) -> int:
-        partition = self.partition_of(stream)
+    async def commit(
+        self, writes: Sequence[StreamWrite], checks: Mapping[str, int], id: str, trace: str = ""
+    ) -> Mapping[int, int]:
+        return await self._writer.commit(writes, checks, id, trace)
 
-        async def append() -> int:
-            try:
-                return await self._topic.append(partition, batch)
-            except KafkaError as error:
-                found = _CONFLICT.fullmatch(str(error.message or ""))
-                if found is None:
-                    raise
-                if found[3]:  # depends on an open transaction
-                    raise _PendingConflict(stream, expected, int(found[2])) from None
-                raise Conflict(stream, expected, int(found[2])) from None
-
-        return await self._with_retries(append)
-
-    async def _verify_version_check(self, partition: int) -> None:
-        """Send an append that must conflict: a broker that ignores versions would accept anything."""
-        number = 0
-        while self.partition_of(f"{CANARY}-{number}") != partition:
-            number += 1
-        name = f"{CANARY}-{number}"
-        try:
-            await self._send(name, 1, encode_events(name, [("moldau.canary", b"{}")], 2, "", 0))
-        except Conflict:
-            self._verified = True
-        except KafkaError as error:
-            if error.code is not ErrorCode.POLICY_VIOLATION:  # the stream limit is reached, so it tracks streams
-                raise
-            self._verified = True
-        else:
-            raise StoreError(_needs_moldau(self._topic.name))
+    async def read_streams(self, queries: Sequence[StreamQuery]) -> Sequence[StreamPage]:
+        return await self._streams.read_streams(queries)
 
     async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> EventPage:
         async def fetch() -> EventPage:
@@ -188,9 +175,9 @@ class TopicLog:
                 found = await self._topic.fetch(partition, first)
             events, traces = [], dict[str, None]()
             for batch in found.batches:
-                for at, time_ms, stream, version, type, id, data, trace in read_events(batch):
+                for at, time_ms, stream, version, type, id, data, trace, metadata in read_events(batch):
                     if at >= first:
-                        events.append(StoredEvent(stream, version, partition, at, time_ms, type, id, data))
+                        events.append(StoredEvent(stream, version, partition, at, time_ms, type, id, data, metadata))
                         if trace:
                             traces[trace] = None
             return EventPage(events, found.next_offset, found.end_offset, found.start_offset, traces)
@@ -211,25 +198,14 @@ class TopicLog:
         return await self._with_retries(lambda: self._topic.end(partition))
 
     async def _with_retries(self, call: Callable[[], Awaitable[T]]) -> T:
-        """Retry on retriable errors until the connection's timeout."""
-        deadline = time.monotonic() + self._connection.timeout_s
-        backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
-        while True:
-            try:
-                return await call()
-            except (Unreachable, NotFound, _PendingConflict, KafkaError) as error:
-                retriable = not isinstance(error, KafkaError) or error.code.retriable
-                pause = backoff.failed()
-                if not retriable or time.monotonic() + pause > deadline:
-                    raise
-            await asyncio.sleep(pause)
+        return await with_retries(call, self.connection.timeout_s)
 
     async def close(self) -> None:
-        self._topic.close()
-
-
-class _PendingConflict(Conflict):
-    """The stream's latest version belongs to an open transaction."""
+        try:
+            await self._writer.close()
+        finally:
+            self._streams.close()
+            self._topic.close()
 
 
 def _is_limited(retention: str | None) -> bool:

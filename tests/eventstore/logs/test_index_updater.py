@@ -6,10 +6,10 @@ import asyncio
 
 import pytest
 
-from moldau.eventstore.index import StreamIndex
-from moldau.eventstore.index_updater import IndexUpdater
-from moldau.eventstore.log import EncodedEvent, EventPage
-from moldau.eventstore.memory_log import MemoryLog
+from moldau.eventstore.logs.index import StreamIndex
+from moldau.eventstore.logs.index_updater import IndexUpdater
+from moldau.eventstore.logs.log import EncodedEvent, EventPage
+from moldau.eventstore.logs.memory_log import MemoryLog
 
 
 class SlowLog(MemoryLog):

@@ -18,7 +18,7 @@ import msgspec
 
 from moldau.eventstore.decider import Decider
 
-MAX_STATES = 1000
+MAX_STATES = 10_000
 MAX_STATE_VALUES = 1000  # a long string counts as several values
 
 _CHARACTERS_PER_VALUE = 64  # characters that count as one value
@@ -38,29 +38,29 @@ class StateCache:
     def __init__(self) -> None:
         self._kept: dict[tuple[Decider[Any, Any], str], CachedState] = {}  # most recently used last
 
-    def get(self, decider: Decider[Any, Any], stream: str, log_start: int) -> CachedState | None:
-        """The cached state, unless the log start offset has changed."""
+    def get(self, decider: Decider[Any, Any], stream: str) -> CachedState | None:
         try:
-            kept = self._kept.get((decider, stream))
+            return self._kept.get((decider, stream))
         except TypeError:  # unhashable functions
             return None
-        return kept if kept is not None and kept.log_start == log_start else None
 
     def touch(self, decider: Decider[Any, Any], stream: str) -> None:
         """Mark a cached state as the most recently used."""
-        self._kept[decider, stream] = self._kept.pop((decider, stream))
+        if (kept := self._kept.pop((decider, stream), None)) is not None:
+            self._kept[decider, stream] = kept
 
-    def put(self, decider: Decider[Any, Any], stream: str, kept: CachedState) -> None:
-        """Cache a state if it is immutable and small."""
+    def put(self, decider: Decider[Any, Any], stream: str, kept: CachedState) -> bool:
+        """Cache a state if it is immutable and small. Returns whether it is."""
         try:
             self._kept.pop((decider, stream), None)
         except TypeError:
-            return
+            return False
         if not is_cacheable(kept.state):
-            return
+            return False
         self._kept[decider, stream] = kept
         if len(self._kept) > MAX_STATES:
             del self._kept[next(iter(self._kept))]
+        return True
 
 
 def is_cacheable(value: Any) -> bool:

@@ -1,0 +1,1 @@
+"""Event types, their stored JSON, and their metadata."""

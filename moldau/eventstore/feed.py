@@ -1,0 +1,108 @@
+"""Reads the events of all streams, in the order of the log."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncGenerator, AsyncIterator, Collection
+
+from moldau.client.errors import Unreachable
+from moldau.client.pipeline.model import RecordPosition
+from moldau.core.base.errors import KafkaError, MoldauError
+from moldau.core.protocol.event_records import RECEIPT_PREFIX
+from moldau.eventstore.errors import EventsDeleted, UnknownEvent
+from moldau.eventstore.logs.log import EventLog, EventPage
+from moldau.eventstore.parts import StoreParts
+from moldau.eventstore.positions import Position
+from moldau.eventstore.records import Batch, Recorded
+from moldau.worker.failures import caused_by
+
+WAIT_S = 10.0
+
+logger = logging.getLogger("moldau.eventstore")
+
+
+class EventFeed:
+    """The methods are those of `Store`."""
+
+    def __init__(self, parts: StoreParts) -> None:
+        self._parts = parts
+
+    async def end(self) -> Position:
+        log = self._parts.log
+        return Position(tuple([await log.end(partition) for partition in range(log.partitions)]), log.identity)
+
+    async def read_all(self, after: Position | None) -> AsyncIterator[Recorded]:
+        log = self._parts.log
+        position, end = self._parts.begin(after), await self.end()
+        for partition in range(log.partitions):
+            while position.offsets[partition] < end.offsets[partition]:
+                page = await log.fetch(partition, position.offsets[partition])
+                for recorded in (await self.decode(partition, page, position)).events:
+                    yield recorded
+                position = position.behind(partition, page.next_offset)
+
+    async def batches(
+        self, after: Position | None, needed: Collection[type] | None, *, skip_deleted: bool
+    ) -> AsyncGenerator[Batch]:
+        position = self._parts.begin(after)
+        log = self._parts.log.fork()
+
+        def ask(partition: int) -> asyncio.Task[EventPage]:
+            return asyncio.create_task(wait_for_more(log, partition, position.offsets[partition]))
+
+        asked = {ask(partition): partition for partition in range(log.partitions)}
+        try:
+            while True:
+                done, _ = await asyncio.wait(asked, return_when=asyncio.FIRST_COMPLETED)
+                for task in done:
+                    partition, page = asked.pop(task), task.result()
+                    offset = position.offsets[partition]
+                    if not skip_deleted and 0 < offset < page.start_offset:
+                        raise EventsDeleted(self._deleted(partition, offset, page))
+                    batch = await self.decode(partition, page, position, needed)
+                    moved, position = batch.position != position, batch.position
+                    asked[ask(partition)] = partition
+                    if moved:
+                        yield batch
+        finally:
+            for task in asked:
+                task.cancel()
+            await asyncio.gather(*asked, return_exceptions=True)
+            await log.close()
+
+    async def decode(
+        self, partition: int, page: EventPage, position: Position, needed: Collection[type] | None = None
+    ) -> Batch:
+        """The events of a page that was fetched at `position`, without receipts. Raises UnknownEvent."""
+        parts = self._parts
+        if page.start_offset > position.offsets[partition]:
+            logger.warning("%s; their events are missing", self._deleted(partition, position.offsets[partition], page))
+        events = []
+        for stored in await parts.reveal(page.events):
+            if stored.stream.startswith(RECEIPT_PREFIX):
+                continue
+            position = position.behind(partition, stored.offset + 1)
+            try:
+                events.append(parts.recorded(stored, position))
+            except Exception as error:
+                if not isinstance(error, UnknownEvent) or needed is None or parts.codec.may_be(stored, needed):
+                    caused_by(error, RecordPosition(parts.topic, partition, stored.offset))
+                    raise
+        return Batch(events, position.behind(partition, page.next_offset), page.traces)
+
+    def _deleted(self, partition: int, offset: int, page: EventPage) -> str:
+        offsets = f"offsets {offset} to {page.start_offset - 1}"
+        return f"{self._parts.topic}-{partition}: {offsets} were deleted before they were read"
+
+
+async def wait_for_more(log: EventLog, partition: int, offset: int) -> EventPage:
+    """The next page, retrying for as long as the broker is unavailable."""
+    while True:
+        try:
+            return await log.fetch(partition, offset, WAIT_S)
+        except MoldauError as error:
+            passes = error.code.retriable if isinstance(error, KafkaError) else isinstance(error, Unreachable)
+            if not passes:
+                raise
+            await asyncio.sleep(1)

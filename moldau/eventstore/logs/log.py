@@ -1,0 +1,141 @@
+"""The log interface that a store uses, implemented by a topic and by memory. Events are opaque bytes here."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import NamedTuple, Protocol
+
+PAGE = 2000  # events per read of a stream
+
+
+class EncodedEvent(NamedTuple):
+    """An event to be written: the name of its type, its JSON, and a JSON object of metadata, if it has any."""
+
+    type: str
+    data: bytes
+    metadata: bytes = b""
+
+
+class StoredEvent(NamedTuple):
+    """An event in the log. `id` is the id of its append, or empty."""
+
+    stream: str
+    version: int
+    partition: int
+    offset: int
+    time_ms: int
+    type: str
+    id: str
+    data: bytes
+    metadata: bytes = b""
+
+
+class EventPage(NamedTuple):
+    """Consecutive events of a partition. `next_offset` is the next offset to fetch.
+
+    `end_offset` is past every acknowledged append; an open transaction may block the events before it. `start_offset`
+    is the log start offset.
+    """
+
+    events: Sequence[StoredEvent]
+    next_offset: int
+    end_offset: int
+    start_offset: int = 0
+    traces: Collection[str] = ()  # `traceparent` of the appends
+
+
+class StreamQuery(NamedTuple):
+    """Asks for up to `limit` events with `after < version <= upto`: the oldest of them, or `backwards` the newest.
+
+    With `id`, it also asks for the append to this stream that had this id, at any version.
+    """
+
+    stream: str
+    after: int = 0
+    upto: int | None = None
+    limit: int = PAGE
+    backwards: bool = False
+    id: str = ""
+
+
+class IdMatch(NamedTuple):
+    """The last event of the append that had an id."""
+
+    version: int
+    offset: int
+
+
+class StreamPage(NamedTuple):
+    """The result of a query. All fields describe the same moment.
+
+    `events` are consecutive and in the order asked for. There may be fewer than `limit`, but at least one if any in the
+    range remains in the log. `version` is the stream's, 0 if no event remains. `start_offset` is the log start offset,
+    and `end_offset` is past the stream's last event and not past the high watermark.
+    """
+
+    events: Sequence[StoredEvent]
+    version: int
+    start_offset: int
+    end_offset: int
+    found: IdMatch | None = None
+
+
+class StreamWrite(NamedTuple):
+    """Events for a stream that must be at version `expected`."""
+
+    stream: str
+    expected: int
+    events: Sequence[EncodedEvent]
+
+
+class EventLog(Protocol):
+    """A log with a version per stream. Call `open` first."""
+
+    partitions: int
+    identity: str  # changes when the topic is recreated
+
+    async def open(self) -> None:
+        """Create the log if it does not exist. Raises StoreError if it cannot hold events."""
+
+    async def append(self, stream: str, events: Sequence[EncodedEvent], expected: int, id: str, trace: str = "") -> int:
+        """Append events atomically to a stream at version `expected`, and return the first offset.
+
+        Safe to call again with the same `id`. Raises Conflict, also if a response was lost and the retry found that
+        others had appended since: look for the id then.
+        """
+
+    async def commit(
+        self, writes: Sequence[StreamWrite], checks: Mapping[str, int], id: str, trace: str = ""
+    ) -> Mapping[int, int]:
+        """Append to several streams, all or nothing, while each stream in `checks` is at its version.
+
+        A stream appears once in `writes` and `checks` together, and the last write is a receipt. Returns the offset
+        after the events for each partition that was written. Raises Conflict like `append`: look for the receipt then.
+        """
+
+    async def read_streams(self, queries: Sequence[StreamQuery]) -> Sequence[StreamPage]:
+        """Answer queries about streams of one partition, each no earlier than the one before it.
+
+        The pages contain everything that was acknowledged before the call, and nothing that may still be lost or
+        aborted. An open transaction that has written to one of the streams is waited for.
+        """
+
+    async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> EventPage:
+        """Events from `offset` on, with receipts: at least one, if any exist. Only a `fork` may wait (`wait_s`)."""
+
+    async def end(self, partition: int) -> int:
+        """The offset after the last readable event."""
+
+    def fork(self) -> EventLog:
+        """A separate handle for `fetch` and `end`, whose long polls block no other caller. The caller must close it."""
+
+    def sibling(self, suffix: str, *, retention_ms: int = -1, create: bool = True) -> EventLog:
+        """The log `TOPIC-suffix` beside this open one, with as many partitions. The caller must open and close it.
+
+        Without `create`, opening raises NotFound if it does not exist.
+        """
+
+    def partition_of(self, stream: str) -> int:
+        """The partition that holds a stream."""
+
+    async def close(self) -> None: ...

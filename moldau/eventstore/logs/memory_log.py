@@ -1,0 +1,123 @@
+"""An in-memory event log for tests."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+import uuid
+from collections.abc import Callable, Mapping, Sequence
+
+from moldau.client.errors import NotFound
+from moldau.core.protocol.event_records import partition_of_stream
+from moldau.eventstore.errors import Conflict
+from moldau.eventstore.logs.log import (
+    EncodedEvent,
+    EventPage,
+    IdMatch,
+    StoredEvent,
+    StreamPage,
+    StreamQuery,
+    StreamWrite,
+)
+
+PAGE = 500
+
+
+def _now_ms() -> int:
+    return time.time_ns() // 1_000_000
+
+
+class MemoryLog:
+    """Rejects the same appends as a broker. Stores on one event loop can share it."""
+
+    def __init__(self, partitions: int = 1, now_ms: Callable[[], int] = _now_ms) -> None:
+        self.partitions = partitions
+        self.identity = uuid.uuid4().hex
+        self._now_ms = now_ms
+        self._events: list[list[StoredEvent]] = [[] for _ in range(partitions)]
+        self._streams: dict[str, list[StoredEvent]] = {}
+        self._ids: dict[tuple[str, str], IdMatch] = {}
+        self._siblings: dict[str, MemoryLog] = {}
+        self._traces: dict[str, None] = {}  # unbounded, which is fine for a test
+        self._more = asyncio.Event()
+
+    async def open(self) -> None:
+        """Nothing to create."""
+
+    async def append(self, stream: str, events: Sequence[EncodedEvent], expected: int, id: str, trace: str = "") -> int:
+        stored = self._streams.get(stream, [])
+        if len(stored) != expected:
+            if id and len(stored) == expected + len(events) and stored[-1].id == id:
+                return stored[-1].offset - len(events) + 1  # a retry
+            raise Conflict(stream, expected, len(stored))
+        return self._write(stream, events, id, trace)
+
+    async def commit(
+        self, writes: Sequence[StreamWrite], checks: Mapping[str, int], id: str, trace: str = ""
+    ) -> Mapping[int, int]:
+        for stream, expected in [*((write.stream, write.expected) for write in writes), *checks.items()]:
+            actual = len(self._streams.get(stream, ()))
+            if actual != expected:
+                raise Conflict(stream, expected, actual)
+        return {
+            self.partition_of(stream): self._write(stream, events, id, trace) + len(events)
+            for stream, _, events in writes
+        }
+
+    def _write(self, stream: str, events: Sequence[EncodedEvent], id: str, trace: str) -> int:
+        if trace:
+            self._traces[trace] = None
+        partition, stored = self.partition_of(stream), self._streams.setdefault(stream, [])
+        log = self._events[partition]
+        first, now_ms = len(log), self._now_ms()
+        for type, data, metadata in events:
+            event = StoredEvent(stream, len(stored) + 1, partition, len(log), now_ms, type, id, data, metadata)
+            log.append(event)
+            stored.append(event)
+        if id:
+            self._ids[stream, id] = IdMatch(len(stored), len(log) - 1)
+        self._more.set()
+        self._more = asyncio.Event()
+        return first
+
+    async def read_streams(self, queries: Sequence[StreamQuery]) -> Sequence[StreamPage]:
+        pages = [self._answer(query) for query in queries]
+        await asyncio.sleep(0)  # as with a broker, other writers can act before the caller does
+        return pages
+
+    def _answer(self, query: StreamQuery) -> StreamPage:
+        stored = self._streams.get(query.stream, [])
+        events = stored[query.after : query.upto][:: -1 if query.backwards else 1][: query.limit]
+        end = len(self._events[self.partition_of(query.stream)])
+        return StreamPage(events, len(stored), 0, end, self._ids.get((query.stream, query.id)))
+
+    async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> EventPage:
+        log = self._events[partition]
+        if offset >= len(log) and wait_s > 0:
+            try:
+                async with asyncio.timeout(wait_s):
+                    while offset >= len(log):
+                        await self._more.wait()
+            except TimeoutError:
+                pass
+        events = log[offset : offset + PAGE]
+        return EventPage(events, offset + len(events), len(log), traces=self._traces)
+
+    async def end(self, partition: int) -> int:
+        return len(self._events[partition])
+
+    def fork(self) -> MemoryLog:
+        return self
+
+    def sibling(self, suffix: str, *, retention_ms: int = -1, create: bool = True) -> MemoryLog:  # noqa: ARG002
+        if suffix not in self._siblings:
+            if not create:
+                raise NotFound(f"There is no log {suffix} beside this one")
+            self._siblings[suffix] = MemoryLog(self.partitions, self._now_ms)
+        return self._siblings[suffix]
+
+    def partition_of(self, stream: str) -> int:
+        return partition_of_stream(stream.encode(), self.partitions)
+
+    async def close(self) -> None:
+        """Nothing to release: other stores may still use the log."""

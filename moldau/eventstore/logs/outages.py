@@ -1,0 +1,37 @@
+"""Retries a request while brokers are unavailable."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+from moldau.client.errors import NotFound, Unreachable
+from moldau.core.base.errors import KafkaError
+from moldau.eventstore.errors import Conflict
+from moldau.worker.backoff import Backoff
+
+_FIRST_PAUSE_S = 0.02
+_LONGEST_PAUSE_S = 0.25  # adds to the time that an election takes
+
+T = TypeVar("T")
+
+
+class PendingConflict(Conflict):
+    """The stream's latest version belongs to an open transaction."""
+
+
+async def with_retries(call: Callable[[], Awaitable[T]], timeout_s: float) -> T:
+    """Retry on retriable errors for up to `timeout_s`."""
+    deadline = time.monotonic() + timeout_s
+    backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
+    while True:
+        try:
+            return await call()
+        except (Unreachable, NotFound, PendingConflict, KafkaError) as error:
+            retriable = not isinstance(error, KafkaError) or error.code.retriable
+            pause = backoff.failed()
+            if not retriable or time.monotonic() + pause > deadline:
+                raise
+        await asyncio.sleep(pause)

@@ -1,0 +1,70 @@
+"""The parts of a store that its readers and writers share. Not public."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from moldau.eventstore.errors import StoreError
+from moldau.eventstore.events.codec import EventCodec
+from moldau.eventstore.logs.log import EncodedEvent, EventLog, StoredEvent
+from moldau.eventstore.positions import Position
+from moldau.eventstore.privacy.privacy import Privacy
+from moldau.eventstore.records import Recorded
+from moldau.worker.tracing import Tracer
+
+
+@dataclass(slots=True)
+class StoreParts:
+    topic: str
+    log: EventLog
+    codec: EventCodec
+    privacy: Privacy | None = None
+    tracer: Tracer | None = None
+    is_open: bool = False
+
+    def require_open(self) -> None:
+        if not self.is_open:
+            raise RuntimeError("the store is not open: use it inside `async with`")
+
+    async def encode(self, stream: str, events: Sequence[Any], metadata: bytes) -> tuple[list[EncodedEvent], list[Any]]:
+        """The stored form of new events, and the events that readers will get from it. Raises InvalidEvent."""
+        stored, read_back = [], []
+        for event in events:
+            encoded, decoded = self.codec.round_trip(event)
+            if metadata:
+                encoded = encoded._replace(metadata=metadata)
+            stored.append(encoded if self.privacy is None else await self.privacy.protect(stream, event, encoded))
+            read_back.append(decoded)
+        return stored, read_back
+
+    async def reveal(self, events: Sequence[StoredEvent], subjects: set[str] | None = None) -> Sequence[StoredEvent]:
+        """As `Privacy.reveal`."""
+        return events if self.privacy is None or not events else await self.privacy.reveal(events, subjects)
+
+    def recorded(self, revealed: StoredEvent, position: Position) -> Recorded:
+        """Raises UnknownEvent."""
+        stream, version, _, _, time_ms, _, id, _, metadata = revealed
+        recorded = Recorded(self.codec.decode(revealed), stream, version, time_ms, id, position)
+        if metadata:
+            recorded.stored_metadata = metadata
+        return recorded
+
+    def position_after(self, stream: str, next_offset: int) -> Position:
+        """A position that covers only the stream's partition."""
+        return self.begin(None).behind(self.log.partition_of(stream), next_offset)
+
+    def begin(self, after: Position | None) -> Position:
+        """Where a reader starts. Raises ValueError or StoreError for a position of another topic."""
+        partitions, identity = self.log.partitions, self.log.identity
+        if after is None:
+            return Position((0,) * partitions, identity)
+        if len(after.offsets) != partitions:
+            raise ValueError(f"position {after} is from another store: this topic has {partitions} partitions")
+        if after.topic_id not in ("", identity):
+            raise StoreError(
+                f"position {after} is from another topic, or {self.topic} was deleted and created again (its id is "
+                f"{identity}). Discard the position and what was built from it, and read from the beginning"
+            )
+        return Position(after.offsets, identity)

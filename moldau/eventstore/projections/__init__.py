@@ -1,0 +1,1 @@
+"""Projections: SQL views that are maintained from events."""

@@ -1,0 +1,1 @@
+"""Folds events into the states of streams, with caches and snapshots."""

@@ -1,0 +1,43 @@
+"""An LRU cache of the stored events of streams whose state cannot be cached, so that a load fetches only new events."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from moldau.eventstore.logs.log import StoredEvent
+
+_EVENT_OVERHEAD = 400  # bytes of Python objects per event
+
+
+class CachedEvents(NamedTuple):
+    """A stream's first events, and the log start offset at the time: a stream can be deleted and start again."""
+
+    events: Sequence[StoredEvent]
+    log_start: int
+    size: int
+
+
+class EventCache:
+    def __init__(self, bytes_max: int) -> None:
+        self._bytes_max = bytes_max
+        self._bytes = 0
+        self._kept: dict[str, CachedEvents] = {}  # most recently used last
+
+    def get(self, stream: str) -> CachedEvents | None:
+        return self._kept.get(stream)
+
+    def put(self, stream: str, events: Sequence[StoredEvent], log_start: int) -> None:
+        """`events` are all events of the stream."""
+        size, counted = 0, 0
+        if (known := self._kept.pop(stream, None)) is not None:
+            self._bytes -= known.size
+            if known.log_start == log_start and len(known.events) <= len(events):
+                size, counted = known.size, len(known.events)
+        size += sum(len(event.data) + len(event.metadata) + _EVENT_OVERHEAD for event in events[counted:])
+        if not events or size > self._bytes_max:
+            return
+        self._kept[stream] = CachedEvents(events, log_start, size)
+        self._bytes += size
+        while self._bytes > self._bytes_max:
+            self._bytes -= self._kept.pop(next(iter(self._kept))).size

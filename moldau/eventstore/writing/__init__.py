@@ -1,0 +1,1 @@
+"""Appends, commands and transactions: ids, conflicts and retries."""

@@ -1,0 +1,46 @@
+"""Checks the stream names, ids and versions that callers pass."""
+
+from __future__ import annotations
+
+import secrets
+from uuid import UUID
+
+from moldau.core.protocol.event_records import ID_BYTES_MAX, RECEIPT_PREFIX
+
+
+def text_of(name: object, role: str) -> str:
+    if isinstance(name, str):
+        return name
+    if isinstance(name, UUID):
+        return str(name)
+    raise TypeError(f"{role} must be a str or a UUID, not {type(name).__name__}")
+
+
+def writable_stream(name: object) -> str:
+    stream = text_of(name, "stream")
+    if not stream:
+        raise ValueError("append: the stream name is empty")
+    if stream.startswith(RECEIPT_PREFIX):
+        raise ValueError(f"append: stream names that start with {RECEIPT_PREFIX!r} are reserved")
+    return stream
+
+
+def checked_id(id: object) -> str:
+    """The id as text; empty for None."""
+    if id is None:
+        return ""
+    text = text_of(id, "id")
+    if not 0 < len(text.encode()) <= ID_BYTES_MAX:
+        raise ValueError(f"append: an id must have 1 to {ID_BYTES_MAX} bytes")
+    return text
+
+
+def check_append(count: int, expected: int | None) -> None:
+    if not count:
+        raise ValueError("append: at least one event is required")
+    if expected is not None and expected < 0:
+        raise ValueError("append: `expected` must be a version of 0 or more, or None")
+
+
+def new_id() -> str:
+    return secrets.token_hex(16)

@@ -1,0 +1,152 @@
+"""Appends to one stream, and commands on one stream."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, TypeVar
+
+from moldau.core.protocol.event_records import receipt_name
+from moldau.eventstore.decider import Decider
+from moldau.eventstore.errors import Conflict
+from moldau.eventstore.logs.log import EncodedEvent, IdMatch, StreamPage, StreamQuery
+from moldau.eventstore.parts import StoreParts
+from moldau.eventstore.records import Appended
+from moldau.eventstore.states.loader import LoadedState, StateLoader, evolve
+from moldau.eventstore.writing.arguments import new_id
+from moldau.eventstore.writing.receipts import receipt_write, versions_in
+from moldau.eventstore.writing.retries import ConflictRetries
+from moldau.eventstore.writing.write_queues import WriteQueues
+from moldau.worker.user_code import sync_result
+
+T = TypeVar("T")
+
+
+class StreamWriter:
+    """The methods are those of `Store`, with checked arguments. An empty `id` means that the caller gave none."""
+
+    def __init__(self, parts: StoreParts, loader: StateLoader, queues: WriteQueues, conflict_timeout_s: float) -> None:
+        self._parts = parts
+        self._loader = loader
+        self._queues = queues
+        self._conflict_timeout_s = conflict_timeout_s
+
+    async def append(self, stream: str, events: Sequence[EncodedEvent], expected: int | None, id: str) -> Appended:
+        own = id or new_id()
+        if expected is not None:
+            # A restarted caller reads the version first, and so expects the one that this very append produced.
+            found = (await self._head(stream, id)).found if id and expected else None
+            return await self._append(stream, events, expected, own) if found is None else self._earlier(stream, found)
+        retries = ConflictRetries(self._conflict_timeout_s)
+        async with self._queues.take(stream):
+            while True:
+                head = await self._head(stream, id)
+                if head.found is not None:
+                    return self._earlier(stream, head.found)
+                try:
+                    return await self._append(stream, events, head.version, own)
+                except Conflict as conflict:
+                    await retries.pause(conflict)
+
+    async def handle(self, decider: Decider[Any, Any], stream: str, command: Any, id: str, metadata: bytes) -> Appended:
+        own, retries = id or new_id(), ConflictRetries(self._conflict_timeout_s)
+        async with self._queues.take(stream):
+            while True:
+                outcome = await self._try_command(decider, stream, command, id, own, metadata)
+                if not isinstance(outcome, Conflict):
+                    return outcome
+                await retries.pause(outcome)
+
+    async def _try_command(
+        self, decider: Decider[Any, Any], stream: str, command: Any, id: str, own: str, metadata: bytes
+    ) -> Appended | Conflict:
+        """A conflict is returned, so that one that `decide` raises is not retried."""
+        parts = self._parts
+        receipt = [StreamQuery(receipt_name(parts.log.partition_of(stream), id, stream), limit=1)] if id else []
+        loaded = await self._loader.load(decider, stream, id=id, others=receipt)
+        if loaded.page.found is not None:
+            return self._earlier(stream, loaded.page.found)
+        if id and loaded.others[0].events:
+            (stored,) = loaded.others[0].events
+            return self._earlier(stream, IdMatch(versions_in(stored)[stream], stored.offset))
+        events, state = await decide(parts, decider, stream, command, loaded.state, loaded.rebuild, metadata)
+        try:
+            if not events:
+                return await self._without_events(stream, loaded, receipt, id)
+            appended = await self._append(stream, events, loaded.version, own)
+        except Conflict as conflict:
+            return conflict
+        # With a caller's id, the stored events may be those of another attempt. Personal fields may read as masks.
+        if not id and parts.privacy is None:
+            self._loader.remember(decider, stream, state, appended.version, loaded)
+        return appended
+
+    async def _without_events(
+        self, stream: str, loaded: LoadedState, receipt: Sequence[StreamQuery], id: str
+    ) -> Appended:
+        """Remember the id, so that a repeated command is not decided on a later state."""
+        parts, end = self._parts, loaded.page.end_offset
+        if receipt:
+            versions = {stream: loaded.version}
+            (end,) = (await parts.log.commit([receipt_write(receipt[0].stream, versions)], versions, id)).values()
+        return Appended(loaded.version, parts.position_after(stream, end))
+
+    async def _append(self, stream: str, events: Sequence[EncodedEvent], expected: int, id: str) -> Appended:
+        parts = self._parts
+        try:
+            if parts.tracer is None:
+                offset = await parts.log.append(stream, events, expected, id)
+            else:
+                offset = await traced(parts, lambda trace: parts.log.append(stream, events, expected, id, trace))
+        except Conflict as conflict:
+            # This append may have succeeded with its response lost, and another writer appended since.
+            found = (await self._head(stream, id)).found if conflict.actual > expected else None
+            if found is None:
+                raise
+            return self._earlier(stream, found)
+        return Appended(expected + len(events), parts.position_after(stream, offset + len(events)))
+
+    async def _head(self, stream: str, id: str) -> StreamPage:
+        return (await self._parts.log.read_streams([StreamQuery(stream, limit=0, id=id)]))[0]
+
+    def _earlier(self, stream: str, found: IdMatch) -> Appended:
+        return Appended(found.version, self._parts.position_after(stream, found.offset + 1))
+
+
+async def decide(
+    parts: StoreParts,
+    decider: Decider[Any, Any],
+    stream: str,
+    command: Any,
+    state: Any,
+    rebuild: Callable[[], Any],
+    metadata: bytes,
+) -> tuple[list[EncodedEvent], Any]:
+    """The events of a command, and the state after them if there are any."""
+    decided = list(sync_result(decider.decide(command, state), "a decider's decide"))
+    if not decided:
+        return [], state
+    events, read_back = await parts.encode(stream, decided, metadata)
+    # `decide` may have changed a mutable state, so the events are tried on the one that a load would give.
+    return events, evolve_new(decider, stream, rebuild(), read_back)
+
+
+def evolve_new(decider: Decider[Any, Any], stream: str, state: Any, events: Sequence[Any]) -> Any:
+    try:
+        return evolve(decider, state, events)
+    except Exception as error:
+        error.add_note(f"evolve failed on a new event of stream {stream!r}: nothing was appended")
+        raise
+
+
+async def traced(parts: StoreParts, write: Callable[[str], Awaitable[T]]) -> T:
+    """Run a write in a span, and give it the span's `traceparent`."""
+    if parts.tracer is None:
+        return await write("")
+    span = parts.tracer.start(f"append {parts.topic}", (), messaging__destination__name=parts.topic)
+    try:
+        result = await write(span.traceparent)
+    except BaseException as error:
+        span.end(error)
+        raise
+    span.end()
+    return result

@@ -1,0 +1,128 @@
+"""What the function of `Store.atomically` works with: it collects reads and writes, and stores nothing itself."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, TypeVar
+from uuid import UUID
+
+from moldau.eventstore.decider import Decider
+from moldau.eventstore.errors import Conflict
+from moldau.eventstore.events.metadata import encode_metadata
+from moldau.eventstore.logs.log import EncodedEvent, StoredEvent, StreamQuery
+from moldau.eventstore.parts import StoreParts
+from moldau.eventstore.states.loader import StateLoader, evolve
+from moldau.eventstore.writing.arguments import check_append, text_of, writable_stream
+from moldau.eventstore.writing.stream_writer import decide
+
+S = TypeVar("S")
+C = TypeVar("C")
+
+
+@dataclass(slots=True)
+class TouchedStream:
+    """A stream that a transaction has read at `version`, and the events that it wants to append."""
+
+    version: int
+    events: list[EncodedEvent] = field(default_factory=list)
+    rebuilds: dict[int, tuple[Decider[Any, Any], Callable[[], Any]]] = field(default_factory=dict)  # by `id(decider)`
+
+
+class Transaction:
+    """Reads see the transaction's own events. Every stream that it touches is checked when it commits."""
+
+    def __init__(self, parts: StoreParts, loader: StateLoader, metadata: Mapping[str, Any] | None) -> None:
+        self._parts = parts
+        self._loader = loader
+        self._metadata = metadata or {}
+        self._locks: dict[str, asyncio.Lock] = {}  # the function may run its calls concurrently
+        self._touched: dict[str, TouchedStream] = {}
+        self._ended = False
+
+    async def load(self, decider: Decider[Any, S], stream: str | UUID) -> tuple[S, int]:
+        """The stream's state and version."""
+        stream = text_of(stream, "stream")
+        async with self._lock(stream):
+            touched, state, _ = await self._state(decider, stream)
+            return state, touched.version + len(touched.events)
+
+    async def handle(
+        self, decider: Decider[C, S], stream: str | UUID, command: C, *, metadata: Mapping[str, Any] | None = None
+    ) -> int:
+        """Decide a command on the stream's state, and add its events. Returns the stream's version with them."""
+        stream, stored_metadata = writable_stream(stream), self._stored(metadata)
+        async with self._lock(stream):
+            touched, state, rebuild = await self._state(decider, stream)
+            events, _ = await decide(self._parts, decider, stream, command, state, rebuild, stored_metadata)
+            return self._add(touched, events)
+
+    async def append(
+        self,
+        stream: str | UUID,
+        events: Sequence[Any],
+        *,
+        expected: int | None = None,
+        metadata: Mapping[str, Any] | None = None,
+    ) -> int:
+        """Add events, and return the stream's version with them. Raises Conflict unless it is at `expected`."""
+        stream = writable_stream(stream)
+        encoded, _ = await self._parts.encode(stream, events, self._stored(metadata))
+        check_append(len(encoded), expected)
+        async with self._lock(stream):
+            touched = self._touched.get(stream)
+            if touched is None:
+                (head,) = await self._parts.log.read_streams([StreamQuery(stream, limit=0)])
+                touched = self._touched[stream] = TouchedStream(head.version)
+            version = touched.version + len(touched.events)
+            if expected not in (None, version):
+                raise Conflict(stream, expected or 0, version)
+            return self._add(touched, encoded)
+
+    def _end(self) -> Mapping[str, TouchedStream]:
+        self._ended = True
+        return dict(self._touched)
+
+    def _require_running(self) -> None:
+        if self._ended:
+            raise RuntimeError("this transaction has ended: await its calls before its function returns")
+
+    def _lock(self, stream: str) -> asyncio.Lock:
+        self._require_running()
+        lock = self._locks.get(stream)
+        if lock is None:
+            lock = self._locks[stream] = asyncio.Lock()
+        return lock
+
+    def _stored(self, metadata: Mapping[str, Any] | None) -> bytes:
+        return encode_metadata({**self._metadata, **metadata} if metadata else self._metadata)
+
+    def _add(self, touched: TouchedStream, events: Sequence[EncodedEvent]) -> int:
+        self._require_running()
+        touched.events += events
+        return touched.version + len(touched.events)
+
+    async def _state(self, decider: Decider[Any, S], stream: str) -> tuple[TouchedStream, S, Callable[[], S]]:
+        """The state with the transaction's events, and a function that builds it again."""
+        touched = self._touched.get(stream)
+        if touched is None or id(decider) not in touched.rebuilds:
+            loaded = await self._loader.load(decider, stream)
+            # If the stream has changed since it was first touched, the commit finds that out.
+            touched = self._touched.setdefault(stream, TouchedStream(loaded.version))
+            touched.rebuilds[id(decider)] = decider, loaded.rebuild
+            if not touched.events:
+                return touched, loaded.state, loaded.rebuild
+        _, stored_state = touched.rebuilds[id(decider)]
+        own = await self._parts.reveal(
+            [
+                StoredEvent(stream, version, -1, -1, 0, type, "", data)
+                for version, (type, data, _) in enumerate(touched.events, touched.version + 1)
+            ]
+        )
+
+        def rebuild() -> S:
+            state: S = stored_state()
+            return evolve(decider, state, self._parts.codec.decode_many(own))
+
+        return touched, rebuild(), rebuild

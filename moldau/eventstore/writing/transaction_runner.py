@@ -1,0 +1,144 @@
+"""Runs the function of `Store.atomically` until its transaction commits.
+
+Transactions are optimistic. The receipt in each commit makes its outcome findable after a lost response, and lets only
+one of several runs with the same id commit.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import AsyncExitStack
+from contextvars import ContextVar
+from typing import Any
+
+from moldau.client.errors import Unreachable
+from moldau.core.protocol.event_records import receipt_name
+from moldau.eventstore.errors import Conflict
+from moldau.eventstore.logs.log import StreamQuery, StreamWrite
+from moldau.eventstore.parts import StoreParts
+from moldau.eventstore.positions import Position
+from moldau.eventstore.records import Committed
+from moldau.eventstore.states.loader import StateLoader
+from moldau.eventstore.writing.arguments import new_id
+from moldau.eventstore.writing.receipts import receipt_write, versions_in
+from moldau.eventstore.writing.retries import ConflictRetries
+from moldau.eventstore.writing.stream_writer import traced
+from moldau.eventstore.writing.transaction import TouchedStream, Transaction
+from moldau.eventstore.writing.write_queues import WriteQueues
+
+TransactionFunction = Callable[[Transaction], Awaitable[Any]]
+
+_RUNNING: ContextVar[Transaction | None] = ContextVar("moldau_transaction", default=None)
+
+
+def require_no_transaction(parts: StoreParts) -> None:
+    """A direct write would not be part of the transaction, and would be repeated with its function."""
+    running = _RUNNING.get()
+    if running is not None and running._parts is parts and not running._ended:
+        raise RuntimeError("the store was written to inside `atomically`: use the methods of the transaction instead")
+
+
+class TransactionRun:
+    """One call of `Store.atomically`. An empty `id` means that the caller gave none."""
+
+    def __init__(
+        self,
+        parts: StoreParts,
+        loader: StateLoader,
+        function: TransactionFunction,
+        id: str,
+        metadata: Mapping[str, Any] | None,
+    ) -> None:
+        self._parts = parts
+        self._loader = loader
+        self._function = function
+        self._metadata = metadata
+        self._id = id or new_id()
+        self._caller_gave_id = bool(id)
+        # Without a caller's id, the receipt goes to the partition of the first write.
+        self._receipt = receipt_name(parts.log.partition_of(id), id) if id else ""
+        self._touched: Mapping[str, TouchedStream] = {}
+
+    async def run(self, queues: WriteQueues, conflict_timeout_s: float) -> Committed:
+        retries = ConflictRetries(conflict_timeout_s)
+        outcome = await self._earlier(repeated=True) or await self._attempt()
+        while isinstance(outcome, Conflict):
+            await retries.pause(outcome)
+            # Writers of this process now take turns on the contended streams. One order for all prevents deadlocks.
+            async with AsyncExitStack() as turns:
+                for stream in sorted(self._touched):
+                    await turns.enter_async_context(queues.take(stream))
+                outcome = await self._attempt()
+        return outcome
+
+    async def _attempt(self) -> Committed | Conflict:
+        """A conflict is returned, so that one that the function raises is not retried."""
+        try:
+            value = await self._call_function()
+        except Unreachable:
+            raise
+        except Exception:
+            # The function may have seen the effects of another run with its id, or a mix of old and new states.
+            outcome = await self._earlier(repeated=True) or await self._changed_stream()
+            if outcome is None:
+                raise
+            return outcome
+        writes = [StreamWrite(name, seen.version, seen.events) for name, seen in self._touched.items() if seen.events]
+        if not writes and not self._caller_gave_id:
+            return await self._changed_stream() or Committed({}, self._parts.begin(None), value)
+        try:
+            return await self._commit(writes, value)
+        except Conflict as conflict:
+            # With a caller's id, the receipt may be that of another run, whose function returned another value.
+            earlier = await self._earlier(repeated=self._caller_gave_id)
+            return conflict if earlier is None else earlier if earlier.repeated else earlier._replace(value=value)
+
+    async def _call_function(self) -> Any:
+        transaction = Transaction(self._parts, self._loader, self._metadata)
+        token = _RUNNING.set(transaction)
+        try:
+            called = self._function(transaction)
+            if not inspect.isawaitable(called):
+                raise TypeError("atomically needs an `async def` function; SyncStore takes a plain one")
+            return await called
+        finally:
+            self._touched = transaction._end()
+            _RUNNING.reset(token)
+
+    async def _commit(self, writes: list[StreamWrite], value: Any) -> Committed:
+        log = self._parts.log
+        self._receipt = self._receipt or receipt_name(log.partition_of(writes[0].stream), self._id)
+        checks = {name: seen.version for name, seen in self._touched.items() if not seen.events}
+        versions = {stream: expected + len(events) for stream, expected, events in writes}
+        writes.append(receipt_write(self._receipt, versions))
+        ends = await traced(self._parts, lambda trace: log.commit(writes, checks, self._id, trace))
+        offsets = tuple(ends.get(partition, 0) for partition in range(log.partitions))
+        return Committed(versions, Position(offsets, log.identity), value)
+
+    async def _earlier(self, *, repeated: bool) -> Committed | None:
+        """The result in the receipt, if there is one."""
+        if not self._receipt:
+            return None
+        log = self._parts.log
+        (page,) = await log.read_streams([StreamQuery(self._receipt, limit=1)])
+        if not page.events:
+            return None
+        (receipt,) = page.events
+        versions, position = versions_in(receipt), self._parts.position_after(self._receipt, receipt.offset + 1)
+        for stream, version in versions.items():
+            if log.partition_of(stream) != receipt.partition:
+                (page,) = await log.read_streams([StreamQuery(stream, version - 1, limit=1)])
+                for event in page.events:
+                    known = position.offsets[event.partition]
+                    position = position.behind(event.partition, max(known, event.offset + 1))
+        return Committed(versions, position, None, repeated)
+
+    async def _changed_stream(self) -> Conflict | None:
+        """A conflict, unless there was a moment at which all streams had the versions that the function saw."""
+        if len(self._touched) > 1:
+            for stream, seen in self._touched.items():
+                (head,) = await self._parts.log.read_streams([StreamQuery(stream, limit=0)])
+                if head.version != seen.version:
+                    return Conflict(stream, seen.version, head.version)
+        return None
