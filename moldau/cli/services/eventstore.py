@@ -4,9 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
-import time
-import traceback
 from collections import Counter
 from collections.abc import Coroutine
 from datetime import UTC, datetime
@@ -14,23 +11,18 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from moldau.cli.common.errors import TRACEBACK, CliError, Exit
+from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import emit_object, emit_rows, message
 from moldau.cli.common.signals import interrupted_by_signals
-from moldau.cli.services.listener_options import listener_options
-from moldau.cli.services.user_objects import find_object
-from moldau.client.config import Connection, split_address
-from moldau.core.base.errors import MoldauError
+from moldau.cli.services.eventstore_project import project
+from moldau.client.config import Connection
 
 if TYPE_CHECKING:
-    from moldau.eventstore import Progress
     from moldau.eventstore.logs.log import EncodedEvent, StoredEvent
-    from moldau.worker.listener import ListenerSecurity
 
 T = TypeVar("T")
 
-PROGRESS_EVERY_S = 5.0
 SHOWN_MAX = 200  # characters of a rejected event in the error message
 COLUMNS = ("stream", "version", "time", "type", "data")
 
@@ -38,6 +30,9 @@ COLUMNS = ("stream", "version", "time", "type", "data")
 @click.group()
 def eventstore() -> None:
     """Create, read and append to event stores, and run projections."""
+
+
+eventstore.add_command(project)
 
 
 def _run(work: Coroutine[Any, Any, T]) -> T:
@@ -182,104 +177,3 @@ def _reject_repeated_names(pairs: list[tuple[str, Any]]) -> None:
     for name, count in Counter(name for name, _ in pairs).items():
         if count > 1:
             raise ValueError(f"the name {name!r} is repeated")
-
-
-@eventstore.command()
-@click.argument("projection", metavar="MODULE:PROJECTION")
-@click.argument("store", metavar="MODULE:STORE")
-@click.option("--database", required=True, envvar="MOLDAU_DATABASE", help="The SQLAlchemy URL of the database.")
-@click.option("--once", is_flag=True, help="Exit when the view has caught up.")
-@click.option("--rebuild", is_flag=True, help="Empty the view's tables and start from the first event.")
-@click.option("--skip-deleted", is_flag=True, help="Continue if events were deleted before the view read them.")
-@click.option("--http", metavar="HOST:PORT", help="Serve the projection's status and metrics at this address.")
-@listener_options
-@connection_options
-def project(
-    connection: Connection,
-    security: ListenerSecurity,
-    projection: str,
-    store: str,
-    database: str,
-    http: str | None,
-    **modes: bool,
-) -> None:
-    """Run a projection that keeps a SQL view up to date.
-
-    MODULE is imported from the current directory. The connection options replace the store's own connection. To resume
-    an interrupted rebuild, run the command again without --rebuild.
-
-    \b
-    Example:
-      moldau eventstore project shop.views:balances shop.events:store --database sqlite:///shop.db
-    """
-    from moldau.cli.common.readiness import notify_ready
-    from moldau.client.pipeline.reports import ProjectionReport
-    from moldau.eventstore import Projection, Store
-    from moldau.eventstore.projections.projection_status import ProjectionStatus
-    from moldau.worker.failures import LastFailure, caused_by, record_of
-    from moldau.worker.listener import open_listener
-    from moldau.worker.tracing import tracer_from_environment
-
-    if not http and (security.certificate or security.login or security.names):
-        raise CliError("--certificate, --login and --name need --http HOST:PORT", code=Exit.USAGE)
-    host, port = split_address(http) if http else ("", 0)
-    last_failure = LastFailure(port, ProjectionReport)
-    with last_failure.recording():
-        view, events = find_object(projection, Projection), find_object(store, Store)
-    status = ProjectionStatus(view.name, events.topic, [str(table.name) for table in view.tables])
-    status.last_failure = last_failure
-    events.connect(connection)
-    events.tracer = tracer_from_environment("moldau-eventstore")
-    told = _ProgressPrinter()
-
-    async def work() -> None:
-        async with events:
-            notify_ready()
-            following = asyncio.create_task(status.follow_end(events)) if http else None
-            try:
-                await view.run(events, database, progress=told, status=status, **modes)
-            except MoldauError:
-                raise
-            except Exception as error:  # noqa: BLE001 - raised by the user's handler
-                if os.environ.get(TRACEBACK):
-                    traceback.print_exception(error)
-                where = ", ".join(getattr(error, "__notes__", [f"projection {view.name}"]))
-                failure = CliError(
-                    f"{where}: {type(error).__name__}: {error}",
-                    hint=f"fix the handler and run again: it resumes at this event. {TRACEBACK}=1 shows more",
-                )
-                raise caused_by(failure, record_of(error)) from None
-            finally:
-                if following is not None:
-                    following.cancel()
-
-    listener = None
-    try:
-        if http:
-            exposure = "read the projection's status and errors"
-            listener = open_listener(host, port, status.routes(), connection, security, exposure=exposure)
-            listener.start()
-            message(f"{view.name} reports its status at {listener.url}/status")
-        with last_failure.recording(status.report):
-            _run(work())
-        last_failure.forget()
-    finally:
-        if listener is not None:
-            listener.close()
-        if events.tracer is not None:
-            events.tracer.close()
-    message(f"{view.name} is up to date")
-
-
-class _ProgressPrinter:
-    """Prints a projection's progress every few seconds."""
-
-    def __init__(self) -> None:
-        self._due_s = time.monotonic() + PROGRESS_EVERY_S
-
-    def __call__(self, progress: Progress) -> None:
-        if time.monotonic() < self._due_s or progress.done >= progress.total:
-            return
-        self._due_s = time.monotonic() + PROGRESS_EVERY_S
-        left = "" if progress.seconds_left is None else f", {progress.seconds_left:,.0f} s left"
-        message(f"{progress.done:,} of {progress.total:,} events{left}")
