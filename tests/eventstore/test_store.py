@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import sqlite3
 import uuid
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Sequence
 from contextlib import aclosing, closing
 from pathlib import Path
 from typing import Any
@@ -27,42 +27,29 @@ from moldau.eventstore import (
     StoreError,
     UnknownEvent,
 )
-from moldau.eventstore.logs.log import EncodedEvent, EventLog
-from moldau.eventstore.logs.topic_log import TopicLog
+from moldau.eventstore.logs.local_streams import LocalStreams
+from moldau.eventstore.logs.log import EncodedEvent, EventLog, StreamPage, StreamQuery
 from moldau.worker.tracing import Tracer
 from tests.support.apps.account_views import BALANCES
 from tests.support.apps.accounts import ACCOUNTS, EVENTS, Account, Deposit, Deposited, Opened, Refused
-from tests.support.apps.event_store_connections import connection_to
-from tests.support.brokers.in_process import InProcessBroker
-
-Logs = Callable[[], EventLog]
-Case = Callable[[Logs], Awaitable[None]]
+from tests.support.apps.event_store_connections import Logs, Run
 
 
-@pytest.fixture(scope="module")
-def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessBroker]:
-    with InProcessBroker(tmp_path_factory.mktemp("broker")) as running:
-        yield running
+class IndexedLog(MemoryLog):
+    """Reads streams through an index file, as on Apache Kafka."""
 
+    def __init__(self, path: Path) -> None:
+        super().__init__()
+        self._path = path
 
-@pytest.fixture(params=["memory", "native"])
-def run(request: pytest.FixtureRequest) -> Callable[..., None]:
-    """Runs a case with a function that opens the same log as often as it is called."""
-    partitions = 3
+    async def open(self) -> None:
+        self._local = LocalStreams(self, str(self._path))
 
-    def call(case: Case) -> None:
-        async def main() -> None:
-            if request.param == "memory":
-                log = MemoryLog(partitions)
-                await case(lambda: log)
-            else:
-                connection = connection_to(request.getfixturevalue("broker").port)
-                topic = f"accounts-{uuid.uuid4().hex[:8]}"
-                await case(lambda: TopicLog(connection, topic, partitions))
+    async def read_streams(self, queries: Sequence[StreamQuery]) -> Sequence[StreamPage]:
+        return await self._local.read_streams(queries)
 
-        asyncio.run(main())
-
-    return call
+    async def close(self) -> None:
+        self._local.close()
 
 
 def store_on(log: EventLog, **more: Any) -> Store:
@@ -73,7 +60,7 @@ async def events_of(store: Store, stream: str, after: int = 0) -> list[tuple[int
     return [(each.version, each.event) async for each in store.read(stream, after=after)]
 
 
-def test_a_stream_is_read_as_it_was_written(run: Callable[..., None]) -> None:
+def test_a_stream_is_read_as_it_was_written(run: Run) -> None:
     async def case(logs: Logs) -> None:
         async with store_on(logs()) as store:
             first = await store.append("acc-1", [Opened("Änn"), Deposited(5)], expected=0)
@@ -89,7 +76,7 @@ def test_a_stream_is_read_as_it_was_written(run: Callable[..., None]) -> None:
     run(case)
 
 
-def test_one_of_two_writers_is_refused(run: Callable[..., None]) -> None:
+def test_one_of_two_writers_is_refused(run: Run) -> None:
     async def case(logs: Logs) -> None:
         async with store_on(logs()) as one, store_on(logs()) as other:
             await one.append("a", [Opened("Ann")], expected=0)
@@ -103,7 +90,7 @@ def test_one_of_two_writers_is_refused(run: Callable[..., None]) -> None:
     run(case)
 
 
-def test_an_append_with_an_id_counts_once(run: Callable[..., None]) -> None:
+def test_an_append_with_an_id_counts_once(run: Run) -> None:
     async def case(logs: Logs) -> None:
         async with store_on(logs()) as store, store_on(logs()) as other:
             first = await store.append("a", [Opened("Ann"), Deposited(1)], expected=0, id="open")
@@ -116,7 +103,7 @@ def test_an_append_with_an_id_counts_once(run: Callable[..., None]) -> None:
     run(case)
 
 
-def test_an_append_counts_once_with_the_version_that_it_led_to(run: Callable[..., None]) -> None:
+def test_an_append_counts_once_with_the_version_that_it_led_to(run: Run) -> None:
     """A program that did not hear of its append begins anew, and loads the stream first."""
 
     async def case(logs: Logs) -> None:
@@ -130,7 +117,7 @@ def test_an_append_counts_once_with_the_version_that_it_led_to(run: Callable[...
     run(case)
 
 
-def test_a_command_needs_only_the_events_since_the_last_one(run: Callable[..., None]) -> None:
+def test_a_command_needs_only_the_events_since_the_last_one(run: Run) -> None:
     evolved = 0
 
     def evolve(account: Account, event: Any) -> Account:
@@ -153,7 +140,7 @@ def test_a_command_needs_only_the_events_since_the_last_one(run: Callable[..., N
     run(case)
 
 
-def test_a_state_that_changes_where_it_lies_is_made_anew(run: Callable[..., None]) -> None:
+def test_a_state_that_changes_where_it_lies_is_made_anew(run: Run) -> None:
     def evolve(names: list[str], event: Any) -> list[str]:
         names.append(type(event).__name__)
         return names
@@ -170,7 +157,7 @@ def test_a_state_that_changes_where_it_lies_is_made_anew(run: Callable[..., None
     run(case)
 
 
-def test_commands_are_decided_on_the_newest_state(run: Callable[..., None]) -> None:
+def test_commands_are_decided_on_the_newest_state(run: Run) -> None:
     async def case(logs: Logs) -> None:
         async with store_on(logs()) as one, store_on(logs()) as other:
             with pytest.raises(Refused):
@@ -187,7 +174,7 @@ def test_commands_are_decided_on_the_newest_state(run: Callable[..., None]) -> N
     run(case)
 
 
-def test_all_events_are_read_from_any_position_on(run: Callable[..., None]) -> None:
+def test_all_events_are_read_from_any_position_on(run: Run) -> None:
     async def case(logs: Logs) -> None:
         async with store_on(logs()) as store:
             for number in range(30):
@@ -206,7 +193,7 @@ def test_all_events_are_read_from_any_position_on(run: Callable[..., None]) -> N
     run(case)
 
 
-def test_subscribers_get_what_comes(run: Callable[..., None]) -> None:
+def test_subscribers_get_what_comes(run: Run) -> None:
     async def case(logs: Logs) -> None:
         async with store_on(logs()) as store:
             found: list[Recorded] = []
@@ -230,7 +217,7 @@ def test_subscribers_get_what_comes(run: Callable[..., None]) -> None:
     run(case)
 
 
-def test_old_events_become_those_of_today(run: Callable[..., None]) -> None:
+def test_old_events_become_those_of_today(run: Run) -> None:
     class Paid(msgspec.Struct, tag="paid"):
         cents: int
 
@@ -248,7 +235,7 @@ def test_old_events_become_those_of_today(run: Callable[..., None]) -> None:
     run(case)
 
 
-def test_an_index_with_a_path_is_taken_up_again(run: Callable[..., None], tmp_path: Path) -> None:
+def test_an_index_with_a_path_is_taken_up_again(run: Run, tmp_path: Path) -> None:
     async def case(logs: Logs) -> None:
         path = tmp_path / "index"
         async with store_on(logs(), index=path) as store:
@@ -262,7 +249,7 @@ def test_an_index_with_a_path_is_taken_up_again(run: Callable[..., None], tmp_pa
     run(case)
 
 
-def test_a_log_takes_no_version_twice(run: Callable[..., None]) -> None:
+def test_a_log_takes_no_version_twice(run: Run) -> None:
     """The seam itself, with what a store never asks."""
 
     async def case(logs: Logs) -> None:
@@ -301,7 +288,7 @@ def test_what_cannot_be_is_said_at_once() -> None:
     asyncio.run(case())
 
 
-def test_appends_and_views_are_one_trace(run: Callable[..., None], tmp_path: Path) -> None:
+def test_appends_and_views_are_one_trace(run: Run, tmp_path: Path) -> None:
     provider, exporter = TracerProvider(), InMemorySpanExporter()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
 
@@ -364,8 +351,8 @@ def test_a_uuid_names_a_stream_or_an_append() -> None:
 def test_an_index_that_another_topic_took_over_is_not_used(tmp_path: Path) -> None:
     async def case() -> None:
         async with (
-            store_on(MemoryLog(), index=tmp_path / "i") as one,
-            store_on(MemoryLog(), index=tmp_path / "i") as two,
+            store_on(IndexedLog(tmp_path / "i")) as one,
+            store_on(IndexedLog(tmp_path / "i")) as two,
         ):
             await two.append("a", [Opened("Ben")])
             await two.load(ACCOUNTS, "a")
@@ -381,10 +368,10 @@ def test_an_index_and_a_view_of_e7dcdba1_are_continued(tmp_path: Path) -> None:
             database.executescript(Path(__file__).with_name(f"e7dcdba1_{name}.sql").read_text())
 
     async def case() -> None:
-        log = MemoryLog()
+        log = IndexedLog(tmp_path / "index")
         log.identity = "ab" * 16
         await log.append("a", [EncodedEvent("deposited", b"read before")] * 2, 0, "")
-        async with store_on(log, index=tmp_path / "index") as store:
+        async with store_on(log) as store:
             await store.handle(ACCOUNTS, "a", Deposit(1))
             assert await store.load(ACCOUNTS, "a") == (Account("Ann", 6), 3)
             await BALANCES.run(store, f"sqlite:///{tmp_path}/view", once=True)

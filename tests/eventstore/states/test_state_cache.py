@@ -55,7 +55,6 @@ def test_those_used_last_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
     states = StateCache()
     for stream in ("a", "b", "a", "c"):
         states.put(ACCOUNTS, stream, CachedState(Account(stream), 1, 0))
-    assert [states.get(ACCOUNTS, stream, 0) is not None for stream in "abc"] == [True, False, True]
-    assert states.get(ACCOUNTS, "a", 5) is None  # the log begins later now: the stream may be another one
+    assert [states.get(ACCOUNTS, stream) is not None for stream in "abc"] == [True, False, True]
     states.put(ACCOUNTS, "a", CachedState([], 2, 0))
-    assert states.get(ACCOUNTS, "a", 0) is None
+    assert states.get(ACCOUNTS, "a") is None
