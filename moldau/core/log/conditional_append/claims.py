@@ -2,6 +2,7 @@
 
 moldau.version   the key's version after this record, in ASCII digits; 1 for its first record
 moldau.id        optional id of the append or event, which makes retries safe; at most 36 bytes
+moldau.expect    `VERSION:KEY`, any number of times: the batch is accepted only while that key is at that version
 """
 
 from __future__ import annotations
@@ -12,11 +13,9 @@ from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
 from moldau.core.log.segments.batch_scan import ATTRIBUTES, RECORD_COUNT
 from moldau.core.protocol.batch import CODEC_MASK, HEADER, HEADER_SIZE
 from moldau.core.protocol.compression import MAX_DECOMPRESSED, decompress
+from moldau.core.protocol.event_records import EXPECT_HEADER, ID_BYTES_MAX, ID_HEADER, VERSION_HEADER
 from moldau.core.protocol.primitives import read_zigzag
 
-VERSION_HEADER = b"moldau.version"
-ID_HEADER = b"moldau.id"
-ID_BYTES_MAX = 36
 VERSION_DIGITS_MAX = 18
 
 NO_KEY = "A record needs a key because the topic has moldau.append.condition=key-version"
@@ -26,9 +25,12 @@ NO_VERSION = (
 )
 BAD_VERSION = "The header moldau.version must be a positive integer in decimal digits, and appear only once"
 BAD_ID = f"The header moldau.id must have 1 to {ID_BYTES_MAX} bytes, and appear only once"
+BAD_EXPECT = "The header moldau.expect must be VERSION:KEY, with the version in decimal digits (0: no such key)"
 
 ONE_BYTE = 127  # a varint's last byte is no larger
 ZERO = ord("0")
+
+Checks = tuple[tuple[bytes, int], ...]  # keys, and the versions that they must have before the batch
 
 
 class VersionClaim(NamedTuple):
@@ -37,6 +39,7 @@ class VersionClaim(NamedTuple):
     key: bytes
     version: int
     id: bytes
+    checks: Checks = ()
 
 
 class BatchWithClaims(bytes):
@@ -96,12 +99,13 @@ def read_claims(data: bytes, count: int) -> list[VersionClaim] | Refusal:
     return claims
 
 
-def _read_headers(data: bytes, position: int) -> tuple[tuple[int, bytes] | str, int]:
-    """(version, id) or an error message, and the end position of the headers."""
+def _read_headers(data: bytes, position: int) -> tuple[tuple[int, bytes, Checks] | str, int]:
+    """(version, id, checks) or an error message, and the end position of the headers."""
     count, position = read_zigzag(data, position)
     if count < 0:
         raise CorruptData("a record cannot hold so many headers")
     version, id, problem = 0, b"", ""
+    checks: list[tuple[bytes, int]] = []
     for _ in range(count):
         size = data[position]
         if size > ONE_BYTE or size & 1:
@@ -130,8 +134,14 @@ def _read_headers(data: bytes, position: int) -> tuple[tuple[int, bytes] | str, 
                 problem = problem or BAD_ID
             else:
                 id = data[position : position + size]
+        elif name == EXPECT_HEADER:
+            digits, colon, key = data[position : position + max(size, 0)].partition(b":")
+            if colon and digits.isdigit() and len(digits) <= VERSION_DIGITS_MAX:
+                checks.append((key, int(digits)))
+            else:
+                problem = problem or BAD_EXPECT
         if size > 0:
             position += size
     if problem:
         return problem, position
-    return (version, id) if version else NO_VERSION, position
+    return (version, id, tuple(checks)) if version else NO_VERSION, position

@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.log.conditional_append.claims import VersionClaim
+from moldau.core.log.conditional_append.stream_location import StreamLocation, VersionRange
 from moldau.core.protocol.event_records import partition_of_stream
 
 ENTRY = Struct(">qqQ")  # version, offset, digest
@@ -60,6 +61,7 @@ class VersionIndex:
 
     __slots__ = (
         "_entries",
+        "_history",
         "_holders",
         "_open",
         "_partition",
@@ -82,6 +84,7 @@ class VersionIndex:
         self._holders: dict[bytes, int] = {}  # keys that an open transaction wrote to, and its producer
         self._steps: deque[_UndoEntry] = deque()
         self._purged_at = 0
+        self._history: dict[bytes, list[tuple[VersionRange, set[bytes]]]] = {}
 
     def __len__(self) -> int:
         return len(self._entries)
@@ -104,7 +107,7 @@ class VersionIndex:
         `producer_id` is given only for a transactional batch.
         """
         seen: dict[bytes, int] = {}
-        for number, (key, version, _) in enumerate(claims):
+        for number, (key, version, _, _) in enumerate(claims):
             last = seen.get(key)
             if last is None:
                 holder = self._holders.get(key, producer_id)
@@ -116,12 +119,36 @@ class VersionIndex:
                     if refusal is not None:
                         return refusal
             if version != last + 1:
-                known = self._same_batch(claims)
+                known = self._same_batch(claims) if producer_id == NO_PRODUCER else None
                 if known is not None:
                     return known
                 return _rejection(number, f"{CONFLICT} expected={version - 1} actual={last}")
             seen[key] = version
+        checks = ((number, *check) for number, claim in enumerate(claims) for check in claim.checks)
+        for place, (number, key, expected) in enumerate(checks):
+            own = partition_of_stream(key, self._partitions)
+            if own != self._partition:
+                return _rejection(number, f"{NOT_ITS_PARTITION} expected={own} actual={self._partition} check={place}")
+            actual = self.version(key)
+            pending = " pending=1" if self._holders.get(key, producer_id) != producer_id else ""
+            if pending or actual != expected:
+                return _rejection(number, f"{CONFLICT} expected={expected} actual={actual}{pending} check={place}")
         return None
+
+    def locate(
+        self, key: bytes, after: int, upto: int | None, limit: int, backwards: bool, id: bytes
+    ) -> StreamLocation:
+        version = self.version(key)
+        if not version:
+            return StreamLocation(0, False, -1)
+        last = ENTRY.unpack(self._entries[key])[1]
+        known = [each for each in self._history.get(key, ()) if self.start_offset <= each[0].offset <= last]
+        found = next(((each.last, each.offset) for each, ids in reversed(known) if id and id in ids), None)
+        high = version if upto is None else min(upto, version)
+        low = max(after, known[0][0].first - 1 if known else 0)
+        low, high = (max(low, high - limit), high) if backwards else (low, min(high, low + limit))
+        ranges = [each for each, _ in known if low < high and each.last > low and each.first <= high]
+        return StreamLocation(version, key in self._holders, last, ranges[::-1] if backwards else ranges, found)
 
     def _new_key_refusal(self, number: int, key: bytes) -> Refusal | None:
         own = partition_of_stream(key, self._partitions)
@@ -169,6 +196,10 @@ class VersionIndex:
         for key, (number, version, digest) in _newest(claims).items():
             before = entries.get(key)
             replaced.append((key, before))
+            history, own = self._history.setdefault(key, []), [claim for claim in claims if claim.key == key]
+            while history and (before is None or history[-1][0].offset > ENTRY.unpack(before)[1]):
+                history.pop()
+            history.append((VersionRange(own[0].version, version, base_offset + number), {claim.id for claim in own}))
             entries[key] = ENTRY.pack(version, base_offset + number, digest)
             if transaction is None:
                 self.changed[key] = None
@@ -265,12 +296,12 @@ class VersionIndex:
 def _newest(claims: Sequence[VersionClaim]) -> dict[bytes, tuple[int, int, int]]:
     """By key: the index of its last record in the batch, that record's version, and the digest of its ids."""
     if len(claims) == 1:
-        key, version, id = claims[0]
+        key, version, id, _ = claims[0]
         return {key: (0, version, _digest([id]))}
     ids: dict[bytes, list[bytes]] = {}
-    for key, _, id in claims:
+    for key, _, id, _ in claims:
         ids.setdefault(key, []).append(id)
-    newest = {key: (number, version) for number, (key, version, _) in enumerate(claims)}
+    newest = {key: (number, version) for number, (key, version, _, _) in enumerate(claims)}
     # One digest per key: one per record would be quadratic in the size of an append.
     return {key: (number, version, _digest(ids[key])) for key, (number, version) in newest.items()}
 

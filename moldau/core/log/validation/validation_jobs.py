@@ -47,7 +47,10 @@ def encode_result(outcome: ValidationResult) -> bytes:
     if isinstance(outcome, Refusal):
         return _framed([int(outcome.code), outcome.message, outcome.records], b"")
     if isinstance(outcome, BatchWithClaims):  # Latin-1: each byte is a character
-        claims = [(claim.key.decode("latin-1"), claim.version, claim.id.decode("latin-1")) for claim in outcome.claims]
+        claims = [
+            (key.decode("latin-1"), version, id.decode("latin-1"), [(k.decode("latin-1"), v) for k, v in checks])
+            for key, version, id, checks in outcome.claims
+        ]
         return _framed({"claims": claims}, outcome)
     return _framed(None, outcome)
 
@@ -100,8 +103,13 @@ def _decode_result(frame: bytes) -> ValidationResult:
             return BatchWithClaims.of(
                 batch,
                 [
-                    VersionClaim(key.encode("latin-1"), version, id.encode("latin-1"))
-                    for key, version, id in head["claims"]
+                    VersionClaim(
+                        key.encode("latin-1"),
+                        version,
+                        id.encode("latin-1"),
+                        tuple((k.encode("latin-1"), v) for k, v in checks),
+                    )
+                    for key, version, id, checks in head["claims"]
                 ],
             )
         code, message, records = head

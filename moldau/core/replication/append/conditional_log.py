@@ -19,6 +19,7 @@ from moldau.core.base.files import Buffer
 from moldau.core.log.cleaner.transaction_metadata import COMMIT, marker_type
 from moldau.core.log.conditional_append.claims import claims_of
 from moldau.core.log.conditional_append.index_store import InBackground
+from moldau.core.log.conditional_append.stream_location import StreamLocation
 from moldau.core.log.conditional_append.version_index import NO_PRODUCER
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.producer_state.state_manager import SEQUENCE_MASK, DuplicateBatch
@@ -114,6 +115,26 @@ class ConditionalLog:
             self._end_offset = self._log.end_offset
             self._keeper.save_some()
         return outcome
+
+    def locate(
+        self,
+        key: bytes,
+        *,
+        after: int = 0,
+        upto: int | None = None,
+        limit: int,
+        backwards: bool = False,
+        id: bytes = b"",
+    ) -> StreamLocation | Refusal:
+        """Find up to `limit` versions with `after < version <= upto`, the oldest or `backwards` the newest, and `id`.
+
+        The time grows with `limit`, so the caller bounds it. While the index is loading, the result is
+        NOT_LEADER_OR_FOLLOWER.
+        """
+        if self._refusal is not None:
+            return self._refusal
+        self.catch_up()
+        return self.index.locate(key, after, upto, limit, backwards, id)
 
     def catch_up(self) -> None:
         """Update the index after failed writes and deleted records."""
