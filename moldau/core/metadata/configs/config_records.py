@@ -12,6 +12,7 @@ from moldau.core.metadata.configs import shadow_topic_configs
 from moldau.core.metadata.image.metadata_delta import MetadataDelta
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.protocol.stored.metadata import ConfigRecord
+from moldau.security.tenants.settings import TENANT_RESOURCE, tenant_from
 
 CONDITION = "moldau.append.condition"
 
@@ -78,6 +79,11 @@ def _replay(draft: MetadataDelta, record: ConfigRecord) -> None:
         draft.configs[resource] = settings
     else:
         draft.configs.discard(resource)
+    if record.resource_type == TENANT_RESOURCE:
+        if settings:
+            draft.tenants[record.resource_name] = tenant_from(record.resource_name, settings)
+        else:
+            draft.tenants.discard(record.resource_name)
 
 
 REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {ConfigRecord: _replay}

@@ -19,6 +19,7 @@ from moldau.core.metadata.image.metadata_image import (
     TopicImage,
 )
 from moldau.security.acl import AclBinding
+from moldau.security.tenants.tenant import Tenant
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -90,6 +91,7 @@ class MetadataDelta:
         "next_producer_id",
         "quotas",
         "similar_names",
+        "tenants",
     )
 
     def __init__(self, base: MetadataImage) -> None:
@@ -106,6 +108,7 @@ class MetadataDelta:
         self.next_producer_id = base.next_producer_id
         self.quotas: CopyOnWriteMap[QuotaEntity, Mapping[str, float]] = CopyOnWriteMap(base.quotas)
         self.acls: CopyOnWriteMap[bytes, AclBinding] = CopyOnWriteMap(base.acls)
+        self.tenants: CopyOnWriteMap[str, Tenant] = CopyOnWriteMap(base.tenants)
 
     def add_topic(self, name: str, id: bytes) -> None:
         """Add a topic without partitions. Raises CorruptData if its id is in use."""
@@ -158,4 +161,5 @@ class MetadataDelta:
             acls=self.acls.frozen(),
             quotas=self.quotas.frozen(),
             kept=self.kept.frozen(),
+            tenants=self.tenants.frozen(),
         )

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from moldau.core.base.ids import ZERO_UUID
 from moldau.security.acl import AclBinding
+from moldau.security.tenants.tenant import Tenant
 
 NO_LEADER = -1
 
@@ -112,7 +113,8 @@ class MetadataImage:
 
     `configs` is keyed by (resource type, name), and omits resources without configs. `similar_names` maps a name with
     '.' replaced by '_' to the topics that collide on it. `acls` is keyed by record id. `kept` holds the records that
-    are stored verbatim: SCRAM credentials, delegation tokens, controllers and shadow topic configs.
+    are stored verbatim: SCRAM credentials, delegation tokens, controllers and shadow topic configs. `tenants` is
+    derived from `configs`.
     """
 
     cluster_id: str = ""
@@ -129,6 +131,7 @@ class MetadataImage:
     acls: Mapping[bytes, AclBinding] = field(default_factory=dict)
     quotas: Mapping[QuotaEntity, Mapping[str, float]] = field(default_factory=dict)
     kept: Mapping[tuple[object, ...], Any] = field(default_factory=dict)
+    tenants: Mapping[str, Tenant] = field(default_factory=dict)
 
     def partition(self, topic: str, index: int) -> PartitionImage | None:
         """The partition, or None where there is no such topic or index."""

@@ -9,6 +9,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from moldau.security.tenants.tenant import Tenant, tenant_of_principal
+
 if TYPE_CHECKING:
     import asyncio
 
@@ -80,6 +82,12 @@ class ClientIdentity:
     @property
     def clock(self) -> Clock:
         return self.services.clock
+
+    @property
+    def tenant(self) -> Tenant | None:
+        """The principal's tenant, as of the committed metadata."""
+        tenants = self.services.controller.image.tenants
+        return tenant_of_principal(tenants, self.principal) if tenants else None
 
     @property
     def image(self) -> MetadataImage:

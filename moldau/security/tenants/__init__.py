@@ -1,0 +1,1 @@
+"""Tenants: virtual clusters that share one cluster. Pure."""

@@ -1,0 +1,60 @@
+"""A tenant as the settings of a config resource, which is how it is stored and managed.
+
+id                    set by the controller
+suspended             true or false
+admins                principals as the tenant sees them, one per line (a certificate's name contains commas)
+max.partitions, ...   the limits in `LIMITS`
+topic.min.KEY         bounds on a numeric topic setting; also `topic.max.KEY`
+share.NAME            the stored name of another tenant's topic, which this one reads as NAME
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from moldau.security.tenants.tenant import Tenant, TenantLimits
+
+TENANT_RESOURCE = 127  # a ConfigResource.Type that Apache Kafka does not use: its own are powers of two
+
+ID = "id"
+SUSPENDED = "suspended"
+ADMINS = "admins"
+TOPIC_MIN = "topic.min."
+TOPIC_MAX = "topic.max."
+SHARE = "share."
+
+# The fields of `TenantLimits` by setting.
+LIMITS = {
+    "max.partitions": "partitions",
+    "max.storage.bytes": "storage_bytes",
+    "max.produce.bytes.per.second": "produce_bytes_per_second",
+    "max.fetch.bytes.per.second": "fetch_bytes_per_second",
+    "max.request.percentage": "request_percentage",
+    "max.connections": "connections",
+    "max.groups": "groups",
+    "max.producer.ids": "producer_ids",
+}
+
+
+def tenant_from(name: str, settings: Mapping[str, str]) -> Tenant:
+    """For settings that the controller has accepted. Keys of later releases are ignored."""
+    lowest, highest = _below(settings, TOPIC_MIN), _below(settings, TOPIC_MAX)
+    bounds = {key: (_number(lowest.get(key)), _number(highest.get(key))) for key in lowest | highest}
+    numbers: dict[str, Any] = {field: _number(settings.get(key)) for key, field in LIMITS.items()}
+    return Tenant(
+        name=name,
+        id=settings.get(ID, ""),
+        suspended=settings.get(SUSPENDED) == "true",
+        admins=frozenset(filter(None, settings.get(ADMINS, "").split("\n"))),
+        limits=TenantLimits(topic_bounds=bounds, **numbers),
+        shares=_below(settings, SHARE),
+    )
+
+
+def _below(settings: Mapping[str, str], prefix: str) -> dict[str, str]:
+    return {key[len(prefix) :]: value for key, value in settings.items() if key.startswith(prefix)}
+
+
+def _number(text: str | None) -> int | None:
+    return None if text is None else int(text)
