@@ -15,9 +15,18 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.protocol.batch import CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC, RecordBatch, checksum
+from moldau.core.protocol.batch import (
+    CRC_FROM,
+    HEADER,
+    HEADER_SIZE,
+    LENGTH_FROM,
+    MAGIC,
+    TRANSACTIONAL,
+    RecordBatch,
+    checksum,
+)
 from moldau.core.protocol.compression import MAX_DECOMPRESSED, decompress
-from moldau.core.protocol.event_records import EXPECT_HEADER, ID_HEADER, VERSION_HEADER
+from moldau.core.protocol.event_records import EXPECT_HEADER, ID_HEADER, RECEIPT_PREFIX, VERSION_HEADER
 from moldau.core.protocol.primitives import read_zigzag, zigzag
 
 TYPE_HEADER = b"moldau.type"
@@ -57,10 +66,12 @@ def encode_events(
     now_ms: int,
     trace: str = "",
     checks: Mapping[str, int] | None = None,
+    receipt_id: str = "",
 ) -> bytes:
     """One batch from (stream, expected version, events), with events as (type, JSON, metadata).
 
-    `checks`: the versions that other streams must have. They are stored with the last record.
+    `checks`: the versions that other streams must have. They are stored with the last record. `receipt_id`
+    replaces `id` in receipts.
     """
     shared = [_ID + _octets(id.encode())] if id else []
     if trace:
@@ -70,8 +81,9 @@ def encode_events(
     number = 0
     for stream, expected, events in writes:
         key = _octets(stream.encode())
+        own = [_ID + _octets(receipt_id.encode())] if receipt_id and stream.startswith(RECEIPT_PREFIX) else shared
         for version, (type, data, metadata) in enumerate(events, expected + 1):
-            headers = [_TYPE + _octets(type.encode()), _VERSION + _octets(b"%d" % version), *shared]
+            headers = [_TYPE + _octets(type.encode()), _VERSION + _octets(b"%d" % version), *own]
             if metadata:
                 headers.append(_METADATA + _octets(metadata))
             if checks and number == count - 1:
@@ -83,6 +95,18 @@ def encode_events(
     records = b"".join(parts)
     length = HEADER_SIZE - LENGTH_FROM + len(records)
     head = HEADER.pack(0, length, -1, MAGIC, 0, 0, count - 1, now_ms, now_ms, -1, -1, -1, count)
+    return _with_checksum(head, records)
+
+
+def as_transactional(batch: bytes, producer_id: int, epoch: int, sequence: int) -> tuple[bytes, int]:
+    """The batch as a transactional producer sends it, and its number of records."""
+    *start, attributes, delta, first_ms, last_ms, _, _, _, count = HEADER.unpack_from(batch)
+    sender = producer_id, epoch, sequence
+    head = HEADER.pack(*start, attributes | TRANSACTIONAL, delta, first_ms, last_ms, *sender, count)
+    return _with_checksum(head, batch[HEADER_SIZE:]), count
+
+
+def _with_checksum(head: bytes, records: bytes) -> bytes:
     covered = head[CRC_FROM:] + records
     return head[: CRC_FROM - 4] + checksum(covered).to_bytes(4, "big") + covered
 

@@ -1,0 +1,274 @@
+"""An asyncio transactional producer for one topic, in our own codec. Works with Moldau and Apache Kafka 3.6 or later.
+
+    offset = await producer.append(partition, batch)  # the first append begins a transaction
+    await producer.commit()  # or abort()
+
+With transaction version 2 (KIP-890), Produce adds its partition to the transaction and each EndTxn bumps the epoch.
+Before that, a delayed request could reach the next transaction, so the producer takes a new epoch after any request
+whose response it did not see.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar
+
+from moldau.client.config import Connection
+from moldau.client.errors import Unreachable
+from moldau.client.events.async_topic import ALL, AsyncTopic
+from moldau.client.events.event_batches import as_transactional
+from moldau.client.events.produce_errors import produce_error
+from moldau.client.model import Address
+from moldau.client.net.async_broker_connection import AsyncBrokerConnection
+from moldau.client.net.broker_pool import TRANSACTION_KEY
+from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
+from moldau.core.protocol.messages.add_partitions_to_txn import (
+    AddPartitionsToTxnRequest,
+    AddPartitionsToTxnResponse,
+    AddPartitionsToTxnTopic,
+)
+from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
+from moldau.core.protocol.messages.end_txn import EndTxnRequest, EndTxnResponse
+from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
+from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
+from moldau.core.protocol.messages.produce import (
+    PartitionProduceData,
+    ProduceRequest,
+    ProduceResponse,
+    TopicProduceData,
+)
+
+# Request versions that leave the epoch alone and need AddPartitionsToTxn.
+_PRODUCE_TV1, _END_TXN_TV1, _ADD_PARTITIONS = 9, 3, 3
+_INIT_PRODUCER_ID = 4
+_SEQUENCE_MASK = 0x7FFF_FFFF
+_FIRST_PAUSE_S, _LONGEST_PAUSE_S = 0.002, 0.2
+
+_FENCED = frozenset(
+    {
+        ErrorCode.PRODUCER_FENCED,
+        ErrorCode.INVALID_PRODUCER_EPOCH,
+        ErrorCode.INVALID_PRODUCER_ID_MAPPING,
+        ErrorCode.INVALID_TXN_STATE,
+        ErrorCode.TRANSACTION_ABORTABLE,
+        ErrorCode.UNKNOWN_PRODUCER_ID,
+        ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
+    }
+)
+# Retriable errors which show that the request had no effect.
+_NOT_APPLIED = frozenset({ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS})
+
+R = TypeVar("R")
+
+
+class ProducerFenced(KafkaError):
+    """The transaction cannot go on: it timed out, or another producer took the transactional id."""
+
+
+class TransactionalProducer:
+    """One transaction at a time. Appends to different partitions may be concurrent, once `init` has returned.
+
+    `topic` is open and supplies the leaders. The connections are the producer's own, so that its requests never queue
+    after a read that waits for its transaction. The coordinator aborts a transaction after `timeout_ms`, which also
+    limits each request. Every call retries, and raises Unreachable, LoginFailed, ProducerFenced or KafkaError.
+    """
+
+    def __init__(self, connection: Connection, topic: AsyncTopic, transactional_id: str, timeout_ms: int) -> None:
+        self.transactional_id = transactional_id
+        self.producer_id = self.epoch = -1
+        self.is_ready = False  # False: the next transaction begins with `init`
+        self._connection = connection
+        self._topic = topic
+        self._timeout_ms = timeout_ms
+        self._links: dict[Address, AsyncBrokerConnection] = {}
+        self._coordinator: Address | None = None
+        self._is_tv2 = False
+        self._sequences: dict[int, int] = {}
+        self._partitions: set[int] = set()  # that the open transaction may include
+        self._added: set[int] = set()
+        self._unanswered = 0  # requests of this epoch whose effect is unknown
+        self._must_abort = False
+
+    async def init(self) -> None:
+        """Take a new epoch. When this returns, any earlier transaction of the id has ended, with all its markers."""
+
+        async def attempt() -> None:
+            versions = await self._ask_coordinator(ApiVersionsRequest("moldau", "1"), ApiVersionsResponse, None)
+            levels = {feature.name: feature.max_version_level for feature in versions.finalized_features}
+            request = InitProducerIdRequest(self.transactional_id, self._timeout_ms)
+            response = await self._ask_coordinator(request, InitProducerIdResponse, _INIT_PRODUCER_ID)
+            self._check(response.error_code)
+            self._is_tv2 = levels.get("transaction.version", 0) >= 2
+            self._start_epoch(response.producer_id, response.producer_epoch)
+
+        self.is_ready = False
+        await self._with_retries(attempt, self._connection.timeout_s)
+        self._forget_transaction()
+        self.is_ready = True
+
+    async def append(self, partition: int, batch: bytes) -> int:
+        """Add a batch without a producer id to the transaction, with acks=all, and return its base offset.
+
+        After an error, including a ProduceError for a rejected batch, the transaction must be aborted.
+        """
+        if not self.is_ready and not self._partitions:
+            await self.init()
+        self._require_usable()
+        self._partitions.add(partition)
+        sequence = self._sequences.get(partition, 0)
+        stamped, count = as_transactional(batch, self.producer_id, self.epoch, sequence)
+        try:
+            offset = await self._with_retries(lambda: self._produce(partition, stamped), self._timeout_ms / 1000)
+        except BaseException:
+            self._must_abort = True
+            raise
+        self._sequences[partition] = (sequence + count) & _SEQUENCE_MASK
+        return offset
+
+    async def commit(self) -> None:
+        """Commit; the markers follow shortly after. After any error the outcome is unknown: a retry may be fenced."""
+        self._require_usable()
+        await self._end(self._connection.timeout_s, commit=True)
+
+    async def abort(self) -> None:
+        """Abort the open transaction, if any. Raises nothing: if this fails, `init` or the timeout aborts it."""
+        try:
+            if self.is_ready:
+                await self._end(self._timeout_ms / 1000, commit=False)
+        except MoldauError:
+            pass
+        finally:
+            self._forget_transaction()
+
+    def close(self) -> None:
+        """An open transaction is left to its timeout."""
+        self.is_ready = False
+        self._forget_transaction()
+        while self._links:
+            self._links.popitem()[1].close()
+
+    def _require_usable(self) -> None:
+        if self._must_abort:
+            raise RuntimeError("an append of this transaction has failed: abort it")
+
+    def _start_epoch(self, producer_id: int, epoch: int) -> None:
+        self.producer_id, self.epoch, self._sequences, self._unanswered = producer_id, epoch, {}, 0
+
+    def _forget_transaction(self) -> None:
+        self._partitions, self._added, self._must_abort = set(), set(), False
+
+    async def _produce(self, partition: int, batch: bytes) -> int:
+        topic = self._topic
+        if not self._is_tv2 and partition not in self._added:
+            await self._add(partition)
+        leader = topic.leaders[partition]
+        if leader is None:
+            await topic.open()
+            raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, f"{topic.name}-{partition} has no leader")
+        data = TopicProduceData(topic.name, topic.id, [PartitionProduceData(partition, batch)])
+        request = ProduceRequest(self.transactional_id, ALL, self._timeout_ms, [data])
+        try:
+            version = None if self._is_tv2 else _PRODUCE_TV1
+            response = await self._ask(leader.address, request, ProduceResponse, version)
+            result = response.responses[0].partition_responses[0]
+            if result.error_code in _FENCED:
+                self._check(result.error_code)
+            if result.error_code:
+                raise produce_error(result)
+        except (Unreachable, KafkaError) as error:
+            if _is_retriable(error) and not _was_not_applied(error):
+                self._unanswered += 1  # the batch may be in the log, so its sequence numbers cannot be used again
+                await topic.open()  # another broker may lead
+            raise
+        return result.base_offset
+
+    async def _add(self, partition: int) -> None:
+        request = AddPartitionsToTxnRequest(
+            v3_and_below_transactional_id=self.transactional_id,
+            v3_and_below_producer_id=self.producer_id,
+            v3_and_below_producer_epoch=self.epoch,
+            v3_and_below_topics=[AddPartitionsToTxnTopic(self._topic.name, [partition])],
+        )
+        response = await self._ask_coordinator(request, AddPartitionsToTxnResponse, _ADD_PARTITIONS)
+        self._check(response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code)
+        self._added.add(partition)
+
+    async def _end(self, timeout_s: float, *, commit: bool) -> None:
+        if not self._partitions:
+            return
+        request = EndTxnRequest(self.transactional_id, self.producer_id, self.epoch, commit)
+
+        async def attempt() -> EndTxnResponse:
+            response = await self._ask_coordinator(request, EndTxnResponse, None if self._is_tv2 else _END_TXN_TV1)
+            self._check(response.error_code)
+            return response
+
+        self.is_ready = False
+        try:
+            response = await self._with_retries(attempt, timeout_s)
+        finally:
+            self._forget_transaction()
+        if self._is_tv2:
+            self._start_epoch(response.producer_id, response.producer_epoch)
+        self.is_ready = not self._unanswered
+
+    def _check(self, error_code: int) -> None:
+        if not error_code:
+            return
+        code = ErrorCode(error_code)
+        text = f"transactional id {self.transactional_id}: {code.name}"
+        if code in _FENCED:
+            self.is_ready = False
+            raise ProducerFenced(code, text)
+        if code not in _NOT_APPLIED:
+            self._coordinator = None
+        raise KafkaError(code, text)
+
+    async def _ask_coordinator(self, request: Any, response: type[R], version: int | None) -> R:
+        address = self._coordinator
+        if address is None:
+            asked = FindCoordinatorRequest(key_type=TRANSACTION_KEY, coordinator_keys=[self.transactional_id])
+            (found,) = (await self._topic.ask_any(asked, FindCoordinatorResponse)).coordinators
+            self._check(found.error_code)
+            address = self._coordinator = found.host, found.port
+        try:
+            return await self._ask(address, request, response, version)
+        except Unreachable:
+            self._coordinator = None
+            raise
+
+    async def _ask(self, address: Address, request: Any, response: type[R], version: int | None) -> R:
+        link = self._links.get(address)
+        if link is None or link.closed:
+            timeout_s = min(self._connection.timeout_s, self._timeout_ms / 1000)
+            opened = await AsyncBrokerConnection.open(address, self._connection.settings, timeout_s)
+            link = self._links.get(address)
+            if link is None or link.closed:
+                link = self._links[address] = opened
+            else:  # a concurrent append connected first
+                opened.close()
+        self._unanswered += 1
+        result = await link.ask(request, response, version=version)
+        self._unanswered = max(0, self._unanswered - 1)
+        return result
+
+    async def _with_retries(self, call: Callable[[], Awaitable[R]], timeout_s: float) -> R:
+        loop = asyncio.get_running_loop()
+        deadline, pause_s = loop.time() + timeout_s, _FIRST_PAUSE_S
+        while True:
+            try:
+                return await call()
+            except (Unreachable, KafkaError) as error:
+                if not _is_retriable(error) or loop.time() + pause_s > deadline:
+                    raise
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
+
+
+def _is_retriable(error: Unreachable | KafkaError) -> bool:
+    return not isinstance(error, KafkaError) or error.code.retriable or error.code in _NOT_APPLIED
+
+
+def _was_not_applied(error: Unreachable | KafkaError) -> bool:
+    return isinstance(error, KafkaError) and error.code in _NOT_APPLIED
