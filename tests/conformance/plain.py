@@ -241,4 +241,6 @@ def shown(data: bytes) -> str:
 
 
 def _fields(value: Any) -> tuple[FieldSpec, ...]:
-    return schema_of(type(value)).fields
+    """Moldau's own fields count only where they are set, so that one which is sent unasked is a difference."""
+    fields = schema_of(type(value)).fields
+    return tuple(field for field in fields if not field.is_extension or getattr(value, field.name) != field.default)

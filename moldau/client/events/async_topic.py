@@ -8,17 +8,26 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 from collections import Counter
 from typing import Any, NamedTuple, TypeVar
 
 from moldau.client.config import Connection, split_address
 from moldau.client.consumer.read_committed import committed_batches
 from moldau.client.errors import NotFound, Unreachable
+from moldau.client.events.produce_errors import produce_error
 from moldau.client.model import EARLIEST, LATEST, Address
 from moldau.client.net.async_broker_connection import AsyncBrokerConnection
-from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
+from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError, MoldauError
 from moldau.core.protocol.batch import RecordBatch, read_batches
-from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
+from moldau.core.protocol.messages.fetch import (
+    FetchPartition,
+    FetchRequest,
+    FetchResponse,
+    FetchTopic,
+    StreamQueryData,
+    StreamResult,
+)
 from moldau.core.protocol.messages.list_offsets import (
     ListOffsetsPartition,
     ListOffsetsRequest,
@@ -38,6 +47,11 @@ READ_COMMITTED = 1
 PARTITION_BYTES = 1 << 20
 LEADER_CHECK_S = 0.5  # how often metadata is refreshed while requests are in flight
 NEXT_BROKER_S = 0.25  # how long a broker may be silent before the next one is asked too
+METADATA_AGE_MAX_S = 1.0  # a stream read trusts a leader for this long after another broker has confirmed it
+# Connections to one broker. A partition's long polls use its index, and the lanes of stream reads count downwards.
+SHARED = -1
+FIRST_LANE = -2
+NO_OFFSET = -1  # a broker that ignores stream queries rejects it at once
 
 R = TypeVar("R")
 
@@ -52,6 +66,15 @@ class FetchedBatches(NamedTuple):
     batches: list[RecordBatch]
     next_offset: int
     end_offset: int  # the high watermark; records after an open transaction are readable once it ends
+    start_offset: int  # of the log
+
+
+class FetchedStreams(NamedTuple):
+    """The results of one or more of the first queries, and their batches in offset order."""
+
+    results: list[StreamResult]
+    batches: list[RecordBatch]
+    end_offset: int  # the high watermark
     start_offset: int  # of the log
 
 
@@ -72,7 +95,10 @@ class AsyncTopic:
         # By address. Long polls get one connection per partition, because responses arrive in request order.
         self._links: dict[tuple[Address, int], AsyncBrokerConnection] = {}
         self._connecting: dict[tuple[Address, int], asyncio.Task[AsyncBrokerConnection]] = {}
-        self._in_flight: Counter[tuple[int, Address]] = Counter()  # by partition and presumed leader
+        self._in_flight: Counter[tuple[int, Address, int]] = Counter()  # by partition, presumed leader and connection
+        self._newest: dict[int, LeaderAndEpoch] = {}  # by partition; a stale broker cannot bring back an earlier leader
+        self._confirmed_at = -math.inf
+        self._confirmations = 0
         self._watcher: asyncio.Task[None] | None = None
         self._responsive: Address | None = None  # the broker that responded last
 
@@ -95,13 +121,24 @@ class AsyncTopic:
             )
         self.id = topic.topic_id
         self.brokers = list(nodes.values())
-        known, self.leaders = dict(enumerate(self.leaders)), [None] * len(topic.partitions)
+        self._newest.update((index, leader) for index, leader in enumerate(self.leaders) if leader is not None)
+        self.leaders = [None] * len(topic.partitions)
+        stale = False
         for part in topic.partitions:
-            leader = known.get(part.partition_index)
-            if leader is not None and 0 <= part.leader_epoch < leader.epoch:  # this broker's metadata is stale
-                self.leaders[part.partition_index] = leader
+            index = part.partition_index
+            leader = self._newest.get(index)
+            if leader is not None and 0 <= part.leader_epoch < leader.epoch:
+                self.leaders[index], stale = leader, True
             elif part.leader_id in nodes:
-                self.leaders[part.partition_index] = LeaderAndEpoch(nodes[part.leader_id], part.leader_epoch)
+                self.leaders[index] = self._newest[index] = LeaderAndEpoch(nodes[part.leader_id], part.leader_epoch)
+        if stale:
+            self._responsive = self._other_broker(self._responsive)
+
+    def _other_broker(self, than: Address | None) -> Address | None:
+        """The other brokers take turns, because an isolated one responds with stale metadata."""
+        others = [address for address in self.brokers if address != than]
+        self._confirmations += 1
+        return others[self._confirmations % len(others)] if others else than
 
     async def ask_controller(self, request: Any, response: type[R]) -> R:
         """Send a request to the controller that Metadata names. Raises Unreachable, LoginFailed, KafkaError."""
@@ -146,7 +183,7 @@ class AsyncTopic:
     async def _ask(self, address: Address, request: Any, response: type[R]) -> R:
         return await (await self._link(address)).ask(request, response)
 
-    async def _link(self, address: Address, waiting: int = -1) -> AsyncBrokerConnection:
+    async def _link(self, address: Address, waiting: int = SHARED) -> AsyncBrokerConnection:
         key = address, waiting
         link = self._links.get(key)
         if link is not None and not link.closed:
@@ -176,15 +213,22 @@ class AsyncTopic:
         return leader
 
     async def _ask_leader(
-        self, partition: int, leader: LeaderAndEpoch, request: Any, response: type[R], wait_s: float = 0
+        self,
+        partition: int,
+        leader: LeaderAndEpoch,
+        request: Any,
+        response: type[R],
+        wait_s: float = 0,
+        lane: int | None = None,
     ) -> R:
         """Raises Unreachable as soon as another broker leads the partition."""
-        key = partition, leader.address
+        which = FIRST_LANE - lane if lane is not None else partition if wait_s else SHARED
+        key = partition, leader.address, which
         self._in_flight[key] += 1
         if len(self.brokers) > 1 and (self._watcher is None or self._watcher.done()):
             self._watcher = asyncio.create_task(self._watch_leaders())
         try:
-            link = await self._link(leader.address, partition if wait_s else -1)
+            link = await self._link(leader.address, which)
             return await link.ask(request, response, wait_s)
         except Unreachable:
             if self.leaders[partition] == leader:
@@ -205,11 +249,10 @@ class AsyncTopic:
             turn += 1  # the brokers take turns, because an isolated one responds with stale metadata
             with contextlib.suppress(MoldauError):  # the requests report their own errors
                 await self._refresh(self.brokers[turn % len(self.brokers)])
-            for partition, address in list(self._in_flight):
+            for partition, address, which in list(self._in_flight):
                 leader = self.leaders[partition]
                 if leader is not None and leader.address != address:
-                    self._disconnect((address, -1))
-                    self._disconnect((address, partition))
+                    self._disconnect((address, which))
 
     def _disconnect(self, key: tuple[Address, int]) -> None:
         if (task := self._connecting.pop(key, None)) is not None:
@@ -230,7 +273,7 @@ class AsyncTopic:
         part = answer.responses[0].partition_responses[0]
         if part.error_code:
             self._failed(partition, part.error_code)
-            raise KafkaError(ErrorCode(part.error_code), part.error_message)
+            raise produce_error(part)
         return part.base_offset
 
     async def fetch(self, partition: int, offset: int, max_wait_ms: int = 0) -> FetchedBatches:
@@ -257,6 +300,48 @@ class AsyncTopic:
         seen = list(committed_batches(batches, data.aborted_transactions or []))
         return FetchedBatches(seen, next_offset, data.high_watermark, data.log_start_offset)
 
+    async def fetch_streams(
+        self, partition: int, queries: list[StreamQueryData], lane: int = 0, wait_s: float = 0
+    ) -> FetchedStreams | None:
+        """Ask for single streams; None if the leader ignores such queries. Raises Unreachable, KafkaError.
+
+        Each `lane` is a connection without appends. The broker waits up to `wait_s` for open transactions, which
+        delays the other responses of the lane.
+        """
+        leader = await self._leader(partition)
+        now = asyncio.get_running_loop().time()
+        if len(self.brokers) > 1 and now > self._confirmed_at + METADATA_AGE_MAX_S:
+            await self._refresh(self._other_broker(leader.address))  # a deposed leader may not know it
+            self._confirmed_at = now
+            leader = await self._leader(partition)
+        asked = FetchPartition(partition, leader.epoch, NO_OFFSET, partition_max_bytes=PARTITION_BYTES)
+        request = FetchRequest(
+            max_wait_ms=int(wait_s * 1000),
+            isolation_level=READ_COMMITTED,
+            topics=[FetchTopic(self.name, self.id, [asked])],
+            stream_queries=queries,
+        )
+        try:
+            answer = await self._ask_leader(partition, leader, request, FetchResponse, wait_s, lane)
+        except asyncio.CancelledError:
+            if wait_s:  # the broker still waits, and would hold back the lane's next response
+                self._disconnect((leader.address, FIRST_LANE - lane))
+            raise
+        if not answer.responses and not answer.error_code:
+            await asyncio.sleep(min(answer.throttle_time_ms / 1000, self._connection.timeout_s))
+            raise KafkaError(ErrorCode.THROTTLING_QUOTA_EXCEEDED, f"reads of {self.name} exceed this client's quota")
+        code = answer.error_code or answer.responses[0].partitions[0].error_code
+        if answer.stream_results is None and code in (ErrorCode.NONE, ErrorCode.OFFSET_OUT_OF_RANGE):
+            return None
+        if code:
+            self._failed(partition, code)
+            raise KafkaError(ErrorCode(code), f"reading streams of {self.name}-{partition}: {ErrorCode(code).name}")
+        if not answer.stream_results:
+            raise CorruptData(f"the leader of {self.name}-{partition} answered none of {len(queries)} stream queries")
+        data = answer.responses[0].partitions[0]
+        batches = list(read_batches(data.records)) if data.records else []
+        return FetchedStreams(answer.stream_results, batches, data.high_watermark, data.log_start_offset)
+
     async def end(self, partition: int) -> int:
         """The last stable offset. Raises Unreachable, KafkaError."""
         return await self._offset(partition, LATEST)
@@ -280,6 +365,8 @@ class AsyncTopic:
     def _failed(self, partition: int, code: int) -> None:
         if ErrorCode(code).retriable:  # another broker may lead
             self.leaders[partition] = None
+        if code == ErrorCode.UNKNOWN_LEADER_EPOCH:  # the cluster may have been restored from a backup
+            self._newest.pop(partition, None)
 
     def close(self) -> None:
         if self._watcher is not None:

@@ -137,6 +137,7 @@ def encoder(version: int) -> Callable[[FetchRequest], bytes]:
                 and not request.isolation_level
                 and not request.rack_id
                 and request.cluster_id is None
+                and request.stream_queries is None
                 and asked.replica_directory_id == DEFAULT_PARTITION.replica_directory_id
                 and asked.high_watermark == DEFAULT_PARTITION.high_watermark
             ):

@@ -34,6 +34,7 @@ MessageKind = Literal["request", "response", "data", "metadata", "coordinator-ke
 EntityType = Literal["topicName", "groupId", "transactionalId", "producerId", "brokerId"]
 
 MAX_VERSION = 32767
+EXTENSION_TAGS_FROM = 10_000  # tags of Moldau's own fields; Kafka numbers its tags from 0, and skips unknown ones
 
 
 class Versions(NamedTuple):
@@ -127,6 +128,11 @@ class FieldSpec:
                 self.default = struct()
             elif type_name != "array":
                 self.default = _TYPE_DEFAULTS.get(type_name, 0)
+
+    @property
+    def is_extension(self) -> bool:
+        """Whether Apache Kafka does not have this field."""
+        return self.tag is not None and self.tag >= EXTENSION_TAGS_FROM
 
     def has_new_default(self) -> bool:
         """Whether the default is a fresh empty list."""

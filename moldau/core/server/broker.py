@@ -374,6 +374,7 @@ class BrokerServer:
         if config.authorizer_class_name:
             install_guards(table)
         self.logins = LoginServices(self.configs, self.controller, self._clock, self._random, self._worker)
+        self._cold_reads = self._worker("cold-reads", COLD_READ_THREADS)
         services = self._services = BrokerServices(
             config=self.live.current.broker,
             clock=self._clock,
@@ -395,6 +396,7 @@ class BrokerServer:
             fetch_sessions=FetchSessionCache(
                 config.fetch_session_slots, config.fetch_session_cache_bytes, self._random
             ),
+            cold_reads=self._cold_reads,
             authorizer=create_authorizer(config, self._acl_image(self.controller.image)),
             logins=self.logins,
         )
@@ -406,7 +408,6 @@ class BrokerServer:
         if config.authorizer_class_name:
             install_produce_fast_path(table)
         quotas = ClientQuotaManager(self.configs.quotas)
-        self._cold_reads = self._worker("cold-reads", COLD_READ_THREADS)
         self._connections = ConnectionManager(services, table, self._cold_reads, quotas)
         self._connections.apply_quotas(self.controller.image.quotas)
         for directory in self._opened:

@@ -75,12 +75,13 @@ def _range(text: str, message: MessageSpec) -> Versions | None:
 
 
 def _fields(message: MessageSpec, ours: MessageSpec, theirs: list[Definition], structs: dict[str, Any]) -> list[str]:
-    names = [field.name for field in ours.fields]
+    fields = [field for field in ours.fields if not field.is_extension]  # a tag of Kafka's in that range would differ
+    names = [field.name for field in fields]
     wanted = [snake(field["name"]) for field in theirs]
     if names != wanted:
         return [f"{ours.name}: fields are {names}, Kafka has {wanted}"]
     found: list[str] = []
-    for field, definition in zip(ours.fields, theirs, strict=True):
+    for field, definition in zip(fields, theirs, strict=True):
         found += [
             f"{ours.name}.{field.name}: {what} is {mine!r}, Kafka has {kafkas!r}"
             for what, mine, kafkas in _compared(message, field, definition)

@@ -4,7 +4,24 @@ from __future__ import annotations
 
 from typing import Any
 
-from moldau.core.protocol.schema import array, int8, int16, int32, int64, message, nested, records, string, struct, uuid
+from moldau.core.protocol.schema import (
+    EXTENSION_TAGS_FROM,
+    array,
+    boolean,
+    int8,
+    int16,
+    int32,
+    int64,
+    message,
+    nested,
+    octets,
+    records,
+    string,
+    struct,
+    uuid,
+)
+
+STREAMS_TAG = EXTENSION_TAGS_FROM
 
 
 @struct(frozen=True)
@@ -39,6 +56,18 @@ class ForgottenTopic:
     partitions: list[int] = array(int32(), "7+")
 
 
+@struct
+class StreamQueryData:
+    """Moldau only. Asks for up to `limit` records of a key with `after < version <= upto`, and for an append's id."""
+
+    key: bytes = octets()
+    after: int = int64()
+    upto: int = int64(default=-1)  # -1: the latest
+    limit: int = int32()
+    backwards: bool = boolean()  # the newest of them instead of the oldest
+    id: bytes = octets()
+
+
 @message("request", 1, "4-18", flexible="12+")
 class FetchRequest:
     """The offsets to read from, and how long to wait for data."""
@@ -55,6 +84,10 @@ class FetchRequest:
     topics: list[FetchTopic] = array(FetchTopic)
     forgotten_topics_data: list[ForgottenTopic] = array(ForgottenTopic, "7+")
     rack_id: str = string("11+", ignorable=True)
+    # For the request's only partition. Declared here, so that other fetches pay nothing per partition.
+    stream_queries: list[StreamQueryData] | None = array(
+        StreamQueryData, "12+", nullable="12+", default=None, tag=STREAMS_TAG, ignorable=True
+    )
 
 
 @struct(frozen=True)
@@ -111,6 +144,16 @@ class NodeEndpoint:
     rack: str | None = string("16+", nullable="16+", default=None)
 
 
+@struct
+class StreamResult:
+    """Moldau only. The key's version, and the last record of the append with the requested id, if there is one."""
+
+    error_code: int = int16()
+    version: int = int64()
+    id_version: int = int64()
+    id_offset: int = int64(default=-1)
+
+
 @message("response", 1, "4-18", flexible="12+")
 class FetchResponse:
     """Whole stored batches per partition."""
@@ -120,3 +163,7 @@ class FetchResponse:
     session_id: int = int32("7+")
     responses: list[FetchableTopicResponse] = array(FetchableTopicResponse)
     node_endpoints: list[NodeEndpoint] = array(NodeEndpoint, "16+", tag=0)
+    # For the first queries, in their order. Their batches are the partition's `records`.
+    stream_results: list[StreamResult] | None = array(
+        StreamResult, "12+", nullable="12+", default=None, tag=STREAMS_TAG, ignorable=True
+    )

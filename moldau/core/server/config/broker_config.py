@@ -224,6 +224,20 @@ class BrokerConfig:
         at_most=INT_MAX,
         doc="The maximum number of bytes of records in a Fetch response.",
     )
+    stream_fetch_max_bytes: int = option(
+        "moldau.fetch.streams.max.bytes",
+        MIB,
+        at_least=1024,
+        at_most=INT_MAX,
+        doc="The maximum number of bytes of records in a response to stream queries. The first batch is always sent.",
+    )
+    stream_fetch_max_records: int = option(
+        "moldau.fetch.streams.max.records",
+        1000,
+        at_least=1,
+        at_most=100_000,
+        doc="The maximum number of records that the stream queries of one Fetch look up. Each query counts.",
+    )
     fetch_session_cache_bytes: int = option(
         "moldau.fetch.session.cache.bytes",
         64 * MIB,

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     import asyncio
 
     from moldau.core.base.clock import Clock
+    from moldau.core.base.executors import Executor
     from moldau.core.coordinators.group.coordinator import GroupCoordinator
     from moldau.core.coordinators.transaction.coordinator import TransactionCoordinator
     from moldau.core.metadata.configs.config_view import ConfigView
@@ -57,6 +58,7 @@ class BrokerServices:
     admissions: PartitionVerifier
     marker_writer: TxnMarkerWriter
     fetch_sessions: FetchSessionCache
+    cold_reads: Executor
     authorizer: Authorizer | None = None
     audit: AuditEventQueue | None = None
     trial: Callable[[Mapping[str, str]], str | None] | None = None  # checks new settings against the running broker

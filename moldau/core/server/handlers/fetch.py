@@ -9,6 +9,8 @@ Session epoch 0 opens a session, later epochs name only what changed, and epoch 
 A follower reads up to the log end offset, and its fetch offset reports its progress. A consumer that names its rack may
 be redirected to another replica, which it can read up to that replica's high watermark (KIP-392).
 
+With the tagged field `stream_queries` it reads single streams of a conditional topic: see `stream_fetch`.
+
 Deviations: see docs/deviations.md.
 """
 
@@ -34,6 +36,7 @@ from moldau.core.server.handlers.common.fetch_reader import (
 )
 from moldau.core.server.handlers.common.follower_fetch import try_follower_fast_path
 from moldau.core.server.handlers.common.incremental_fetch import fetch_in_session, open_session
+from moldau.core.server.handlers.common.stream_fetch import fetch_streams
 
 ISOLATION_LEVELS = (0, READ_COMMITTED)
 
@@ -47,6 +50,8 @@ def fetch(ctx: RequestContext, request: FetchRequest | SinglePartitionFetch, ver
             return waiting
         request = request.whole()
     assert type(request) is FetchRequest
+    if request.stream_queries is not None:
+        return fetch_streams(ctx, request, version)
     epoch = request.session_epoch
     if request.isolation_level not in ISOLATION_LEVELS:
         return _unknown_isolation_level(request, version)

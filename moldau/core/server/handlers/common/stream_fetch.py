@@ -1,0 +1,304 @@
+"""A Fetch with `stream_queries`: reads single streams of one partition of a conditional topic. Not in Apache Kafka.
+
+All queries are looked up at one moment, at the log end. The response waits until the high watermark has passed what
+they found. So it has everything that was acknowledged, even while a new leader's high watermark lags, and nothing that
+can be lost. A stream that an open transaction has written is waited for, and then all queries are looked up again.
+
+A query whose wait expires gets an error of its own. Queries beyond the limits of one request get no result.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import logging
+from typing import Any
+
+from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
+from moldau.core.base.options import KIB
+from moldau.core.base.pending import Pending
+from moldau.core.log.conditional_append.stream_location import StreamLocation
+from moldau.core.log.segments.damage import DamageKind
+from moldau.core.protocol.messages.fetch import (
+    FetchableTopicResponse,
+    FetchRequest,
+    FetchResponse,
+    PartitionData,
+    StreamQueryData,
+    StreamResult,
+)
+from moldau.core.replication.append.conditional_log import ConditionalLog
+from moldau.core.replication.fetch_sessions import FINAL_EPOCH, NO_SESSION
+from moldau.core.replication.partition import Partition
+from moldau.core.server.authorization.handler_checks import DENIED, may_read
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.fetch_reader import TOPIC_IDS_SINCE, UNCHECKED, partition_error
+from moldau.core.server.handlers.common.stream_batches import BatchRead, WouldBlock
+
+logger = logging.getLogger("moldau.server")
+
+COMMIT_WAIT_MS = 100  # how long even a request that may not wait is given for a sync and replication
+BATCHES_ON_LOOP_MAX = 64
+WEIGHT_EACH = 400  # bytes of memory for a query, or for the location of a batch
+# The memory for a response is reserved when its request starts to wait, so a waiting one gets little.
+BYTES_AFTER_WAIT = 32 * KIB
+
+
+def fetch_streams(ctx: RequestContext, request: FetchRequest, version: int) -> FetchResponse | Pending[FetchResponse]:
+    if not _is_valid(request):
+        return FetchResponse(error_code=ErrorCode.INVALID_REQUEST)
+    partition = _led_partition(ctx, request, version)
+    if isinstance(partition, ErrorCode):
+        return _response(request, partition_error(request.topics[0].partitions[0].partition, partition))
+    fetch = StreamFetch(ctx, request, partition)
+    fetch.start()
+    return fetch if fetch.value is None else fetch.value
+
+
+def _is_valid(request: FetchRequest) -> bool:
+    return (
+        len(request.topics) == 1
+        and len(request.topics[0].partitions) == 1
+        and (request.session_id, request.session_epoch) == (NO_SESSION, FINAL_EPOCH)
+        and request.replica_id < 0
+        and request.replica_state.replica_id < 0
+        and all(query.after >= 0 and query.limit >= 0 for query in request.stream_queries or ())
+    )
+
+
+def _led_partition(ctx: RequestContext, request: FetchRequest, version: int) -> Partition | ErrorCode:
+    (topic,), replicas = request.topics, ctx.services.replicas
+    if ctx.services.authorizer is not None and not may_read(ctx, topic.topic, topic.topic_id):
+        return DENIED
+    by_id = version >= TOPIC_IDS_SINCE
+    hosted = replicas.by_id.get(topic.topic_id) if by_id else replicas.by_name.get(topic.topic)
+    if hosted is None:
+        return ErrorCode.UNKNOWN_TOPIC_ID if by_id else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    index = topic.partitions[0].partition
+    if not 0 <= index < len(hosted):
+        return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    return hosted[index] or ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+
+def _response(request: FetchRequest, data: PartitionData, results: list[StreamResult] | None = None) -> FetchResponse:
+    (topic,) = request.topics
+    responses = [FetchableTopicResponse(topic.topic, topic.topic_id, [data])]
+    return FetchResponse(responses=responses, stream_results=results or [])
+
+
+class StreamFetch(Pending[FetchResponse]):
+    """Looks up, waits, reads and responds."""
+
+    __slots__ = (
+        "_bytes_max",
+        "_ctx",
+        "_end_offset",
+        "_held",
+        "_locations",
+        "_needed",
+        "_partition",
+        "_request",
+        "_start_offset",
+        "_timer",
+    )
+
+    def __init__(self, ctx: RequestContext, request: FetchRequest, partition: Partition) -> None:
+        super().__init__(self._stop_waiting)
+        self._ctx = ctx
+        self._request = request
+        self._partition = partition
+        config, asked = ctx.services.config, request.topics[0].partitions[0]
+        limits = request.max_bytes, asked.partition_max_bytes, config.fetch_max_bytes, config.stream_fetch_max_bytes
+        self._bytes_max = max(0, min(limits))
+        self._timer: asyncio.TimerHandle | None = None
+        self._locations: list[StreamLocation] = []
+        self._start_offset = self._end_offset = 0  # of the log, at the lookup
+        self._held: bytes | None = None  # a stream whose transaction is waited for
+        self._needed = 0  # the high watermark that is waited for
+
+    def start(self) -> None:
+        if self._fail_if_unusable() or not self._look_up():
+            return
+        if self._is_ready():
+            self._read()
+        else:
+            self._wait()
+        if not self.done:
+            queries = self._request.stream_queries or ()
+            batches = sum(len(location.ranges) for location in self._locations)
+            names = sum(len(query.key) + len(query.id) for query in queries)
+            self.weight += self._bytes_max + names + WEIGHT_EACH * (len(queries) + batches)
+
+    # -- looking up
+
+    def _fail_if_unusable(self) -> bool:
+        partition = self._partition
+        epoch, damage = self._request.topics[0].partitions[0].current_leader_epoch, partition.log.damage
+        if partition.closed:
+            self._fail(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        elif epoch not in (UNCHECKED, partition.leader_epoch):
+            newer = epoch > partition.leader_epoch
+            self._fail(ErrorCode.UNKNOWN_LEADER_EPOCH if newer else ErrorCode.FENCED_LEADER_EPOCH)
+        elif partition.log.offline:
+            self._fail(ErrorCode.KAFKA_STORAGE_ERROR)
+        elif damage is not None and _others_have_more(partition, damage.kind):
+            self._fail(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        return self.done
+
+    def _locate(self, query: StreamQueryData, limit: int) -> StreamLocation | None:
+        """None if the request has failed."""
+        appends = self._partition.appends
+        if not isinstance(appends, ConditionalLog):
+            self._fail(ErrorCode.INVALID_REQUEST)
+            return None
+        upto = None if query.upto < 0 else query.upto
+        found = appends.locate(
+            query.key, after=query.after, upto=upto, limit=limit, backwards=query.backwards, id=query.id
+        )
+        if isinstance(found, Refusal):
+            self._fail(found.code)
+            return None
+        return found
+
+    def _look_up(self) -> bool:
+        """False if the request has failed."""
+        log, left = self._partition.log, self._ctx.services.config.stream_fetch_max_records
+        self._locations, self._held, self._needed = [], None, 0
+        self._start_offset, self._end_offset = log.start_offset, log.end_offset
+        for query in self._request.stream_queries or ():
+            limit = min(query.limit, left)
+            location = self._locate(query, limit)
+            if location is None:
+                return False
+            self._locations.append(location)
+            if not location.held:
+                self._needed = max(self._needed, location.last_offset + 1)
+            elif self._request.max_wait_ms > 0:
+                self._held = query.key
+            ranges = location.ranges
+            left -= max(1, min(limit, sum([each.last - each.first + 1 for each in ranges]))) if ranges else 1
+            if left <= 0:
+                break
+        return True
+
+    # -- waiting
+
+    def _is_ready(self) -> bool:
+        return self._held is None and self._needed <= self._partition.high_watermark
+
+    def _wait(self) -> None:
+        self._bytes_max = min(self._bytes_max, BYTES_AFTER_WAIT)
+        wait_ms, authentication = max(self._request.max_wait_ms, COMMIT_WAIT_MS), self._ctx.authentication
+        if authentication is not None:
+            wait_ms = authentication.cap_wait_ms(wait_ms)
+        self._timer = self._ctx.services.loop.call_later(wait_ms / 1000, self._expire)
+        self._partition.fetch_waiters[self] = None
+
+    def advanced(self, _partition: Any) -> None:
+        """The high watermark or the state of the partition has changed."""
+        if self._timer is not None and self._is_current() and self._is_ready():
+            self._read()
+
+    def committed(self) -> None:
+        """Only followers' fetches are told this."""
+
+    def _expire(self) -> None:
+        if self._is_current():
+            self._read()
+
+    def _is_current(self) -> bool:
+        """Repeat the lookup if it is obsolete. False if the request has failed."""
+        if self._fail_if_unusable():
+            return False
+        log = self._partition.log
+        # After a failed write, other records will get the offsets that were found.
+        if log.end_offset < self._end_offset or log.start_offset != self._start_offset:
+            return self._look_up()
+        if self._held is None:
+            return True
+        location = self._locate(StreamQueryData(self._held), 0)
+        return location is not None and (location.held or self._look_up())
+
+    def _stop_waiting(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+            self._partition.fetch_waiters.pop(self, None)
+
+    # -- responding
+
+    def _read(self) -> None:
+        self._stop_waiting()
+        high_watermark = self._partition.high_watermark
+        results = [_result(location, high_watermark) for location in self._locations]
+        data = PartitionData(
+            self._partition.index,
+            high_watermark=min(high_watermark, self._end_offset),
+            log_start_offset=self._start_offset,
+            records=b"",
+        )
+        offsets: list[int] = []
+        firsts: list[tuple[int, int]] = []  # for each query with batches: its index, and that of its first offset
+        for number, location in enumerate(self._locations):
+            if location.ranges and not results[number].error_code:
+                firsts.append((number, len(offsets)))
+                offsets += [each.offset for each in location.ranges]
+        if not offsets:
+            self.complete(_response(self._request, data, results))
+            return
+        try:
+            read = BatchRead(self._partition.log, offsets, self._bytes_max)
+        except OSError as error:
+            self._fail_reading(error)
+            return
+
+        def finish(_result: None, error: BaseException | None) -> None:
+            read.release()
+            if self.done or self._fail_if_unusable():  # a former leader may have truncated what was read
+                return
+            if error is not None:
+                self._fail_reading(error)
+                return
+            data.records = memoryview(read.records())  # like a file slice, it has `release`
+            answered = next((number for number, first in firsts if first >= read.done), len(results))
+            self.complete(_response(self._request, data, results[:answered]))
+
+        if len(offsets) <= BATCHES_ON_LOOP_MAX:
+            try:
+                read.run(may_block=False)
+            except WouldBlock:
+                pass
+            except (CorruptData, OSError) as error:
+                finish(None, error)
+                return
+            else:
+                finish(None, None)
+                return
+        self._ctx.services.cold_reads.submit(lambda: read.run(may_block=True), finish)
+
+    def _fail_reading(self, error: BaseException) -> None:
+        partition, corrupt = self._partition, isinstance(error, CorruptData)
+        logger.error("%s-%d cannot be read: %s", partition.topic, partition.index, error)
+        if corrupt or (isinstance(error, OSError) and error.errno == errno.EIO):  # not a lack of descriptors or memory
+            partition.log.mark_damaged(str(error))
+        self._fail(ErrorCode.CORRUPT_MESSAGE if corrupt else ErrorCode.KAFKA_STORAGE_ERROR)
+
+    def _fail(self, code: ErrorCode) -> None:
+        self._stop_waiting()
+        self.complete(_response(self._request, partition_error(self._partition.index, code)))
+
+
+def _others_have_more(partition: Partition, damage: DamageKind) -> bool:
+    """Whether records are missing here that another replica has, so that a stream could look shorter than it is."""
+    in_sync = partition.in_sync
+    if damage is DamageKind.CORRUPT:
+        return False  # the read itself stops at the broken batch
+    return damage is DamageKind.TAIL or (in_sync is not None and len(in_sync.isr) > 1)
+
+
+def _result(location: StreamLocation, high_watermark: int) -> StreamResult:
+    if location.held:
+        return StreamResult(ErrorCode.CONCURRENT_TRANSACTIONS)
+    if location.last_offset >= high_watermark:
+        return StreamResult(ErrorCode.OFFSET_NOT_AVAILABLE)
+    return StreamResult(0, location.version, *(location.found or ()))
