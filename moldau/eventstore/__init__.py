@@ -7,8 +7,18 @@ from __future__ import annotations
 
 from moldau.client.errors import Unreachable
 from moldau.eventstore.decider import Decider
-from moldau.eventstore.errors import Conflict, EventsDeleted, InvalidEvent, StoreError, UnknownEvent
+from moldau.eventstore.errors import (
+    Conflict,
+    EventsDeleted,
+    InvalidEvent,
+    KeyMissing,
+    KeysUnavailable,
+    StoreError,
+    SubjectForgotten,
+    UnknownEvent,
+)
 from moldau.eventstore.events.metadata import event_context
+from moldau.eventstore.events.personal import Forgotten, Personal
 from moldau.eventstore.logs.memory_log import MemoryLog
 from moldau.eventstore.positions import Position
 from moldau.eventstore.projections.projection import Progress, Projection
@@ -23,14 +33,19 @@ __all__ = [
     "Conflict",
     "Decider",
     "EventsDeleted",
+    "Forgotten",
     "InvalidEvent",
+    "KeyMissing",
+    "KeysUnavailable",
     "MemoryLog",
+    "Personal",
     "Position",
     "Progress",
     "Projection",
     "Recorded",
     "Store",
     "StoreError",
+    "SubjectForgotten",
     "Transaction",
     "UnknownEvent",
     "Unreachable",

@@ -29,3 +29,15 @@ class InvalidEvent(StoreError):
 
 class UnknownEvent(StoreError):
     """An event that matches neither `events` nor `upcast`. The message gives its location."""
+
+
+class KeyMissing(StoreError):
+    """A key that personal fields need is not available, although its subject was not forgotten."""
+
+
+class KeysUnavailable(StoreError):
+    """The key database failed or did not respond. The call can be repeated."""
+
+
+class SubjectForgotten(InvalidEvent):
+    """An event has a personal value of a subject that was forgotten. Nothing was appended."""

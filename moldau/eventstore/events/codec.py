@@ -1,129 +1,189 @@
-"""Converts events (tagged msgspec structs) to and from their stored JSON, and upcasts retired event types."""
+"""Converts events to and from their stored JSON, and upcasts retired event types."""
 
 from __future__ import annotations
 
 import contextlib
 import math
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Union
 
 import msgspec
 
-from moldau.eventstore.errors import InvalidEvent, UnknownEvent
+from moldau.eventstore.errors import InvalidEvent, KeyMissing, UnknownEvent
+from moldau.eventstore.events.event_types import WRAPPED, EventTypes, NamedType, parse_members, stored_names, tag_of
+from moldau.eventstore.events.personal import ENVELOPE, FORGOTTEN_TYPE, Forgotten
+from moldau.eventstore.events.personal_fields import check_markers
+from moldau.eventstore.events.typed_json import ENCODER, JsonMismatch, check_depth, decode_hook, describe
 from moldau.eventstore.logs.log import EncodedEvent, StoredEvent
 from moldau.worker.user_code import require_sync, sync_result
 
-Upcast = Callable[[dict[str, Any]], msgspec.Struct]
+__all__ = ["EventCodec", "EventTypes", "Upcast", "check_depth", "is_encrypted", "place_of"]
 
-# Python's recursion limit counts the caller's frames too, and a reader's stack may be deeper than the writer's.
-_SPARE_DEPTH = 200
+Upcast = Callable[[dict[str, Any]], Any]
+
 # msgspec raises the last two for invalid UTF-8 and for deep nesting.
-_UNREADABLE = (msgspec.MsgspecError, UnicodeError, RecursionError)
+_UNREADABLE = (msgspec.MsgspecError, JsonMismatch, UnicodeError, RecursionError)
+_ENCRYPTED = f'{{"{ENVELOPE}":'.encode()
 
 
 class EventCodec:
-    """The event types of one store. `upcast` maps a retired type's name to a function that converts its fields."""
+    """The event types of one store. `upcast` maps a retired type's name to a function that converts its fields.
 
-    def __init__(self, events: Iterable[type[Any]], upcast: Mapping[str, Upcast]) -> None:
-        """Raises TypeError or ValueError unless each type has a unique tag."""
-        self._names: dict[type, str] = {}
-        types = tuple(events)
-        if not types:
-            raise ValueError("events: at least one event type is required")
-        for each in types:
-            name = _tag_of(each)
-            if name in self._names.values():
-                raise ValueError(f"events: two types have the tag {name!r}")
+    Structs that are stored under their own tag share one decoder, which is the fast path.
+    """
+
+    def __init__(self, events: EventTypes, upcast: Mapping[str, Upcast]) -> None:
+        """Raises TypeError or ValueError unless each type has a unique name and can be stored."""
+        self.names = stored_names(events)
+        self.upcast = dict(upcast)
+        for kind, name in self.names.items():
             if name in upcast:
                 raise ValueError(
-                    f"upcast: {name!r} is the tag of {each.__name__} too. Give the new type its own tag, "
+                    f"upcast: {name!r} is the tag of {kind.__name__} too. Give the new type its own tag, "
                     "so that old events can be distinguished from new ones"
                 )
-            self._names[each] = name
-        self._tag_field = types[0].__struct_config__.tag_field or "type"
-        if any(each.__struct_config__.tag_field != self._tag_field for each in types):
-            raise ValueError("events: all types need the same tag_field")
-        self._known = frozenset(self._names.values())
-        self._upcast = dict(upcast)
-        for name, function in self._upcast.items():
+        for name, function in self.upcast.items():
             require_sync(function, f"the upcaster of {name!r}")
-        union: Any = Union[types]  # noqa: UP007 - built at run time
-        self._one = msgspec.json.Decoder(union)
-        self._many = msgspec.json.Decoder(list[union])
-        self._encode = msgspec.json.Encoder().encode
+        self.personal_types = frozenset(kind for kind in self.names if check_markers(kind))
+        self.discreet = bool(self.personal_types)  # errors must not quote values
+        self._tagged = {kind: name for kind, name in self.names.items() if tag_of(kind) == name}
+        tag_fields = {kind.__struct_config__.tag_field for kind in self._tagged} or {"type"}
+        if len(tag_fields) > 1:
+            raise ValueError("events: all types need the same tag_field")
+        self._tag_field: str = tag_fields.pop()
+        self._named = {FORGOTTEN_TYPE: NamedType(Forgotten, FORGOTTEN_TYPE, "type", discreet=False)}
+        self._classes = {name: kind for kind, name in self.names.items()} | {FORGOTTEN_TYPE: Forgotten}
+        for kind, name in self.names.items():
+            if kind not in self._tagged:
+                self._named[name] = NamedType(kind, name, self._tag_field, discreet=self.discreet)
+                tag = tag_of(kind)
+                if tag is not None and tag not in self._classes and tag not in upcast:  # stored before it got a name
+                    self._named[tag], self._classes[tag] = self._named[name], kind
+        self._tags = frozenset(self._tagged.values())
+        self._only_tagged = len(self._tagged) == len(self.names)
+        union: Any = Union[tuple(self._tagged) or (Forgotten,)]  # noqa: UP007 - built at run time
+        self._one = msgspec.json.Decoder(union, dec_hook=decode_hook)
+        self._many = msgspec.json.Decoder(list[union], dec_hook=decode_hook)
 
-    def encode(self, event: msgspec.Struct) -> EncodedEvent:
+    def encode(self, event: Any) -> EncodedEvent:
         """Raises TypeError for an event of another store, InvalidEvent for one that could not be read back."""
         return self.round_trip(event)[0]
 
-    def round_trip(self, event: msgspec.Struct) -> tuple[EncodedEvent, Any]:
+    def round_trip(self, event: Any) -> tuple[EncodedEvent, Any]:
         """The stored form of an event, and the event that readers will get from it. Raises as `encode`."""
-        name = self._names.get(type(event))
-        if name is None:
-            raise TypeError(f"{type(event).__name__} is not an event type of this store: add it to `events`")
+        name = self._tagged.get(type(event))
         try:
-            data = self._encode(event)
+            if name is None:
+                return self._named_round_trip(event)
+            data = ENCODER.encode(event)
             decoded = self._one.decode(data)
             check_depth(data)
         except RecursionError:
             raise InvalidEvent(f"{type(event).__name__} was not appended: it is nested too deeply") from None
         except _UNREADABLE as error:
             raise InvalidEvent(
-                f"{type(event).__name__} was not appended, because it could not be read back: {error}. "
+                f"{type(event).__name__} was not appended, because it could not be read back: {self._why(error)}. "
                 "Give its fields values of their declared types"
             ) from None
-        if b"null" in data and _has_non_finite(msgspec.to_builtins(event)):
+        if b"null" in data and _has_non_finite(msgspec.to_builtins(event, enc_hook=_model_fields)):
             raise InvalidEvent(
                 f"{type(event).__name__} was not appended: JSON has no NaN or Infinity, so it would be read back "
                 "with None. Use a Decimal or a string for such values"
             )
         return EncodedEvent(name, data), decoded
 
+    def _named_round_trip(self, event: Any) -> tuple[EncodedEvent, Any]:
+        name = self.names.get(type(event))
+        if name is None:
+            raise TypeError(f"{type(event).__name__} is not an event type of this store: add it to `events`")
+        named = self._named[name]
+        body, decoded = named.json.round_trip(event)
+        return EncodedEvent(name, named.with_name(body)), decoded
+
+    def encode_unchecked(self, event: Any) -> EncodedEvent:
+        """The stored form of an event that was decoded before."""
+        name = self.names[type(event)]
+        named = None if type(event) in self._tagged else self._named[name]
+        data = ENCODER.encode(event) if named is None else named.with_name(named.json.encode_unchecked(event))
+        return EncodedEvent(name, data)
+
+    def class_of(self, name: str) -> type | None:
+        return self._classes.get(name)
+
     def may_be(self, stored: StoredEvent, types: Collection[type]) -> bool:
         """Whether an event that does not decode could be of one of `types`."""
-        if stored.type in self._upcast:
-            return True
-        names = [stored.type] if stored.type else []
-        with contextlib.suppress(*_UNREADABLE, KeyError):  # other producers may omit the header
-            fields = msgspec.json.decode(stored.data, type=dict[str, msgspec.Raw])
-            names.append(msgspec.json.decode(fields[self._tag_field]))
-        tags = [each.__struct_config__.tag for each in types if issubclass(each, msgspec.Struct)]
-        return not names or any(name in tags for name in names)
+        names = [name for name in (stored.type, self._name_in(stored.data)) if name]
+        tags = [tag_of(each) for each in types]
+        return not names or any(name in self.upcast or name in tags or self.class_of(name) in types for name in names)
 
     def decode(self, stored: StoredEvent) -> Any:
-        """Raises UnknownEvent."""
-        upcast = self._upcast.get(stored.type)
+        """Raises UnknownEvent, and KeyMissing for an event that is still encrypted."""
+        name, data = stored.type, stored.data
+        if data.startswith(_ENCRYPTED):
+            raise KeyMissing(f"{place_of(stored)} has encrypted personal fields: pass the store its `keys` database")
         try:
-            if upcast is None:
-                return self._one.decode(stored.data)
-            fields = msgspec.json.decode(stored.data, type=dict[str, Any])
+            if name in self._tags:
+                return self._one.decode(data)
+            if name not in self._named and name not in self.upcast:  # other producers may omit the header
+                name = self._name_in(data) or name
+            if name in self._named:
+                return self._named[name].decode(data)
+            if name not in self.upcast:
+                return self._one.decode(data)
+            fields = msgspec.json.decode(data, type=dict[str, Any])
         except _UNREADABLE as error:
-            raise UnknownEvent(self._problem(stored, str(error))) from None
+            raise UnknownEvent(self._problem(stored, self._why(error))) from None
         fields.pop(self._tag_field, None)
-        return sync_result(upcast(fields), f"the upcaster of {stored.type!r}")
+        return self._upcast(stored, name, fields.get(WRAPPED, fields))
 
     def decode_many(self, stored: Sequence[StoredEvent]) -> list[Any]:
-        """Raises UnknownEvent. One call of the decoder for all events is much faster than one for each."""
-        try:
-            found: list[Any] = self._many.decode(b"[" + b",".join([event.data for event in stored]) + b"]")
-        except _UNREADABLE:
-            found = []
+        """Raises like `decode`. One call of the decoder for all events is much faster than one for each."""
+        found: list[Any] = []
+        if self._only_tagged:
+            joined = b"[" + b",".join([event.data for event in stored]) + b"]"
+            try:
+                found = [] if _ENCRYPTED in joined else self._many.decode(joined)
+            except _UNREADABLE:
+                pass  # `decode` finds the event and says why
         # Joined with others, an empty value or one with two objects can pass for valid JSON.
         return found if len(found) == len(stored) else [self.decode(event) for event in stored]
 
+    def _upcast(self, stored: StoredEvent, name: str, fields: dict[str, Any]) -> Any:
+        try:
+            event = self.upcast[name](fields)
+        except Exception as error:
+            if not self.discreet:
+                raise
+            failure = f"{type(error).__name__} (its text is omitted, because it may quote personal values)"
+            raise UnknownEvent(f"{place_of(stored)}: the upcaster of {name!r} raised {failure}") from None
+        return sync_result(event, f"the upcaster of {name!r}")
+
+    def _name_in(self, data: bytes) -> str:
+        with contextlib.suppress(*_UNREADABLE, KeyError):
+            return msgspec.json.decode(parse_members(data)[self._tag_field], type=str)
+        return ""
+
+    def _why(self, error: Exception) -> str:
+        return str(error) if isinstance(error, JsonMismatch) else describe(error, discreet=self.discreet)
+
     def _problem(self, stored: StoredEvent, why: str) -> str:
-        where = (
-            f"stream {stored.stream!r}, version {stored.version} (partition {stored.partition}, offset {stored.offset})"
-        )
-        if stored.type not in self._known:
-            return f"{where} is of type {stored.type!r}: add its struct to `events`, or a function to `upcast`"
+        if stored.type not in self._classes:
+            return (
+                f"{place_of(stored)} is of type {stored.type!r}: add its struct to `events`, or a function to `upcast`"
+            )
         return f"{where} does not match its type {stored.type!r}: {why}"
 
 
-def check_depth(data: bytes) -> None:
-    """Raises RecursionError for JSON that is nested so deeply that a reader might fail on it."""
-    if len(data) > 2 * _SPARE_DEPTH:
-        msgspec.json.decode(b"[" * _SPARE_DEPTH + data + b"]" * _SPARE_DEPTH, type=msgspec.Raw)
+def is_encrypted(data: bytes) -> bool:
+    return data.startswith(_ENCRYPTED)
+
+
+def place_of(stored: StoredEvent) -> str:
+    return f"stream {stored.stream!r}, version {stored.version} (partition {stored.partition}, offset {stored.offset})"
+
+
+def _model_fields(model: Any) -> Any:
+    return model.model_dump(warnings=False) if hasattr(model, "model_dump") else None
 
 
 def _has_non_finite(value: Any) -> bool:
@@ -132,12 +192,3 @@ def _has_non_finite(value: Any) -> bool:
     if isinstance(value, dict):
         value = list(value.values())
     return isinstance(value, list | tuple) and any(map(_has_non_finite, value))
-
-
-def _tag_of(event: type[msgspec.Struct]) -> str:
-    if not (isinstance(event, type) and issubclass(event, msgspec.Struct)):
-        raise TypeError(f"events: {event!r} is not a msgspec.Struct")
-    tag = event.__struct_config__.tag
-    if not isinstance(tag, str):
-        raise TypeError(f"events: {event.__name__} needs a tag to be stored under: {event.__name__}(Struct, tag='...')")
-    return tag

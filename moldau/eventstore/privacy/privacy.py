@@ -11,7 +11,9 @@ from moldau.eventstore.logs.log import EncodedEvent, EventLog, StoredEvent
 class Privacy(Protocol):
     """A store without `keys` has none."""
 
-    generation: int  # rises when this process learns that a subject was forgotten: plain copies are outdated then
+    @property
+    def generation(self) -> int:
+        """Rises when this process learns that a subject was forgotten: plain copies are outdated then."""
 
     async def open(self, log: EventLog) -> None: ...
 

@@ -26,8 +26,8 @@ class Elsewhere(msgspec.Struct, tag="elsewhere", tag_field="kind"):
     x: int
 
 
-def stored(type: str, data: bytes) -> StoredEvent:
-    return StoredEvent("acc", 3, 1, 7, 0, type, "", data)
+def stored(type: str, data: bytes, metadata: bytes = b"") -> StoredEvent:
+    return StoredEvent("acc", 3, 1, 7, 0, type, "", data, metadata)
 
 
 def test_events_are_stored_by_their_tag() -> None:
@@ -35,7 +35,7 @@ def test_events_are_stored_by_their_tag() -> None:
     assert codec.encode(Deposited(3)) == EncodedEvent("deposited", b'{"type":"deposited","amount":3}')
     both = [codec.encode(event) for event in (Opened("Ann"), Deposited(3))]
     assert [codec.decode(stored(*each)) for each in both] == [Opened("Ann"), Deposited(3)]
-    assert codec.decode_all([each.data for each in both]) == [Opened("Ann"), Deposited(3)]
+    assert codec.decode_many([stored(*each) for each in both]) == [Opened("Ann"), Deposited(3)]
     assert EventCodec([Deposited], {}).decode(stored(*both[1])) == Deposited(3)
 
 
@@ -65,7 +65,6 @@ def test_what_does_not_decode_is_named_with_its_place() -> None:
         codec.decode(stored("new", b'{"type":"new"}'))
     with pytest.raises(UnknownEvent, match=where):
         codec.decode(stored("old", b"no json"))
-    assert codec.decode_all([b'{"type":"new"}']) is None
 
 
 def test_text_and_nesting_that_a_reader_could_fail_on_are_rejected() -> None:

@@ -1,0 +1,107 @@
+"""Checks the `events` argument, and stores the types that do not write their own name.
+
+{"type": "opened", "owner": "Ann"}                        the stored name, then the fields
+{"type": "paid", "moldau.fields": {"type": "card"}}       if a field has the tag's name, or the JSON is no object
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+import msgspec
+
+from moldau.eventstore.events.fields import is_pydantic
+from moldau.eventstore.events.personal import ENVELOPE, Forgotten
+from moldau.eventstore.events.typed_json import JsonMismatch, TypedJson
+
+EventTypes = Iterable[type[Any]] | Mapping[str, type[Any]]
+
+WRAPPED = "moldau.fields"
+
+parse_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+
+
+def tag_of(kind: type) -> str | None:
+    tag = kind.__struct_config__.tag if issubclass(kind, msgspec.Struct) else None
+    return tag if isinstance(tag, str) else None
+
+
+def stored_names(events: EventTypes) -> dict[Any, str]:
+    """The stored name of each class. Raises TypeError or ValueError unless both are unique."""
+    names: dict[Any, str] = {}
+    for given, kind in events.items() if isinstance(events, Mapping) else ((None, each) for each in events):
+        if not isinstance(kind, type) or not (
+            issubclass(kind, msgspec.Struct) or dataclasses.is_dataclass(kind) or is_pydantic(kind)
+        ):
+            raise TypeError(f"events: {kind!r} is not a msgspec.Struct, a dataclass or a pydantic model")
+        if kind is Forgotten:
+            continue
+        name = tag_of(kind) if given is None else given
+        if name is None:
+            raise TypeError(
+                f"events: {kind.__name__} needs a tag to be stored under. Pass events={{'its-name': {kind.__name__}}}, "
+                f"or declare {kind.__name__}(Struct, tag='...')"
+            )
+        if given is not None and (not isinstance(name, str) or not name or name.startswith("moldau.")):
+            raise ValueError(f"events: {name!r} cannot be a stored name: use a text that does not start with 'moldau.'")
+        if name in names.values():
+            raise ValueError(f"events: two types have the tag {name!r}")
+        if kind in names:
+            raise ValueError(f"events: {kind.__name__} has two names. Keep one, and read the other with `upcast`")
+        names[kind] = name
+    if not names:
+        raise ValueError("events: at least one event type is required")
+    return names
+
+
+class NamedType:
+    """An event type whose stored name is added to its JSON here."""
+
+    def __init__(self, kind: type, name: str, tag_field: str, *, discreet: bool) -> None:
+        try:
+            self.json = TypedJson[Any](kind, discreet=discreet)
+        except (TypeError, NameError) as error:
+            raise TypeError(f"events: {kind.__name__} cannot be stored as JSON: {error}") from None
+        self._name, self._tag_field = name, tag_field
+        self._head = msgspec.json.encode({tag_field: name})[:-1]
+        self._fields_head = self._head + b","
+        self._wrapped_head = self._head + f',"{WRAPPED}":'.encode()
+        self._reserved = (tag_field, WRAPPED, ENVELOPE)
+        self._quoted_tag_field = msgspec.json.encode(tag_field)
+        self._has_own_tag = issubclass(kind, msgspec.Struct) and kind.__struct_config__.tag_field == tag_field
+
+    def with_name(self, body: bytes) -> bytes:
+        wrap = not body.startswith(b"{")
+        if not wrap and (self._quoted_tag_field in body or b'"moldau.' in body):
+            members = parse_members(body)
+            if self._has_own_tag:
+                del members[self._tag_field]
+                body = msgspec.json.encode(members)
+            wrap = any(name in members for name in self._reserved)
+        if wrap:
+            return self._wrapped_head + body + b"}"
+        return self._head + b"}" if body == b"{}" else self._fields_head + body[1:]
+
+    def decode(self, data: bytes) -> Any:
+        """Raises JsonMismatch, and msgspec's errors for what is not a JSON object."""
+        if data.startswith(self._fields_head) and not data.startswith(self._wrapped_head):
+            return self._decode_fields(b"{" + data[len(self._fields_head) :], data)
+        if data.startswith(b"["):
+            return self.json.decode(data)
+        members = parse_members(data)
+        if WRAPPED in members:
+            return self.json.decode(bytes(members[WRAPPED]))
+        if self._tag_field in members and msgspec.json.decode(members[self._tag_field]) == self._name:
+            del members[self._tag_field]
+        return self._decode_fields(msgspec.json.encode(members), data)
+
+    def _decode_fields(self, fields: bytes, whole: bytes) -> Any:
+        try:
+            return self.json.decode(fields)
+        except JsonMismatch as mismatch:
+            try:  # the class may declare the tag as a field, and another producer has written it only once
+                return self.json.decode(whole)
+            except JsonMismatch:
+                raise mismatch from None

@@ -1,0 +1,231 @@
+"""Finds the `Personal` markers of event types, checks them, and locates the marked values in an event's JSON."""
+
+from __future__ import annotations
+
+import functools
+import types
+import typing
+from collections.abc import Collection, Iterator, Mapping
+from typing import Annotated, Any, NamedTuple, get_args, get_origin
+from uuid import UUID
+
+import msgspec
+
+from moldau.eventstore.events.fields import Field, fields_of, is_pydantic
+from moldau.eventstore.events.personal import Personal
+from moldau.eventstore.events.typed_json import JsonMismatch, TypedJson, parse_exactly
+
+Path = tuple[str | int, ...]
+
+
+class PersonalValue(NamedTuple):
+    """A marked value of one event. `value` and `mask` are untyped JSON."""
+
+    subject: str
+    path: Path
+    value: Any
+    mask: Any
+
+
+class _Marked(NamedTuple):
+    marker: Personal
+    mask: Any
+
+
+class _Items(NamedTuple):
+    """The rules for the items of a tuple, or one rule for all items or values of a collection."""
+
+    rules: tuple[_Rule, ...]
+
+
+_Rule = _Marked | _Items | None  # None: only the classes of the objects inside can have markers
+
+
+def check_markers(kind: type) -> bool:
+    """Whether an event type has personal fields. Raises TypeError for a marker that cannot work."""
+    if not any(_markers(kind, set(), deep=True)):
+        return False
+    _check_subjects(kind, {}, frozenset())
+    return True
+
+
+def personal_values(
+    event: Any, tree: Any, stream: str, path: Path = (), *, stored: bool = False
+) -> list[PersonalValue]:
+    """The marked values of an event whose JSON is `tree`. Raises JsonMismatch if one cannot be located.
+
+    An event that is `stored` may be older than its subject field; the stream is its subject then.
+    """
+    search = _Search(stream, stored)
+    search.visit(None, event, tree, path, ())
+    return search.found
+
+
+def _resolved(annotation: Any) -> Any:
+    """Without `NewType`, `type` aliases and `Final`."""
+    while True:
+        if get_origin(annotation) is typing.Final:
+            (annotation,) = get_args(annotation)
+        elif isinstance(annotation, typing.NewType):
+            annotation = annotation.__supertype__
+        elif type(annotation).__name__ == "TypeAliasType":
+            annotation = annotation.__value__
+        else:
+            return annotation
+
+
+def _parts(annotation: Any, seen: set[Any], *, deep: bool) -> Iterator[Any]:
+    """An annotation and all that it is made of; if `deep`, also the annotations of its classes' fields."""
+    yield annotation
+    inner = [*get_args(annotation), *filter(None, [get_origin(annotation)])]
+    if (target := _resolved(annotation)) is not annotation or isinstance(annotation, type):
+        if annotation in seen:
+            return
+        seen.add(annotation)
+        if target is not annotation:
+            inner = [target]
+        elif issubclass(annotation, dict) and hasattr(annotation, "__total__"):  # a TypedDict
+            inner = list(typing.get_type_hints(annotation, include_extras=True).values())
+        elif deep:
+            inner = [field.annotation for field in fields_of(annotation) or ()]
+    for each in inner:
+        yield from _parts(each, seen, deep=deep)
+
+
+def _markers(annotation: Any, seen: set[Any], *, deep: bool) -> Iterator[Personal]:
+    for part in _parts(annotation, seen, deep=deep):
+        if part is Personal:
+            raise TypeError("Personal needs a mask: Annotated[str, Personal(mask='...')]")
+        if isinstance(part, Personal):
+            yield part
+
+
+@functools.lru_cache(maxsize=4096)
+def _rules(kind: Any) -> tuple[tuple[Field, _Rule], ...] | None:
+    fields = fields_of(kind)
+    return None if fields is None else tuple((field, _rule(kind, field, field.annotation)) for field in fields)
+
+
+def _rule(owner: type, field: Field, annotation: Any) -> _Rule:
+    if not any(_markers(annotation, set(), deep=False)):
+        return None
+    where, annotation = f"{owner.__name__}.{field.name}", _resolved(annotation)
+    origin, arguments = get_origin(annotation), get_args(annotation)
+    if origin is Annotated:
+        marker = next((each for each in arguments[1:] if isinstance(each, Personal)), None)
+        if marker is None:
+            return _rule(owner, field, arguments[0])
+        if any(each.subject != marker.subject for each in _markers(annotation, set(), deep=True)):
+            raise TypeError(f"{where} is personal and contains a value of another subject: mark its parts instead")
+        return _Marked(marker, _checked_mask(owner, field, annotation, marker))
+    if origin in (typing.Union, types.UnionType):
+        members = [each for each in arguments if each not in (types.NoneType, msgspec.UnsetType)]
+        if len(members) == 1:
+            return _rule(owner, field, members[0])
+    elif isinstance(origin, type) and issubclass(origin, Mapping):
+        if len(arguments) == 2 and not any(_markers(arguments[0], set(), deep=True)):
+            return _Items((_rule(owner, field, arguments[1]),))
+    elif isinstance(origin, type) and issubclass(origin, Collection) and fields_of(origin) is None:
+        return _Items(tuple(_rule(owner, field, each) for each in arguments if each is not ...))
+    raise TypeError(
+        f"{where}: Personal cannot mark a key of a mapping, a member of a union or of a TypedDict, or a type argument. "
+        "Mark the whole field instead"
+    )
+
+
+def _checked_mask(owner: type, field: Field, annotation: Any, marker: Personal) -> Any:
+    pydantic = is_pydantic(owner)
+    try:
+        data = TypedJson[Any](Any, discreet=False, pydantic=pydantic).encode_unchecked(marker.mask)
+        TypedJson[Any](annotation, discreet=False, pydantic=pydantic).decode(data)
+        if pydantic and annotation == field.annotation:
+            _run_field_validators(owner, field.name, data)
+    except JsonMismatch as error:
+        raise TypeError(
+            f"{owner.__name__}.{field.name}: the mask {marker.mask!r} does not fit the field's type: {error}"
+        ) from None
+    return parse_exactly(data)
+
+
+def _run_field_validators(owner: Any, name: str, mask: bytes) -> None:
+    try:
+        owner.__pydantic_validator__.validate_json(msgspec.json.encode({name: msgspec.Raw(mask)}), by_name=True)
+    except Exception as error:  # noqa: BLE001 - validators may need the other fields; each append checks those
+        for problem in error.errors() if hasattr(error, "errors") else ():
+            if problem["loc"][:1] == (name,):
+                raise JsonMismatch(problem["msg"]) from None
+
+
+def _check_subjects(kind: type, outer: Mapping[str, _Rule], enclosing: frozenset[type]) -> None:
+    rules = _rules(kind) or ()
+    visible = {**outer, **{field.name: rule for field, rule in rules}}
+    for field, _ in rules:
+        for part in _parts(field.annotation, set(), deep=False):
+            if isinstance(part, Personal) and part.subject is not None:
+                where = f"{kind.__name__}.{field.name}: the subject {part.subject!r}"
+                if part.subject not in visible:
+                    raise TypeError(f"{where} is not a field of this class or of one that contains it")
+                if visible[part.subject] is not None:
+                    raise TypeError(f"{where} is personal itself. Subjects are stored unencrypted: use an id")
+            elif isinstance(part, type) and part not in enclosing and any(_markers(part, set(), deep=True)):
+                _check_subjects(part, visible, enclosing | {kind})
+
+
+class _Search:
+    """Walks an event and its JSON together. The objects tell which member of a union each one is."""
+
+    def __init__(self, stream: str, stored: bool) -> None:
+        self._stored = stored
+        self._stream = stream
+        self.found: list[PersonalValue] = []
+
+    def visit(self, rule: _Rule, value: Any, tree: Any, path: Path, owners: tuple[Any, ...]) -> None:
+        if value is None:
+            return
+        if isinstance(rule, _Marked):
+            self.found.append(PersonalValue(self._subject(rule.marker, owners), path, tree, rule.mask))
+        elif isinstance(value, str | int | float | bytes):
+            return
+        elif (rules := _rules(value.__class__)) is not None:
+            self._visit_fields(rules, value, tree, path, (value, *owners))
+        elif isinstance(value, Collection):
+            items = list(value.values() if isinstance(value, Mapping) else value)
+            matches = isinstance(tree, dict if isinstance(value, Mapping) else list) and len(tree) == len(items)
+            keys = tree if matches and isinstance(tree, dict) else range(len(items))
+            for at, (key, item) in enumerate(zip(keys, items, strict=True)):
+                inner = None if rule is None else rule.rules[at % len(rule.rules)]
+                if matches:
+                    self.visit(inner, item, tree[key], (*path, key), owners)
+                else:
+                    self._require_none(inner, item, owners)
+
+    def _visit_fields(
+        self, rules: tuple[tuple[Field, _Rule], ...], value: Any, tree: Any, path: Path, owners: tuple[Any, ...]
+    ) -> None:
+        for (name, key, _), rule in rules:
+            inner = getattr(value, name, None)
+            if key is None:
+                self.visit(rule, inner, tree, path, owners)
+            elif key in (tree if isinstance(tree, dict) else range(len(tree)) if isinstance(tree, list) else ()):
+                self.visit(rule, inner, tree[key], (*path, key), owners)
+            elif not isinstance(value, msgspec.Struct):  # a struct omits only defaults
+                self._require_none(rule, inner, owners)
+
+    def _require_none(self, rule: _Rule, value: Any, owners: tuple[Any, ...]) -> None:
+        """A custom serializer has changed the shape, so a personal value could be anywhere."""
+        before = len(self.found)
+        self.visit(rule, value, None, (), owners)
+        if len(self.found) > before:
+            raise JsonMismatch(f"a serializer of {type(owners[0]).__name__} moves or omits a personal field")
+
+    def _subject(self, marker: Personal, owners: tuple[Any, ...]) -> str:
+        if marker.subject is None:
+            return self._stream
+        name = marker.subject
+        holders = (each for each in owners if any(field.name == name for field in fields_of(each.__class__) or ()))
+        subject = getattr(next(holders, None), name, None)
+        if subject == "" or not (isinstance(subject, str | UUID) or type(subject) is int):
+            if self._stored:
+                return self._stream
+            raise JsonMismatch(f"the subject field {name!r} must hold a non-empty str, a UUID or an int")
+        return subject[:] if isinstance(subject, str) else str(subject)  # a slice of a str enum is its value

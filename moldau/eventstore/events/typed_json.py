@@ -1,0 +1,158 @@
+"""Converts values of a declared type to JSON and back: events, snapshots and the state of processes."""
+
+from __future__ import annotations
+
+import functools
+import re
+from typing import Any, Generic, TypeVar
+
+import msgspec
+
+from moldau.eventstore.events.fields import difference, is_pydantic
+
+T = TypeVar("T")
+
+# Python's recursion limit counts the caller's frames too, and a reader's stack may be deeper than the writer's.
+_SPARE_DEPTH = 200
+_HIDDEN_SECRET = "**********"  # what pydantic writes for a SecretStr
+# The messages of msgspec that name only types, declared fields and constraints.
+_WITHOUT_VALUES = re.compile(r"Expected `[^`]+`(, got `\w+`| of length [<>=]+ \d+)|Object missing required field `\w+`")
+_PLACE = re.compile(r" - at `\$[\w.\[\]]*`$")
+
+
+class JsonMismatch(ValueError):
+    """A value or a JSON text does not fit the declared type."""
+
+
+class TypedJson(Generic[T]):
+    """For all that msgspec supports, such as structs and dataclasses, and for pydantic models, also inside those.
+
+    With `discreet`, errors never quote a value. `pydantic` applies pydantic's rules to a type that is not a model.
+    Raises TypeError for a type that JSON cannot represent.
+    """
+
+    def __init__(self, kind: type[T] | Any, *, discreet: bool = True, pydantic: bool = False) -> None:
+        self._discreet = discreet
+        if pydantic or is_pydantic(kind):
+            adapter = _PydanticJson(kind)
+            self._dump, self._load = adapter.dump, adapter.load
+        else:
+            self._dump, self._load = ENCODER.encode, msgspec.json.Decoder(kind, dec_hook=decode_hook).decode
+
+    def encode(self, value: T) -> bytes:
+        """Raises JsonMismatch unless `decode` would return an equal value."""
+        return self.round_trip(value)[0]
+
+    def round_trip(self, value: T) -> tuple[bytes, T]:
+        """The JSON, and the value that it decodes to. Raises as `encode`."""
+        data = self.encode_unchecked(value)
+        decoded = self.decode(data)
+        try:
+            check_depth(data)
+            path = difference(value, decoded)
+        except RecursionError:
+            raise JsonMismatch("it is nested too deeply") from None
+        if path is not None:
+            raise JsonMismatch(f"`{path}` would be read back as a different value")
+        return data, decoded
+
+    def encode_unchecked(self, value: T) -> bytes:
+        """Raises JsonMismatch only for a value that has no JSON form."""
+        try:
+            return self._dump(value)
+        except (msgspec.MsgspecError, TypeError, ValueError, RecursionError) as error:
+            reason = describe(error, discreet=self._discreet)
+        raise JsonMismatch(reason)  # outside the handler, so that it has no context that quotes the value
+
+    def decode(self, data: bytes) -> T:
+        """Raises JsonMismatch."""
+        try:
+            decoded: T = self._load(data)
+        except (msgspec.MsgspecError, TypeError, ValueError, RecursionError) as error:
+            reason = describe(error, discreet=self._discreet)
+        else:
+            return decoded
+        raise JsonMismatch(reason)
+
+
+def describe(error: Exception, *, discreet: bool) -> str:
+    """Why encoding or decoding failed. Validators and enums quote values, so `discreet` omits their texts."""
+    if isinstance(error, RecursionError):
+        return "it is nested too deeply"
+    if type(error).__module__.startswith("pydantic") and hasattr(error, "errors"):
+        first = error.errors()[0]
+        path = first["loc"][:1] if discreet else first["loc"]  # later parts can be keys of a mapping
+        return f"{first['type' if discreet else 'msg']} - at `{'.'.join(map(str, ('$', *path)))}`"
+    text = str(error)
+    if not discreet:
+        return text
+    place = _PLACE.search(text)
+    cause = text[: place.start()] if place else text
+    return (cause if _WITHOUT_VALUES.fullmatch(cause) else f"invalid value ({type(error).__name__})") + (
+        place[0] if place else ""
+    )
+
+
+def check_depth(data: bytes) -> None:
+    """Raises RecursionError for JSON that is nested so deeply that a reader might fail on it."""
+    if len(data) > 2 * _SPARE_DEPTH:
+        msgspec.json.decode(b"[" * _SPARE_DEPTH + data + b"]" * _SPARE_DEPTH, type=msgspec.Raw)
+
+
+class _PydanticJson:
+    """Fields are stored under their names, because an alias for writing need not be one for reading."""
+
+    def __init__(self, kind: Any) -> None:
+        import pydantic
+
+        if tuple(map(int, pydantic.VERSION.split(".")[:2])) < (2, 11):
+            raise TypeError(f"pydantic 2.11 or newer is required, not {pydantic.VERSION}: upgrade it")
+        self._adapter = pydantic.TypeAdapter(kind)
+
+    def dump(self, value: Any) -> bytes:
+        options: dict[str, Any] = {"by_alias": False, "round_trip": True, "warnings": False}  # warnings quote values
+        data = self._adapter.dump_json(value, **options)
+        if _HIDDEN_SECRET.encode() not in data:
+            return data
+        return ENCODER.encode(_with_secrets(parse_exactly(data), self._adapter.dump_python(value, **options)))
+
+    def load(self, data: bytes) -> Any:
+        return self._adapter.validate_json(data, by_alias=True, by_name=True)
+
+
+def _with_secrets(tree: Any, original: Any) -> Any:
+    if tree == _HIDDEN_SECRET and hasattr(original, "get_secret_value"):
+        secret = original.get_secret_value()
+        return secret.decode() if isinstance(secret, bytes) else secret
+    if isinstance(tree, dict) and isinstance(original, dict):
+        return dict(zip(tree, map(_with_secrets, tree.values(), original.values()), strict=True))
+    if isinstance(tree, list) and isinstance(original, list | tuple | set | frozenset):
+        return list(map(_with_secrets, tree, original))
+    return tree
+
+
+@functools.lru_cache(maxsize=1024)
+def _nested(kind: Any) -> _PydanticJson:
+    if not hasattr(kind, "__get_pydantic_core_schema__"):
+        raise TypeError(f"objects of type {getattr(kind, '__name__', kind)} have no JSON form")
+    return _PydanticJson(kind)
+
+
+def _encode_hook(value: Any) -> msgspec.Raw:
+    return msgspec.Raw(_nested(value.__class__).dump(value))
+
+
+def decode_hook(kind: Any, tree: Any) -> Any:
+    """Lets msgspec decode pydantic's types."""
+    if kind is object or not hasattr(kind, "__get_pydantic_core_schema__"):
+        return tree  # msgspec checks that it is an instance
+    try:
+        return _nested(kind).load(ENCODER.encode(tree))
+    except ValueError as error:
+        raise ValueError(describe(error, discreet=True)) from None
+
+
+ENCODER = msgspec.json.Encoder(enc_hook=_encode_hook)
+
+# Untyped JSON that encodes to the same digits again.
+parse_exactly = msgspec.json.Decoder(float_hook=lambda digits: msgspec.Raw(digits.encode())).decode

@@ -1,0 +1,131 @@
+"""The encrypted formats. Both describe themselves, so reading them needs no event classes.
+
+An event has one entry per subject in its first member, and a placeholder where each value was:
+
+    {"moldau.personal": [{"subject": "acc-1", "key": KEY_ID, "masks": [[["owner"], "(forgotten)"]], "values": BASE64}],
+     "type": "account-opened", "owner": "(encrypted)"}
+
+`values` is a nonce of 12 bytes, then AES-256-GCM of the JSON array of the values, padded with spaces to a multiple of
+16 bytes. The stream, the type, the subject, the key id, the paths and the masks are authenticated with it.
+
+Derived data is a line `{"SUBJECT": KEY_ID, ...}`, a nonce and the ciphertext, under a key that is derived from the keys
+of all its subjects. Without subjects, the data follows the line as it is.
+"""
+
+from __future__ import annotations
+
+import hmac
+import os
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+import msgspec
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+from moldau.eventstore.events.personal import ENVELOPE
+from moldau.eventstore.events.personal_fields import Path, PersonalValue
+from moldau.eventstore.events.typed_json import parse_exactly
+from moldau.eventstore.logs.log import StoredEvent
+
+PLACEHOLDER = "(encrypted)"
+DAMAGED = (InvalidTag, msgspec.MsgspecError, ValueError, LookupError, TypeError, RecursionError)
+
+_NONCE_BYTES = 12
+_PADDING = 16
+
+_encode = msgspec.json.encode
+
+
+class Key(NamedTuple):
+    id: str
+    secret: bytes
+
+    def __repr__(self) -> str:
+        return f"Key({self.id!r})"
+
+
+class Entry(msgspec.Struct):
+    subject: str
+    key: str
+    masks: list[tuple[Path, msgspec.Raw]]
+    values: bytes = b""
+
+    def context(self, stream: str, type: str) -> bytes:
+        return _encode([ENVELOPE, stream, type, self.subject, self.key, self.masks])
+
+
+class _Envelope(msgspec.Struct):
+    entries: list[Entry] = msgspec.field(name=ENVELOPE)
+
+
+_ENVELOPE_DECODER = msgspec.json.Decoder(_Envelope)
+
+
+def encrypt_event(stream: str, type: str, tree: Any, values: Sequence[PersonalValue], keys: Mapping[str, Key]) -> bytes:
+    """Changes `tree`, which must be a JSON object."""
+    entries = []
+    for subject, key in keys.items():
+        own = [each for each in values if each.subject == subject]
+        entry = Entry(subject, key.id, [(each.path, msgspec.Raw(_encode(each.mask))) for each in own])
+        plain = _encode([each.value for each in own])
+        entry.values = _encrypt(key.secret, plain + b" " * (-len(plain) % _PADDING), entry.context(stream, type))
+        entries.append(entry)
+    replace(tree, ((each.path, PLACEHOLDER) for each in values))
+    return _encode({ENVELOPE: entries, **tree})
+
+
+def entries_of(data: bytes) -> list[Entry]:
+    """Raises one of DAMAGED."""
+    return _ENVELOPE_DECODER.decode(data).entries
+
+
+def decrypt_event(stored: StoredEvent, entries: Sequence[Entry], keys: Mapping[str, Key | None]) -> bytes:
+    """The event's plain JSON, with masks for the subjects whose key is None. Raises one of DAMAGED."""
+    tree = parse_exactly(stored.data)
+    del tree[ENVELOPE]
+    for entry in entries:
+        key = keys[entry.subject]
+        if key is None:
+            replace(tree, entry.masks)
+        else:
+            values = parse_exactly(_decrypt(key.secret, entry.values, entry.context(stored.stream, stored.type)))
+            replace(tree, zip((path for path, _ in entry.masks), values, strict=True))
+    return _encode(tree)
+
+
+def replace(tree: Any, values: Iterable[tuple[Path, Any]]) -> None:
+    for path, value in values:
+        holder = tree
+        for step in path[:-1]:
+            holder = holder[step]
+        holder[path[-1]] = value
+
+
+def seal(data: bytes, keys: Mapping[str, Key]) -> bytes:
+    head = _encode({subject: keys[subject].id for subject in sorted(keys)})
+    return head + b"\n" + (_encrypt(_derived(keys), data, head) if keys else data)
+
+
+def key_ids_of(sealed: bytes) -> dict[str, str]:
+    """By subject. Raises one of DAMAGED."""
+    return msgspec.json.decode(sealed[: sealed.index(b"\n")], type=dict[str, str])
+
+
+def unseal(sealed: bytes, keys: Mapping[str, Key]) -> bytes:
+    """Raises one of DAMAGED."""
+    head, _, body = sealed.partition(b"\n")
+    return _decrypt(_derived(keys), body, head) if keys else body
+
+
+def _derived(keys: Mapping[str, Key]) -> bytes:
+    return hmac.digest(b"moldau.sealed", b"".join(keys[subject].secret for subject in sorted(keys)), "sha256")
+
+
+def _encrypt(secret: bytes, plain: bytes, context: bytes) -> bytes:
+    nonce = os.urandom(_NONCE_BYTES)
+    return nonce + AESGCM(secret).encrypt(nonce, plain, context)
+
+
+def _decrypt(secret: bytes, data: bytes, context: bytes) -> bytes:
+    return AESGCM(secret).decrypt(data[:_NONCE_BYTES], data[_NONCE_BYTES:], context)

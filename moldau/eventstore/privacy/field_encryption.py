@@ -1,0 +1,193 @@
+"""Encrypts the personal fields of new events, and decrypts or masks those of stored ones."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Collection, Sequence
+from typing import Any
+
+import msgspec
+
+from moldau.eventstore.errors import InvalidEvent, StoreError, SubjectForgotten, UnknownEvent
+from moldau.eventstore.events.codec import EventCodec, is_encrypted, place_of
+from moldau.eventstore.events.event_types import WRAPPED
+from moldau.eventstore.events.personal import FORGOTTEN_TYPE, Forgotten
+from moldau.eventstore.events.personal_fields import PersonalValue, personal_values
+from moldau.eventstore.events.typed_json import JsonMismatch, parse_exactly
+from moldau.eventstore.logs.log import EncodedEvent, EventLog, StoredEvent
+from moldau.eventstore.privacy import envelope
+from moldau.eventstore.privacy.envelope import Entry, Key
+from moldau.eventstore.privacy.keyring import Keyring
+
+
+class FieldEncryption:
+    """The `Privacy` of a store with `keys`. Methods raise KeyMissing and KeysUnavailable."""
+
+    def __init__(self, codec: EventCodec, keyring: Keyring) -> None:
+        self._codec = codec
+        self._keyring = keyring
+
+    @property
+    def generation(self) -> int:
+        return self._keyring.generation
+
+    async def open(self, log: EventLog) -> None:
+        await self._keyring.open(log)
+
+    async def close(self) -> None:
+        await self._keyring.close()
+
+    async def refresh(self) -> None:
+        await self._keyring.refresh()
+
+    async def forget(self, subject: str) -> None:
+        if not subject:
+            raise ValueError("forget: the subject is empty")
+        await self._keyring.forget(subject)
+
+    async def protect(self, stream: str, event: Any, encoded: EncodedEvent) -> EncodedEvent:
+        """Raises InvalidEvent, SubjectForgotten."""
+        if type(event) not in self._codec.personal_types:
+            return encoded
+        name = type(event).__name__
+        try:
+            tree, values = _located(event, encoded.data, stream)
+        except JsonMismatch as error:
+            raise InvalidEvent(f"{name} was not appended: {error}") from None
+        values = [each for each in values if each.value != each.mask]  # a mask reveals nothing, and needs no key
+        if not values:
+            return encoded
+        self._check_masks(name, encoded, values)
+        keys = {}
+        for subject in dict.fromkeys(each.subject for each in values):
+            key = await self._keyring.key_for_writing(subject)
+            if key is None:
+                raise SubjectForgotten(
+                    f"{name} was not appended: it has a personal value of {subject!r}, which was forgotten. "
+                    "Use a new subject for a person who returns"
+                )
+            keys[subject] = key
+        if not isinstance(tree, dict):
+            raise InvalidEvent(f"{name} was not appended: an event with personal fields cannot be `array_like`")
+        return encoded._replace(data=envelope.encrypt_event(stream, encoded.type, tree, values, keys))
+
+    def _check_masks(self, name: str, encoded: EncodedEvent, values: Sequence[PersonalValue]) -> None:
+        """A validator that rejects the masks would make the stream unreadable at `forget`, when it is too late."""
+        subjects = {each.subject for each in values}
+        for forgotten in [subjects, *({each} for each in subjects)] if len(subjects) > 1 else [subjects]:
+            data = _masked(parse_exactly(encoded.data), values, forgotten)
+            try:
+                self._codec.decode(StoredEvent("", 0, 0, 0, 0, encoded.type, "", data))
+            except UnknownEvent:
+                raise InvalidEvent(
+                    f"{name} was not appended, because it could not be read once its subject is forgotten: its "
+                    "validation rejects a mask. Choose masks that are valid"
+                ) from None
+
+    async def reveal(self, events: Sequence[StoredEvent], subjects: set[str] | None = None) -> Sequence[StoredEvent]:
+        """Raises StoreError for an event whose encrypted part was changed."""
+        if any(each.type == FORGOTTEN_TYPE and self._is_news(each) for each in events):
+            await self._keyring.refresh(force=True)
+        revealed, used = list(events), set[str]()
+        encrypted = {at: _entries(each) for at, each in enumerate(events) if is_encrypted(each.data)}
+        if encrypted:
+            rows = await self._keyring.rows({entry.subject for entries in encrypted.values() for entry in entries})
+            for at, entries in encrypted.items():
+                keys = {e.subject: self._keyring.key_in(rows.get(e.subject), e.subject, e.key) for e in entries}
+                used.update(subject for subject, key in keys.items() if key is not None)
+                try:
+                    revealed[at] = events[at]._replace(data=envelope.decrypt_event(events[at], entries, keys))
+                except envelope.DAMAGED:
+                    raise _damaged(events[at]) from None
+        if self._codec.personal_types:
+            used |= await self._mask_unencrypted(revealed)
+        if subjects is not None:
+            subjects |= used
+        return revealed
+
+    def _is_news(self, stored: StoredEvent) -> bool:
+        with contextlib.suppress(msgspec.MsgspecError, UnicodeError):  # decoding it will say what is wrong
+            return not self._keyring.knows_forgotten(msgspec.json.decode(stored.data, type=Forgotten).subject)
+        return False
+
+    async def _mask_unencrypted(self, events: list[StoredEvent]) -> set[str]:
+        """Apply today's markers too, for fields that were not personal when they were written.
+
+        Returns the subjects whose values remain.
+        """
+        codec, found = self._codec, {}
+        for at, stored in enumerate(events):
+            kind = codec.class_of(stored.type)
+            if kind is not None and kind not in codec.personal_types:
+                continue
+            try:
+                event = codec.decode(stored)
+            except UnknownEvent:
+                continue  # a receipt, or the reader's own decoding will raise it
+            if type(event) in codec.personal_types:
+                current = codec.encode_unchecked(event)
+                try:
+                    found[at] = (current.type, *_located(event, current.data, stored.stream, stored=True))
+                except JsonMismatch as error:
+                    raise StoreError(f"{place_of(stored)}: {error}") from None
+        subjects = {each.subject for _, _, values in found.values() for each in values if each.value != each.mask}
+        rows = await self._keyring.rows(subjects) if subjects else {}
+        forgotten = {subject for subject, row in rows.items() if row.secret is None}
+        for at, (name, tree, values) in found.items() if forgotten else ():
+            if any(each.subject in forgotten for each in values):
+                events[at] = events[at]._replace(type=name, data=_masked(tree, values, forgotten))
+        return subjects - forgotten
+
+    async def seal(self, subjects: Collection[str], data: bytes) -> bytes | None:
+        await self._keyring.rows(subjects)  # one query for all
+        keys: dict[str, Key] = {}
+        for subject in subjects:
+            key = await self._keyring.key_for_writing(subject)
+            if key is None:
+                return None
+            keys[subject] = key
+        return envelope.seal(data, keys)
+
+    async def unseal(self, sealed: bytes) -> tuple[bytes, frozenset[str]] | None:
+        """Raises StoreError for data that `seal` did not return."""
+        damaged = StoreError("a snapshot or a process state cannot be decrypted: it is damaged, or was never encrypted")
+        try:
+            ids = envelope.key_ids_of(sealed)
+        except envelope.DAMAGED:
+            raise damaged from None
+        rows, keys = await self._keyring.rows(ids), {}
+        for subject, id in ids.items():
+            key = self._keyring.key_in(rows.get(subject), subject, id)
+            if key is None:
+                return None
+            keys[subject] = key
+        try:
+            return envelope.unseal(sealed, keys), frozenset(keys)
+        except envelope.DAMAGED:
+            raise damaged from None
+
+
+def _located(event: Any, data: bytes, stream: str, *, stored: bool = False) -> tuple[Any, list[PersonalValue]]:
+    tree = parse_exactly(data)
+    if isinstance(tree, dict) and WRAPPED in tree:
+        return tree, personal_values(event, tree[WRAPPED], stream, (WRAPPED,), stored=stored)
+    return tree, personal_values(event, tree, stream, stored=stored)
+
+
+def _masked(tree: Any, values: Sequence[PersonalValue], subjects: Collection[str]) -> bytes:
+    envelope.replace(tree, ((each.path, each.mask) for each in values if each.subject in subjects))
+    return msgspec.json.encode(tree)
+
+
+def _entries(stored: StoredEvent) -> list[Entry]:
+    try:
+        return envelope.entries_of(stored.data)
+    except envelope.DAMAGED:
+        raise _damaged(stored) from None
+
+
+def _damaged(stored: StoredEvent) -> StoreError:
+    return StoreError(
+        f"{place_of(stored)} cannot be decrypted: the record was changed, or copied from another stream. "
+        "Restore the topic from a backup, or forget its subject"
+    )

@@ -1,0 +1,214 @@
+"""The SQL side of the keys. Every method blocks, and is safe to call from several threads and processes.
+
+moldau_keys         topic | subject | key_id | secret          `secret` is NULL once the subject is forgotten
+moldau_key_topics   topic | id | changes | ledger | applied    see `Status`
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import os
+import secrets
+from collections.abc import Iterator, Sequence
+from typing import Any, NamedTuple
+
+import sqlalchemy as sql
+from sqlalchemy.dialects import postgresql, sqlite
+from sqlalchemy.exc import ArgumentError, DBAPIError, SQLAlchemyError
+
+from moldau.core.base.extras import install_command
+from moldau.eventstore.errors import KeysUnavailable, StoreError
+
+logger = logging.getLogger(__name__)
+
+_SUBJECTS_PER_STATEMENT = 500
+_WAIT_S = 10  # for a connection or a lock
+_SECRET_BYTES = 32
+
+_METADATA = sql.MetaData()
+_KEYS = sql.Table(
+    "moldau_keys",
+    _METADATA,
+    sql.Column("topic", sql.Text, primary_key=True),
+    sql.Column("subject", sql.Text, primary_key=True),
+    sql.Column("key_id", sql.Text, nullable=False),
+    sql.Column("secret", sql.LargeBinary),
+)
+_TOPICS = sql.Table(
+    "moldau_key_topics",
+    _METADATA,
+    sql.Column("topic", sql.Text, primary_key=True),
+    sql.Column("id", sql.Text, nullable=False),
+    sql.Column("changes", sql.BigInteger, nullable=False),
+    sql.Column("ledger", sql.Text, nullable=False),
+    sql.Column("applied", sql.BigInteger, nullable=False),
+)
+
+
+class Status(NamedTuple):
+    """`id` tells this database from others. `changes` rises whenever keys are destroyed.
+
+    The first `applied` forgotten subjects of the ledger with the identity `ledger` have no keys here.
+    """
+
+    id: str
+    changes: int
+    ledger: str
+    applied: int
+
+
+class KeyRow(NamedTuple):
+    """`id` is empty if the subject was forgotten without having a key here."""
+
+    id: str
+    secret: bytes | None
+
+    def __repr__(self) -> str:
+        return f"KeyRow({self.id!r})"
+
+
+class KeyDatabase:
+    """The keys of one topic. Methods raise KeysUnavailable."""
+
+    def __init__(self, url: str, topic: str) -> None:
+        """Does not connect. Raises ValueError or StoreError for a URL that cannot work."""
+        try:
+            parsed = sql.make_url(url)
+        except (ArgumentError, ValueError):
+            raise ValueError("keys must be an SQLAlchemy URL, such as sqlite:///keys.db") from None
+        backend = parsed.get_backend_name()
+        if backend not in ("sqlite", "postgresql"):
+            raise ValueError(f"keys: {backend} is not supported. Use SQLite or PostgreSQL")
+        self.name = parsed.set(query={}).render_as_string(hide_password=True)
+        self.is_sqlite = backend == "sqlite"
+        self.in_memory = self.is_sqlite and (
+            parsed.database in (None, "", ":memory:", "file::memory:") or parsed.query.get("mode") == "memory"
+        )
+        self._topic = topic
+        self._insert: Any = sqlite.insert if self.is_sqlite else postgresql.insert
+        self._file = parsed.database if self.is_sqlite and not self.in_memory and "uri" not in parsed.query else None
+        options: dict[str, Any]
+        if self.is_sqlite:
+            # A connection per call: none crosses a fork, and a file that was replaced is noticed.
+            pool = sql.StaticPool if self.in_memory else sql.NullPool
+            options = {"poolclass": pool, "connect_args": {"timeout": _WAIT_S, "check_same_thread": False}}
+        else:
+            parsed = parsed.set(drivername="postgresql+psycopg") if parsed.drivername == backend else parsed
+            limits = {"connect_timeout": _WAIT_S, "tcp_user_timeout": _WAIT_S * 1000}
+            arguments = {name: value for name, value in limits.items() if name not in parsed.query}
+            options = {"pool_pre_ping": True, "isolation_level": "READ COMMITTED", "connect_args": arguments}
+        try:
+            self._engine = sql.create_engine(parsed, hide_parameters=True, **options)
+        except ModuleNotFoundError as missing:
+            raise StoreError(f"keys: the driver {missing.name} is missing: {install_command('postgres')}") from None
+        except ArgumentError as error:
+            raise ValueError(f"keys: {error}") from None
+        if self._engine.dialect.is_async:
+            raise ValueError(f"keys: {parsed.drivername} is not supported. Use {backend}://, which runs in threads")
+
+    def create_tables(self) -> None:
+        if self._file is not None:
+            with contextlib.suppress(OSError):  # it exists, or connecting will say what is wrong
+                os.close(os.open(self._file, os.O_CREAT | os.O_EXCL, 0o600))
+        with self._transaction() as connection:
+            missing = [table for table in (_KEYS, _TOPICS) if not sql.inspect(connection).has_table(table.name)]
+            if missing and not self.is_sqlite:  # concurrent CREATE TABLE fails there, even with IF NOT EXISTS
+                connection.exec_driver_sql("SELECT pg_advisory_xact_lock(hashtext('moldau_keys'))")
+            for table in missing:
+                connection.execute(sql.schema.CreateTable(table, if_not_exists=True))
+
+    def status(self) -> Status | None:
+        """None if the topic has never used this database."""
+        query = sql.select(*(_TOPICS.c[name] for name in Status._fields)).where(_TOPICS.c.topic == self._topic)
+        with self._transaction() as connection:
+            row = connection.execute(query).first()
+        return None if row is None else Status(*row)
+
+    def add_topic(self) -> str:
+        """Returns the database's id for the topic."""
+        row = {"topic": self._topic, "id": secrets.token_hex(8), "changes": 0, "ledger": "", "applied": 0}
+        with self._transaction() as connection:
+            connection.execute(self._insert(_TOPICS).on_conflict_do_nothing(), row)
+            return str(connection.scalar(sql.select(_TOPICS.c.id).where(_TOPICS.c.topic == self._topic)))
+
+    def rows(self, subjects: Sequence[str]) -> dict[str, KeyRow]:
+        with self._transaction() as connection:
+            return self._rows(connection, subjects)
+
+    def add_key(self, subject: str) -> KeyRow:
+        """A new key, unless the subject has a row already."""
+        row = {"subject": subject, "key_id": secrets.token_hex(8), "secret": os.urandom(_SECRET_BYTES)}
+        with self._transaction() as connection:
+            connection.execute(self._insert(_KEYS).on_conflict_do_nothing(), {"topic": self._topic, **row})
+            return self._rows(connection, [subject])[subject]
+
+    def destroy(self, subjects: Sequence[str], progress: tuple[str, int] | None = None) -> bool:
+        """Mark subjects as forgotten, and store `(ledger, applied)`. Returns whether any of them had a key."""
+        changes: dict[str, Any] = {"changes": _TOPICS.c.changes + 1}
+        if progress is not None:
+            changes["ledger"], changes["applied"] = progress
+        forget = self._insert(_KEYS).on_conflict_do_update(index_elements=["topic", "subject"], set_={"secret": None})
+        with self._transaction() as connection:
+            if self.is_sqlite:
+                connection.exec_driver_sql("PRAGMA secure_delete = ON")
+            connection.execute(_TOPICS.update().where(_TOPICS.c.topic == self._topic).values(changes))  # also a lock
+            had_keys = any(row.secret is not None for row in self._rows(connection, subjects).values())
+            if subjects:
+                connection.execute(forget, [{"topic": self._topic, "subject": each, "key_id": ""} for each in subjects])
+        return had_keys
+
+    def scrub(self) -> None:
+        """Remove the bytes of destroyed keys from the database's files."""
+        with self._errors(), self._engine.connect().execution_options(isolation_level="AUTOCOMMIT") as connection:
+            if self.is_sqlite:
+                # secure_delete is not enough: splitting a page can leave copies of its rows in unused space.
+                connection.exec_driver_sql("VACUUM")
+                if connection.exec_driver_sql("PRAGMA wal_checkpoint(TRUNCATE)").scalar():
+                    raise KeysUnavailable(
+                        f"a destroyed key is still in the write-ahead log of {self.name}, because another connection "
+                        "has an open transaction. End it, and forget the subject again"
+                    )
+                return
+            connection.exec_driver_sql("SET lock_timeout = '2s'")  # while it waits, it blocks all readers of keys
+            try:
+                connection.exec_driver_sql("VACUUM FULL moldau_keys")
+            except DBAPIError as error:
+                logger.warning(
+                    "a destroyed key remains in the files of %s until VACUUM FULL moldau_keys: %s",
+                    self.name,
+                    _reason(error),
+                )
+            finally:
+                connection.exec_driver_sql("RESET lock_timeout")
+
+    def disconnect(self, *, inherited: bool = False) -> None:
+        """Connections that were `inherited` through a fork are left to the parent."""
+        if not self.in_memory:
+            self._engine.dispose(close=not inherited)
+
+    def _rows(self, connection: sql.Connection, subjects: Sequence[str]) -> dict[str, KeyRow]:
+        found = {}
+        query = sql.select(_KEYS.c.subject, _KEYS.c.key_id, _KEYS.c.secret).where(_KEYS.c.topic == self._topic)
+        for first in range(0, len(subjects), _SUBJECTS_PER_STATEMENT):
+            some = _KEYS.c.subject.in_(subjects[first : first + _SUBJECTS_PER_STATEMENT])
+            for subject, id, secret in connection.execute(query.where(some)):
+                found[subject] = KeyRow(id, secret)
+        return found
+
+    @contextlib.contextmanager
+    def _transaction(self) -> Iterator[sql.Connection]:
+        with self._errors(), self._engine.begin() as connection:
+            yield connection
+
+    @contextlib.contextmanager
+    def _errors(self) -> Iterator[None]:
+        try:
+            yield
+        except SQLAlchemyError as error:
+            raise KeysUnavailable(f"the key database {self.name} failed: {_reason(error)}") from None
+
+
+def _reason(error: SQLAlchemyError) -> str:
+    """Only the first line: the details can quote a row."""
+    return str(getattr(error, "orig", None) or error).partition("\n")[0]

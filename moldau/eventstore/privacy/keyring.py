@@ -1,0 +1,232 @@
+"""The keys of one store: created, cached and destroyed, with the database and the ledger kept in agreement.
+
+A key is stored in the database, then recorded in the ledger, then used. A subject is recorded as forgotten in the
+ledger, then its key is destroyed, then the event is appended. Whoever finds the database behind the ledger destroys the
+keys in between, which completes an interrupted `forget` and repairs a restored backup.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections import OrderedDict
+from collections.abc import Callable, Collection
+from concurrent.futures import ThreadPoolExecutor
+from typing import TypeVar
+
+from moldau.eventstore.errors import KeyMissing, KeysUnavailable, StoreError
+from moldau.eventstore.logs.log import EventLog
+from moldau.eventstore.logs.memory_log import MemoryLog
+from moldau.eventstore.privacy.envelope import Key
+from moldau.eventstore.privacy.key_database import KeyDatabase, KeyRow, Status
+from moldau.eventstore.privacy.ledger import Ledger
+
+T = TypeVar("T")
+
+REFRESH_S = 1.0  # the database is asked for changes when the last response is older
+STALE_S = 4.0  # an older response is never relied on, however long the next one takes
+TIMEOUT_S = 15.0
+SCRUB_TIMEOUT_S = 600.0
+CACHED_KEYS = 50_000
+
+
+class Keyring:
+    """Methods raise KeysUnavailable if the database fails."""
+
+    def __init__(self, url: str, topic: str, *, now: Callable[[], float] = time.monotonic) -> None:
+        self.generation = 0  # rises whenever the cache is dropped
+        self._database = KeyDatabase(url, topic)
+        self._topic = topic
+        self._now = now
+        self._pid = os.getpid()
+        self._threads: ThreadPoolExecutor | None = None
+        self._rows: OrderedDict[str, KeyRow] = OrderedDict()  # least recently used first
+        self._recorded: set[str] = set()  # cached subjects whose key is known to be in the ledger
+        self._status: Status | None = None
+        self._checked_at = -float("inf")
+        self._bound = False  # the ledger is known to name this database
+
+    async def open(self, log: EventLog) -> None:
+        if self._database.in_memory and not isinstance(log, MemoryLog):
+            raise StoreError("keys in memory would be lost while the events remain: use a file, or a MemoryLog")
+        self._leave_parent()
+        self._refreshing = asyncio.Lock()
+        self._ledger = Ledger(log)
+        self._threads = self._new_threads()
+        self._drop_cache()
+        try:
+            await self._call(self._database.create_tables)
+            await self._ledger.log.open()
+            await self.refresh(force=True)
+        except BaseException:
+            await self.close()
+            raise
+
+    async def close(self) -> None:
+        self._leave_parent()
+        threads, self._threads = self._threads, None
+        if threads is None:
+            return
+        self._drop_cache()
+        self._checked_at = -float("inf")
+        threads.shutdown(wait=False)
+        try:
+            await asyncio.to_thread(self._database.disconnect)
+        finally:
+            await self._ledger.log.close()
+
+    async def refresh(self, *, force: bool = False) -> None:
+        """Drop the cache if keys were destroyed. Without `force`, a recent response of the database will do."""
+        if not force and self._now() - self._checked_at < REFRESH_S:
+            return
+        try:
+            async with asyncio.timeout(SCRUB_TIMEOUT_S if force else 2 * TIMEOUT_S), self._refreshing:
+                age_max_s = REFRESH_S
+                while force or self._now() - self._checked_at >= age_max_s:
+                    asked_at, status = await self._call(lambda: (self._now(), self._database.status()))
+                    if force or status != self._status:
+                        self._drop_cache()
+                        status = await self._catch_up(status)
+                        self._drop_cache()
+                    self._status, self._checked_at, force, age_max_s = status, asked_at, False, STALE_S
+        except TimeoutError:
+            raise self._timed_out() from None
+
+    def knows_forgotten(self, subject: str) -> bool:
+        return subject in self._rows and self._rows[subject].secret is None
+
+    async def rows(self, subjects: Collection[str]) -> dict[str, KeyRow]:
+        """The rows of those subjects that have one."""
+        await self.refresh()
+        if not all(subject in self._rows for subject in subjects):
+            generation, asked_at = self.generation, self._now()
+            known = {subject: self._rows[subject] for subject in subjects if subject in self._rows}
+            found = await self._call(self._database.rows, [subject for subject in subjects if subject not in known])
+            if known and (generation != self.generation or self._now() - asked_at > REFRESH_S):
+                known = await self._call(self._database.rows, list(known))
+            if generation == self.generation:  # otherwise, one of these keys may have been destroyed since
+                self._remember(found)
+            return known | found
+        for subject in subjects:
+            self._rows.move_to_end(subject)
+        return {subject: self._rows[subject] for subject in subjects}
+
+    def key_in(self, row: KeyRow | None, subject: str, id: str) -> Key | None:
+        """The key with this id, or None if the subject is forgotten. Raises KeyMissing."""
+        if row is not None and row.secret is None:
+            return None
+        if row is None or row.secret is None or row.id != id:
+            raise self._missing(subject)
+        return Key(id, row.secret)
+
+    async def key_for_writing(self, subject: str) -> Key | None:
+        """The subject's key, created at its first use; None if it is forgotten. Raises KeyMissing."""
+        row = (await self.rows([subject])).get(subject)
+        if row is not None and (row.secret is None or subject in self._recorded):
+            return self.key_in(row, subject, row.id)
+        generation = self.generation
+        await self._bind()
+        id = await self._ledger.key_id(subject)
+        if row is None and id is None:
+            row = await self._call(self._database.add_key, subject)
+        elif row is None:  # another process may have created it just now
+            row = (await self.rows([subject])).get(subject)
+        if id is None and row is not None and row.secret is not None:
+            id = await self._ledger.claim_key(subject, row.id)
+        key = self.key_in(row, subject, id or "")
+        if row is not None and generation == self.generation:
+            self._remember({subject: row})
+            self._recorded.add(subject)
+        return key
+
+    async def forget(self, subject: str, *, key_lost: bool = False) -> None:
+        """Raises KeyMissing if the subject's key is not in this database, unless it is declared lost."""
+        await self._bind(replace=key_lost)
+        if not key_lost and not await self._ledger.is_announced(subject):
+            id = await self._ledger.key_id(subject)
+            row = (await self._call(self._database.rows, [subject])).get(subject)
+            if id is not None and (row is None or (row.id != id and row.secret is not None)):
+                raise self._missing(subject)
+        await self._ledger.record_forgotten(subject)
+        await self._call(self._database.destroy, [subject])
+        await self.refresh(force=True)
+        await self._ledger.announce(subject)
+        await self._call(self._database.scrub, timeout_s=SCRUB_TIMEOUT_S)
+
+    async def _bind(self, *, replace: bool = False) -> None:
+        """Raises KeyMissing unless this is the topic's key database. The first one that is written to becomes it."""
+        if self._bound:
+            return
+        recorded, status = await self._ledger.database_id(), await self._call(self._database.status)
+        id = None if status is None else status.id
+        if recorded is None or replace:
+            id = await self._call(self._database.add_topic)
+            recorded = await self._ledger.claim_database(id, replace=replace)
+        if recorded != id:
+            raise KeyMissing(
+                f"{self._database.name} is not the key database of the topic {self._topic}: it has none of its keys. "
+                "Correct `keys`, or restore the database from a backup"
+            )
+        self._bound = True
+
+    async def _catch_up(self, status: Status | None) -> Status | None:
+        """Destroy the keys that the ledger says are forgotten. Returns the status after that."""
+        if status is None:
+            return None
+        identity = self._ledger.log.identity
+        applied, had_keys = status.applied if status.ledger == identity else 0, False
+        while True:
+            subjects, last, total = await self._ledger.forgotten(applied)
+            if total < applied:  # the broker was restored from a backup
+                applied = 0
+                await self._call(self._database.destroy, [], (identity, 0))
+            elif subjects:
+                had_keys |= await self._call(self._database.destroy, subjects, (identity, last))
+                applied = last
+            else:
+                break
+        if had_keys:
+            await self._call(self._database.scrub, timeout_s=SCRUB_TIMEOUT_S)
+        return await self._call(self._database.status)
+
+    def _remember(self, rows: dict[str, KeyRow]) -> None:
+        self._rows.update(rows)
+        while len(self._rows) > CACHED_KEYS:
+            self._recorded.discard(self._rows.popitem(last=False)[0])
+
+    def _drop_cache(self) -> None:
+        self.generation += 1
+        self._rows.clear()
+        self._recorded.clear()
+        self._bound = False
+
+    async def _call(self, function: Callable[..., T], *arguments: object, timeout_s: float | None = None) -> T:
+        self._leave_parent()
+        if self._threads is None:
+            raise RuntimeError("the store is not open: use it inside `async with`")
+        try:
+            async with asyncio.timeout(timeout_s or TIMEOUT_S):
+                return await asyncio.get_running_loop().run_in_executor(self._threads, function, *arguments)
+        except TimeoutError:
+            raise self._timed_out() from None
+
+    def _leave_parent(self) -> None:
+        """After a fork, the threads are gone and the connections belong to the parent."""
+        if self._pid != os.getpid():
+            self._pid = os.getpid()
+            self._database.disconnect(inherited=True)
+            self._threads = None if self._threads is None else self._new_threads()
+
+    def _new_threads(self) -> ThreadPoolExecutor:
+        return ThreadPoolExecutor(1 if self._database.is_sqlite else 4, "moldau-keys")
+
+    def _timed_out(self) -> KeysUnavailable:
+        return KeysUnavailable(f"the key database {self._database.name} did not respond in time. Check it, and retry")
+
+    def _missing(self, subject: str) -> KeyMissing:
+        return KeyMissing(
+            f"the key of subject {subject!r} is not in {self._database.name}, and that database does not record the "
+            "subject as forgotten. Correct `keys`, or restore a newer backup. If the key is lost for good, run "
+            "`moldau eventstore forget --key-lost`"
+        )

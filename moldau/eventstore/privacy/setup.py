@@ -1,0 +1,31 @@
+"""Chooses a store's `Privacy`. SQLAlchemy and cryptography are imported only for a store with `keys`."""
+
+from __future__ import annotations
+
+from moldau.core.base.extras import install_command
+from moldau.eventstore.errors import StoreError
+from moldau.eventstore.events.codec import EventCodec
+from moldau.eventstore.privacy.privacy import Privacy
+
+
+def privacy_for(codec: EventCodec, keys: str | None, topic: str) -> Privacy | None:
+    """`keys` is an SQLAlchemy URL. Raises ValueError if it is None although a type has personal fields."""
+    if keys is None:
+        if codec.personal_types:
+            names = ", ".join(sorted(kind.__name__ for kind in codec.personal_types))
+            raise ValueError(f'the personal fields of {names} need a key database: pass keys="sqlite:///keys.db"')
+        return None
+    require_extra()
+    from moldau.eventstore.privacy.field_encryption import FieldEncryption
+    from moldau.eventstore.privacy.keyring import Keyring
+
+    codec.discreet = True  # retired types may have personal fields, even if no current one has
+    return FieldEncryption(codec, Keyring(keys, topic))
+
+
+def require_extra() -> None:
+    try:
+        import cryptography  # noqa: F401
+        import sqlalchemy  # noqa: F401
+    except ModuleNotFoundError as missing:
+        raise StoreError(f"`keys` needs {missing.name}: {install_command('eventstore')}") from None
