@@ -2,25 +2,50 @@
 
 A write to one partition is one Produce request with one batch, retried until its outcome is known. Retries are safe
 because the broker recognizes a stream's latest append by its `moldau.id`.
+
+A commit to several partitions is a Kafka transaction: append, then check the streams that were only read, then commit.
+Its appends hold their streams, and no stream that it read has changed or is held when it is checked, so there is a
+moment at which all of it was true. It never waits for a stream while it holds one, so there are no deadlocks.
 """
 
 from __future__ import annotations
 
-import re
-import time
-from collections.abc import Mapping, Sequence
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
+from typing import TypeVar
 
 from moldau.client.config import Connection
+from moldau.client.diagnostics.permission_check import CODES, TOPIC, TRANSACTIONAL_ID, RequiredAcl, explanation
+from moldau.client.errors import Unreachable
 from moldau.client.events.async_topic import AsyncTopic
-from moldau.client.events.event_batches import encode_events
-from moldau.core.base.errors import ErrorCode, KafkaError
-from moldau.eventstore.errors import Conflict, StoreError
-from moldau.eventstore.logs.log import EncodedEvent, EventLog, StreamWrite
+from moldau.client.events.producer_pool import ProducerPool
+from moldau.client.events.transactional import ProducerFenced, TransactionalProducer
+from moldau.core.base.errors import KafkaError, MoldauError
+from moldau.core.protocol.event_records import receipt_name
+from moldau.eventstore.errors import Conflict
+from moldau.eventstore.logs.broker_checks import BrokerChecks, BrokerTooOld
+from moldau.eventstore.logs.checked_batches import (
+    CheckedBatch,
+    CommitPlan,
+    check_only_batch,
+    checked_batch,
+    plan_commit,
+)
+from moldau.eventstore.logs.log import EncodedEvent, EventLog, StoredEvent, StreamQuery, StreamWrite
 from moldau.eventstore.logs.outages import PendingConflict, with_retries
 
-CANARY = "moldau.canary"
+logger = logging.getLogger("moldau.eventstore")
 
-_CONFLICT = re.compile(r"MOLDAU_VERSION_CONFLICT expected=(\d+) actual=(\d+)( pending=1)?")
+T = TypeVar("T")
+
+
+class _CommitInDoubt(MoldauError):
+    """EndTxn failed. `ends` is the result if it took effect."""
+
+    def __init__(self, ends: Mapping[int, int]) -> None:
+        self.ends = ends
 
 
 class CheckedWriter:
@@ -30,56 +55,146 @@ class CheckedWriter:
         self._log = log
         self._topic = topic
         self._connection = connection
-        self._verified = False  # the broker was seen to reject a wrong version
+        self._broker = BrokerChecks(topic)
+        self._producers: ProducerPool | None = None
+        self._warned = False
 
     async def append(self, stream: str, events: Sequence[EncodedEvent], expected: int, id: str, trace: str = "") -> int:
-        partition = self._log.partition_of(stream)
-        if not self._verified:
-            await self._verify_version_check(partition)
-        batch = encode_events([(stream, expected, events)], id, time.time_ns() // 1_000_000, trace)
-        return await self._send(partition, stream, batch)
+        batch = checked_batch(self._log.partition_of(stream), [StreamWrite(stream, expected, events)], {}, id, trace)
+
+        async def attempt() -> int:
+            await self._broker.require_versions(batch.partition)
+            return await self._send(batch, self._topic.append)
+
+        return await self._with_retries(attempt)
 
     async def commit(
         self, writes: Sequence[StreamWrite], checks: Mapping[str, int], id: str, trace: str = ""
     ) -> Mapping[int, int]:
-        partition, *others = {self._log.partition_of(name) for name in (*(each.stream for each in writes), *checks)}
-        if others:
-            raise StoreError("the streams of a transaction must be in one partition")
-        if not self._verified:
-            await self._verify_version_check(partition)
-        batch = encode_events(writes, id, time.time_ns() // 1_000_000, trace, checks)
-        first = await self._send(partition, writes[0].stream, batch)
-        return {partition: first + sum(len(write.events) for write in writes)}
-
-    async def _send(self, partition: int, stream: str, batch: bytes) -> int:
-        async def append() -> int:
-            try:
-                return await self._topic.append(partition, batch)
-            except KafkaError as error:
-                found = _CONFLICT.fullmatch(str(error.message or ""))
-                if found is None:
-                    raise
-                kind = PendingConflict if found[3] else Conflict
-                raise kind(stream, int(found[1]), int(found[2])) from None
-
-        return await with_retries(append, self._connection.timeout_s)
-
-    async def _verify_version_check(self, partition: int) -> None:
-        """Send an append that must conflict: a broker that ignores versions would accept anything."""
-        number = 0
-        while self._log.partition_of(f"{CANARY}-{number}") != partition:
-            number += 1
-        name = f"{CANARY}-{number}"
+        plan = plan_commit(writes, checks, id, trace, self._log.partition_of)
         try:
-            await self._send(partition, name, encode_events([(name, 1, [EncodedEvent(CANARY, b"{}")])], "", 0))
-        except Conflict:
-            self._verified = True
-        except KafkaError as error:
-            if error.code is not ErrorCode.POLICY_VIOLATION:  # the stream limit is reached, so it tracks streams
+            if len(plan.writes) == 1 and not plan.checks:
+                return await self._commit_batch(plan)
+            return await self._commit_transaction(plan)
+        except BrokerTooOld:
+            partition = plan.writes[0].partition
+            if len(writes) > 1 or plan.receipt == receipt_name(partition, id):
                 raise
-            self._verified = True
-        else:
-            raise StoreError(f"The topic {self._topic.name} accepted a wrong version: it cannot hold an event store")
+        # The receipt of a command without events. Such brokers never stored one.
+        if not self._warned:
+            self._warned = True
+            logger.warning("Until the brokers are upgraded, the ids of commands without events are not remembered")
+        return {partition: await self._log.end(partition)}
+
+    async def _commit_batch(self, plan: CommitPlan) -> Mapping[int, int]:
+        (batch,), sent = plan.writes, 0
+
+        async def attempt() -> int | Conflict:
+            nonlocal sent
+            try:
+                await self._broker.require_expect(batch.partition)
+            except BrokerTooOld as error:
+                if sent:
+                    raise Unreachable(f"the outcome of a transaction is unknown. {error}") from None
+                raise
+            sent += 1
+            try:
+                return await self._send(batch, self._topic.append)
+            except Conflict as conflict:
+                # An earlier copy that is still on its way could be accepted once the stream is released.
+                if sent > 1 and isinstance(conflict, PendingConflict):
+                    raise Unreachable(f"the outcome of a transaction is unknown: {conflict.stream!r} is held") from None
+                return conflict
+
+        outcome = await self._with_retries(attempt)
+        if isinstance(outcome, int):
+            return {batch.partition: outcome + batch.records}
+        if sent > 1 or outcome.stream == plan.receipt:
+            receipt = await self._settled_receipt(plan.receipt)
+            if receipt is not None and receipt.id == plan.nonce:
+                return {batch.partition: receipt.offset + batch.records}
+        raise outcome
+
+    async def _commit_transaction(self, plan: CommitPlan) -> Mapping[int, int]:
+        if self._producers is None:
+            self._producers = ProducerPool(self._connection, self._topic)
+        producers, loop = self._producers, asyncio.get_running_loop()
+        deadline = loop.time() + self._connection.timeout_s
+
+        async def attempt() -> Mapping[int, int] | Conflict | _CommitInDoubt:
+            for batch in (*plan.writes, *plan.checks):
+                await self._broker.require_expect(batch.partition)
+            try:
+                return await producers.run(partial(self._transact, plan))
+            except (Conflict, _CommitInDoubt) as outcome:
+                return outcome
+            except ProducerFenced as error:
+                raise Unreachable(f"a transaction timed out or was fenced ({error})") from None
+
+        while isinstance(outcome := await self._with_retries(attempt), _CommitInDoubt):
+            receipt = await self._settled_receipt(plan.receipt)
+            if receipt is not None:
+                if receipt.id == plan.nonce:
+                    return outcome.ends
+                raise Conflict(plan.receipt, 0, 1)
+            if loop.time() >= deadline:
+                raise Unreachable(f"a transaction was aborted: {outcome.__cause__}")
+        if not isinstance(outcome, Conflict):
+            return outcome
+        if outcome.stream == plan.receipt:
+            await self._settled_receipt(plan.receipt)
+        raise outcome
+
+    async def _transact(self, plan: CommitPlan, producer: TransactionalProducer) -> Mapping[int, int]:
+        ends = {batch.partition: await self._send(batch, producer.append) + batch.records for batch in plan.writes}
+        checks = (self._send(batch, producer.append) for batch in plan.checks)
+        for outcome in await asyncio.gather(*checks, return_exceptions=True):
+            if isinstance(outcome, BaseException):
+                raise outcome
+        try:
+            await producer.commit()
+        except MoldauError as error:
+            raise _CommitInDoubt(ends) from error
+        return ends
+
+    async def _settled_receipt(self, name: str) -> StoredEvent | None:
+        """The receipt once it is readable, or None once no write of it is open or unreplicated. Raises Unreachable."""
+        absent = check_only_batch(self._log.partition_of(name), {name: 0})
+
+        async def attempt() -> StoredEvent | None:
+            try:
+                (page,) = await self._log.read_streams([StreamQuery(name, limit=1)])
+                if page.events:
+                    return page.events[0]
+                await self._broker.require_expect(absent.partition)
+                await self._send(absent, self._topic.append)
+            except (Conflict, BrokerTooOld):
+                raise Unreachable("the outcome of a transaction is not known yet: retry with the same id") from None
+            return None
+
+        return await self._with_retries(attempt)
+
+    async def _send(self, batch: CheckedBatch, append: Callable[[int, bytes], Awaitable[int]]) -> int:
+        try:
+            return await append(batch.partition, batch.data)
+        except KafkaError as error:
+            conflict = batch.conflict(error)
+            if conflict is None:
+                raise
+            raise conflict from None
+
+    async def _with_retries(self, call: Callable[[], Awaitable[T]]) -> T:
+        try:
+            return await with_retries(call, self._connection.timeout_s)
+        except KafkaError as error:
+            name = self._topic.name
+            for right in RequiredAcl("write", TOPIC, name), RequiredAcl("write", TRANSACTIONAL_ID, name, prefix=name):
+                if error.code is CODES[right.kind]:
+                    raise KafkaError(error.code, explanation(self._connection, [right])) from None
+            raise
 
     async def close(self) -> None:
-        """The connections belong to the topic."""
+        """The other connections belong to the topic."""
+        producers, self._producers = self._producers, None
+        if producers is not None:
+            await producers.close()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
@@ -24,14 +23,14 @@ class PendingConflict(Conflict):
 
 async def with_retries(call: Callable[[], Awaitable[T]], timeout_s: float) -> T:
     """Retry on retriable errors for up to `timeout_s`."""
-    deadline = time.monotonic() + timeout_s
-    backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
+    now = asyncio.get_running_loop().time
+    deadline, backoff = now() + timeout_s, Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
     while True:
         try:
             return await call()
         except (Unreachable, NotFound, PendingConflict, KafkaError) as error:
             retriable = not isinstance(error, KafkaError) or error.code.retriable
             pause = backoff.failed()
-            if not retriable or time.monotonic() + pause > deadline:
+            if not retriable or now() + pause > deadline:
                 raise
         await asyncio.sleep(pause)

@@ -39,6 +39,7 @@ class Transaction:
         self._metadata = metadata or {}
         self._locks: dict[str, asyncio.Lock] = {}  # the function may run its calls concurrently
         self._touched: dict[str, TouchedStream] = {}
+        self._reads = 0
         self._ended = False
 
     async def load(self, decider: Decider[Any, S], stream: str | UUID) -> tuple[S, int]:
@@ -73,6 +74,7 @@ class Transaction:
         async with self._lock(stream):
             touched = self._touched.get(stream)
             if touched is None:
+                self._reads += 1
                 (head,) = await self._parts.log.read_streams([StreamQuery(stream, limit=0)])
                 touched = self._touched[stream] = TouchedStream(head.version)
             version = touched.version + len(touched.events)
@@ -107,6 +109,7 @@ class Transaction:
         """The state with the transaction's events, and a function that builds it again."""
         touched = self._touched.get(stream)
         if touched is None or id(decider) not in touched.rebuilds:
+            self._reads += 1
             loaded = await self._loader.load(decider, stream)
             # If the stream has changed since it was first touched, the commit finds that out.
             touched = self._touched.setdefault(stream, TouchedStream(loaded.version))

@@ -7,7 +7,7 @@ one of several runs with the same id commit.
 from __future__ import annotations
 
 import inspect
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
 from contextvars import ContextVar
 from typing import Any
@@ -15,7 +15,7 @@ from typing import Any
 from moldau.client.errors import Unreachable
 from moldau.core.protocol.event_records import receipt_name
 from moldau.eventstore.errors import Conflict
-from moldau.eventstore.logs.log import StreamQuery, StreamWrite
+from moldau.eventstore.logs.log import StreamPage, StreamQuery, StreamWrite
 from moldau.eventstore.parts import StoreParts
 from moldau.eventstore.positions import Position
 from moldau.eventstore.records import Committed
@@ -28,6 +28,8 @@ from moldau.eventstore.writing.transaction import TouchedStream, Transaction
 from moldau.eventstore.writing.write_queues import WriteQueues
 
 TransactionFunction = Callable[[Transaction], Awaitable[Any]]
+
+_QUERIES_AT_ONCE = 16
 
 _RUNNING: ContextVar[Transaction | None] = ContextVar("moldau_transaction", default=None)
 
@@ -59,10 +61,11 @@ class TransactionRun:
         # Without a caller's id, the receipt goes to the partition of the first write.
         self._receipt = receipt_name(parts.log.partition_of(id), id) if id else ""
         self._touched: Mapping[str, TouchedStream] = {}
+        self._is_consistent = True  # what the function saw was true at one moment
 
     async def run(self, queues: WriteQueues, conflict_timeout_s: float) -> Committed:
         retries = ConflictRetries(conflict_timeout_s)
-        outcome = await self._earlier(repeated=True) or await self._attempt()
+        outcome = await self._attempt()  # a known id is found when the commit conflicts, which saves a request
         while isinstance(outcome, Conflict):
             await retries.pause(outcome)
             # Writers of this process now take turns on the contended streams. One order for all prevents deadlocks.
@@ -80,7 +83,7 @@ class TransactionRun:
             raise
         except Exception:
             # The function may have seen the effects of another run with its id, or a mix of old and new states.
-            outcome = await self._earlier(repeated=True) or await self._changed_stream()
+            outcome = await self._earlier() or await self._changed_stream()
             if outcome is None:
                 raise
             return outcome
@@ -91,8 +94,10 @@ class TransactionRun:
             return await self._commit(writes, value)
         except Conflict as conflict:
             # With a caller's id, the receipt may be that of another run, whose function returned another value.
-            earlier = await self._earlier(repeated=self._caller_gave_id)
-            return conflict if earlier is None else earlier if earlier.repeated else earlier._replace(value=value)
+            earlier = await self._earlier()
+            if earlier is None:
+                return conflict
+            return earlier if self._caller_gave_id else earlier._replace(value=value, repeated=False)
 
     async def _call_function(self) -> Any:
         transaction = Transaction(self._parts, self._loader, self._metadata)
@@ -103,7 +108,7 @@ class TransactionRun:
                 raise TypeError("atomically needs an `async def` function; SyncStore takes a plain one")
             return await called
         finally:
-            self._touched = transaction._end()
+            self._touched, self._is_consistent = transaction._end(), transaction._reads <= 1
             _RUNNING.reset(token)
 
     async def _commit(self, writes: list[StreamWrite], value: Any) -> Committed:
@@ -116,7 +121,7 @@ class TransactionRun:
         offsets = tuple(ends.get(partition, 0) for partition in range(log.partitions))
         return Committed(versions, Position(offsets, log.identity), value)
 
-    async def _earlier(self, *, repeated: bool) -> Committed | None:
+    async def _earlier(self) -> Committed | None:
         """The result in the receipt, if there is one."""
         if not self._receipt:
             return None
@@ -124,21 +129,29 @@ class TransactionRun:
         (page,) = await log.read_streams([StreamQuery(self._receipt, limit=1)])
         if not page.events:
             return None
-        (receipt,) = page.events
-        versions, position = versions_in(receipt), self._parts.position_after(self._receipt, receipt.offset + 1)
-        for stream, version in versions.items():
-            if log.partition_of(stream) != receipt.partition:
-                (page,) = await log.read_streams([StreamQuery(stream, version - 1, limit=1)])
-                for event in page.events:
-                    known = position.offsets[event.partition]
-                    position = position.behind(event.partition, max(known, event.offset + 1))
-        return Committed(versions, position, None, repeated)
+        versions, offsets = versions_in(page.events[0]), [0] * log.partitions
+        last = await self._read([StreamQuery(stream, version - 1, limit=1) for stream, version in versions.items()])
+        for event in (event for each in (page, *last.values()) for event in each.events):
+            offsets[event.partition] = max(offsets[event.partition], event.offset + 1)
+        return Committed(versions, Position(tuple(offsets), log.identity), None, repeated=True)
 
     async def _changed_stream(self) -> Conflict | None:
         """A conflict, unless there was a moment at which all streams had the versions that the function saw."""
-        if len(self._touched) > 1:
+        if not self._is_consistent:
+            heads = await self._read([StreamQuery(stream, limit=0) for stream in self._touched])
             for stream, seen in self._touched.items():
-                (head,) = await self._parts.log.read_streams([StreamQuery(stream, limit=0)])
-                if head.version != seen.version:
-                    return Conflict(stream, seen.version, head.version)
+                if heads[stream].version != seen.version:
+                    return Conflict(stream, seen.version, heads[stream].version)
         return None
+
+    async def _read(self, queries: Sequence[StreamQuery]) -> dict[str, StreamPage]:
+        """The pages by stream, for queries about any partitions."""
+        log, pages = self._parts.log, dict[str, StreamPage]()
+        by_partition: dict[int, list[StreamQuery]] = {}
+        for query in queries:
+            by_partition.setdefault(log.partition_of(query.stream), []).append(query)
+        for own in by_partition.values():
+            for start in range(0, len(own), _QUERIES_AT_ONCE):
+                asked = own[start : start + _QUERIES_AT_ONCE]
+                pages.update(zip((query.stream for query in asked), await log.read_streams(asked), strict=True))
+        return pages

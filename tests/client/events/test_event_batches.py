@@ -13,7 +13,7 @@ from moldau.core.protocol.batch import Record, RecordBatch, build_batch
 
 @given(st.text(min_size=1), st.lists(st.tuples(st.text(), st.binary()), min_size=1), st.integers(1, 1 << 40), st.text())
 def test_what_is_written_is_read(stream: str, events: list[tuple[str, bytes]], version: int, id: str) -> None:
-    batch = RecordBatch(encode_events(stream, events, version, id, 99))
+    batch = RecordBatch(encode_events([(stream, version - 1, [(*event, b"") for event in events])], id, 99))
     assert batch.is_intact()
     assert list(read_events(batch)) == [
         EventRecord(number, 99, stream, version + number, type, id, data) for number, (type, data) in enumerate(events)
@@ -21,7 +21,7 @@ def test_what_is_written_is_read(stream: str, events: list[tuple[str, bytes]], v
 
 
 def test_other_readers_see_plain_records() -> None:
-    (record,) = RecordBatch(encode_events("a", [("opened", b"{}")], 3, "id-1", 99)).records()
+    (record,) = RecordBatch(encode_events([("a", 2, [("opened", b"{}", b"")])], "id-1", 99)).records()
     headers = [("moldau.type", b"opened"), ("moldau.version", b"3"), ("moldau.id", b"id-1")]
     assert record == Record(0, 99, b"a", b"{}", headers)
 
@@ -36,7 +36,7 @@ def test_records_of_other_writers_are_read() -> None:
 
 
 def test_broken_records() -> None:
-    whole = bytearray(encode_events("a", [("opened", b"{}")], 3, "id-1", 99))
+    whole = bytearray(encode_events([("a", 2, [("opened", b"{}", b"")])], "id-1", 99))
     whole[61] = 0xFE
     with pytest.raises(CorruptData):
         list(read_events(RecordBatch(whole)))
@@ -44,7 +44,7 @@ def test_broken_records() -> None:
 
 @given(st.binary(min_size=1, max_size=80), st.integers(0, 200))
 def test_noise_is_corrupt_and_nothing_else(noise: bytes, position: int) -> None:
-    whole = encode_events("key", [("opened", b"{}"), ("paid", b"{}")], 3, "id-1", 99)
+    whole = encode_events([("key", 2, [("opened", b"{}", b""), ("paid", b"{}", b"")])], "id-1", 99)
     position = 61 + position % (len(whole) - 61)
     try:
         found = list(read_events(RecordBatch(whole[:position] + noise + whole[position + len(noise) :])))

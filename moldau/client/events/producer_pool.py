@@ -1,0 +1,95 @@
+"""The transactional producers of one process, for transactions that run at the same time.
+
+Their ids are drawn at random from `TOPIC-txn-0` to `TOPIC-txn-9999`, so the coordinators never hold more, however often
+processes start. Two processes that draw the same id fence each other once, and the loser draws again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar
+
+from moldau.client.config import Connection
+from moldau.client.errors import Unreachable
+from moldau.client.events.async_topic import AsyncTopic
+from moldau.client.events.transactional import ProducerFenced, TransactionalProducer
+
+IDS = 10_000
+PRODUCERS_MAX = 16
+TIMEOUT_SETTING = "transaction.timeout.ms"
+TIMEOUT_MS = 4000  # leaves a second for the markers, so that a dead client delays others by less than 5 s
+
+T = TypeVar("T")
+
+
+class ProducerPool:
+    """Belongs to one event loop. Raises ValueError for an invalid `transaction.timeout.ms`."""
+
+    def __init__(self, connection: Connection, topic: AsyncTopic) -> None:
+        timeout = str(connection.settings.get(TIMEOUT_SETTING, TIMEOUT_MS))
+        if not timeout.isdecimal() or not 0 < int(timeout) < 1 << 31:
+            raise ValueError(f"{TIMEOUT_SETTING} must be a positive number of milliseconds, not {timeout!r}")
+        self._timeout_ms = int(timeout)
+        self._connection = connection
+        self._topic = topic
+        self._slots = asyncio.Semaphore(PRODUCERS_MAX)
+        self._idle: list[TransactionalProducer] = []
+        self._running: set[asyncio.Task[Any]] = set()
+        self._closed = False
+
+    async def run(self, transaction: Callable[[TransactionalProducer], Awaitable[T]]) -> T:
+        """Call `transaction` with a producer of its own, and abort whatever it leaves open.
+
+        Once begun, it runs to its end even if the caller is cancelled: left open, it would block others.
+        """
+        await self._slots.acquire()
+        task = asyncio.create_task(self._run(transaction))
+        self._running.add(task)
+        task.add_done_callback(self._ended)
+        await asyncio.wait([task])
+        if task.cancelled():
+            raise Unreachable("the client was closed during a transaction")
+        return task.result()
+
+    async def _run(self, transaction: Callable[[TransactionalProducer], Awaitable[T]]) -> T:
+        if self._closed:
+            raise Unreachable("the client is closed")
+        producer = self._idle.pop() if self._idle else self._new_producer()
+        is_fenced = False
+        try:
+            return await transaction(producer)
+        except Exception as error:
+            is_fenced = isinstance(error, ProducerFenced) or isinstance(error.__cause__, ProducerFenced)
+            await producer.abort()
+            raise
+        finally:
+            if is_fenced or self._closed:
+                producer.close()
+            else:
+                self._idle.append(producer)
+
+    def _new_producer(self) -> TransactionalProducer:
+        name = f"{self._topic.name}-txn-{secrets.randbelow(IDS)}"
+        return TransactionalProducer(self._connection, self._topic, name, self._timeout_ms)
+
+    def _ended(self, task: asyncio.Task[Any]) -> None:
+        self._running.discard(task)
+        self._slots.release()
+        if not task.cancelled():
+            task.exception()  # its caller may be gone
+
+    async def close(self) -> None:
+        """Waits for running transactions, as long as they could still commit."""
+        self._closed = True
+        try:
+            if self._running:
+                await asyncio.wait(self._running, timeout=self._timeout_ms / 1000)
+        finally:
+            for task in self._running:
+                task.cancel()
+            while self._idle:
+                self._idle.pop().close()
+        if self._running:
+            await asyncio.wait(self._running)

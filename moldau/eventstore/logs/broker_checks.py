@@ -1,0 +1,60 @@
+"""Finds out whether a partition's leader checks versions, with appends that no Moldau broker accepts."""
+
+from __future__ import annotations
+
+from moldau.client.events.async_topic import AsyncTopic, LeaderAndEpoch
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.protocol.event_records import EXPECT_HEADER, partition_of_stream
+from moldau.eventstore.errors import StoreError
+from moldau.eventstore.logs.checked_batches import checked_batch
+from moldau.eventstore.logs.log import EncodedEvent, StreamWrite
+
+CANARY = "moldau.canary"
+
+
+class BrokerTooOld(StoreError):
+    """The leader is of a release that ignores `moldau.expect`. Nothing was appended."""
+
+
+class BrokerChecks:
+    """The methods raise like `AsyncTopic.append`, and StoreError if the leader accepts a wrong version."""
+
+    def __init__(self, topic: AsyncTopic) -> None:
+        self._topic = topic
+        self._checks_versions = False
+        # A cluster has both releases during an upgrade, so each new leader is asked.
+        self._checks_expect: dict[int, tuple[LeaderAndEpoch | None, bool]] = {}
+
+    async def require_versions(self, partition: int) -> None:
+        if not self._checks_versions:
+            await self._probe(partition)
+
+    async def require_expect(self, partition: int) -> None:
+        """Raises BrokerTooOld."""
+        leader, is_supported = self._checks_expect.get(partition, (None, False))
+        if leader is None or leader != self._topic.leaders[partition]:
+            is_supported = await self._probe(partition)
+        if not is_supported:
+            raise BrokerTooOld(
+                f"The leader of {self._topic.name}-{partition} runs an earlier release of Moldau, which cannot check "
+                "the streams of a transaction. Upgrade the brokers to use `atomically`"
+            )
+
+    async def _probe(self, partition: int) -> bool:
+        """Send a wrong version with a malformed check. Whether the broker rejects it for the check."""
+        topic, number = self._topic, 0
+        while partition_of_stream(f"{CANARY}-{number}".encode(), len(topic.leaders)) != partition:
+            number += 1
+        write = StreamWrite(f"{CANARY}-{number}", 1, [EncodedEvent(CANARY, b"{}")])
+        batch, leader = checked_batch(partition, [write], {write.stream: -1}, ""), topic.leaders[partition]
+        try:
+            await topic.append(partition, batch.data)
+        except KafkaError as error:
+            is_supported = EXPECT_HEADER.decode() in (error.message or "")
+            # POLICY_VIOLATION: the limit of streams is reached, so it tracks them.
+            if not (is_supported or batch.conflict(error) or error.code is ErrorCode.POLICY_VIOLATION):
+                raise
+            self._checks_versions = True
+            self._checks_expect[partition] = leader or topic.leaders[partition], is_supported
+            return is_supported
+        raise StoreError(f"The topic {topic.name} accepted a wrong version: it cannot hold an event store")
