@@ -64,7 +64,7 @@ async def open_accounts(store: Store, accounts: int) -> None:
 
 
 def problems(events: Iterable[Recorded], accounts: int, done: Collection[str], refused: Collection[str]) -> list[str]:
-    """What is wrong with a history. `done`: ids that were acknowledged. `refused`: ids that were said to have failed."""
+    """What is wrong with a history. `done`: the acknowledged ids. `refused`: those reported as failed."""
     streams: dict[str, list[Recorded]] = {account(number): [] for number in range(accounts)}
     for recorded in events:
         streams[recorded.stream].append(recorded)

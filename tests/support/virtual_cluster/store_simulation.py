@@ -10,17 +10,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
-import gc
 import itertools
 import logging
 import secrets
 import sys
 import time
-import warnings
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterator
 from functools import partial
-from typing import Any
+from typing import Any, cast
 from unittest.mock import patch
 
 from moldau.client.errors import NotFound, Unreachable
@@ -55,6 +53,27 @@ class ClientLoop(VirtualLoop):
         self.world = world
         self.id = id
         self.loop = self  # it is its own `Process`
+        self._tasks: dict[asyncio.Task[Any], contextvars.Context] = {}
+
+    def create_task(self, coro: Any, *, name: str | None = None, context: Any = None) -> asyncio.Task[Any]:
+        context = context or contextvars.copy_context()
+        task = asyncio.Task(coro, loop=cast(Any, self), name=name, context=context)
+        task._log_destroy_pending = False  # type: ignore[attr-defined]
+        self._tasks[task] = context
+        task.add_done_callback(self._tasks.pop)
+        return task
+
+    def unwind(self) -> None:
+        """When the world is over, end the interrupted tasks. The garbage collector would do it outside their loop."""
+        self.ended = True
+        asyncio._set_running_loop(cast(Any, self))
+        while self._tasks:
+            task, context = self._tasks.popitem()
+            with contextlib.suppress(BaseException):
+                while True:
+                    context.run(cast(Any, task.get_coro()).throw, asyncio.CancelledError())
+        asyncio._set_running_loop(None)
+        self.end()
 
     def call_soon(self, callback: Callable[..., object], *args: Any, context: Any = None) -> Any:
         return (
@@ -201,7 +220,7 @@ class StoreWorld(World):
         random, loop = self.random, self.random.choice(self.running)
         action = random.random()
         if action < 0.35:
-            loop.end()
+            loop.ended = True
             self.network.ended(loop)
             self.writing[loop.id] = 0
             self.running[self.running.index(loop)] = self.spawn(self.client)
@@ -259,16 +278,7 @@ def run(seed: int, steps: int = 8) -> Counter[str]:
     finally:
         world.close()
         for loop in world.loops:
-            loop.end()
-        del world
-        _collect_interrupted_tasks()
-
-
-def _collect_interrupted_tasks() -> None:
-    """The tasks of killed processes are closed outside their loops and contexts, where their cleanup fails."""
-    with warnings.catch_warnings(), patch.object(sys, "unraisablehook", lambda _: None):
-        warnings.simplefilter("ignore")
-        gc.collect()
+            loop.unwind()
 
 
 def _run(world: StoreWorld, steps: int) -> None:
