@@ -11,7 +11,7 @@ An event is a record with its stream as the key, its JSON as the value, and thes
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData
@@ -35,6 +35,7 @@ TRACE_HEADER = b"traceparent"
 
 _RECORD_BYTES_MIN = 7
 _TIMESTAMP_BYTES = 10
+_VERSION_DIGITS_MAX = 18
 
 
 class EventRecord(NamedTuple):
@@ -111,8 +112,8 @@ def _with_checksum(head: bytes, records: bytes) -> bytes:
     return head[: CRC_FROM - 4] + checksum(covered).to_bytes(4, "big") + covered
 
 
-def read_events(batch: RecordBatch) -> Iterator[EventRecord]:
-    """The events of a batch. Raises CorruptData for a malformed record."""
+def read_events(batch: RecordBatch, keys: Container[bytes] | None = None) -> Iterator[EventRecord]:
+    """The events of a batch, or those of the streams in `keys`. Raises CorruptData for a malformed record."""
     data = bytes(batch.data()[HEADER_SIZE:])
     if batch.codec:
         data = decompress(batch.codec, data, MAX_DECOMPRESSED)
@@ -132,6 +133,9 @@ def read_events(batch: RecordBatch) -> Iterator[EventRecord]:
                 time, position = 0, position + 1
             delta, position = read_zigzag(data, position)
             key, position = _take(data, position)
+            if keys is not None and key not in keys and position <= stop <= len(data):
+                position = stop
+                continue
             value, position = _take(data, position)
             type, version, id, trace, metadata = _read_headers(data, position)
         except (IndexError, ValueError):
@@ -166,7 +170,7 @@ def _read_headers(data: bytes, position: int) -> tuple[str, int, str, str, bytes
         if name == TYPE_HEADER:
             type = value.decode("utf-8", "replace")
         elif name == VERSION_HEADER:
-            version = int(value)
+            version = int(value) if value.isdigit() and len(value) <= _VERSION_DIGITS_MAX else 0
         elif name == ID_HEADER:
             id = value.decode("utf-8", "replace")
         elif name == TRACE_HEADER:

@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
 from moldau.client.events.async_topic import AsyncTopic
-from moldau.client.events.transactional import ProducerFenced, TransactionalProducer
+from moldau.client.events.transactional import Admit, ProducerFenced, TransactionalProducer
 
 IDS = 10_000
 PRODUCERS_MAX = 16
@@ -27,13 +27,14 @@ T = TypeVar("T")
 class ProducerPool:
     """Belongs to one event loop. Raises ValueError for an invalid `transaction.timeout.ms`."""
 
-    def __init__(self, connection: Connection, topic: AsyncTopic) -> None:
+    def __init__(self, connection: Connection, topic: AsyncTopic, *, admit: Admit | None = None) -> None:
         timeout = str(connection.settings.get(TIMEOUT_SETTING, TIMEOUT_MS))
         if not timeout.isdecimal() or not 0 < int(timeout) < 1 << 31:
             raise ValueError(f"{TIMEOUT_SETTING} must be a positive number of milliseconds, not {timeout!r}")
         self._timeout_ms = int(timeout)
         self._connection = connection
         self._topic = topic
+        self._admit = admit
         self._slots = asyncio.Semaphore(PRODUCERS_MAX)
         self._idle: list[TransactionalProducer] = []
         self._running: set[asyncio.Task[Any]] = set()
@@ -72,7 +73,7 @@ class ProducerPool:
 
     def _new_producer(self) -> TransactionalProducer:
         name = f"{self._topic.name}-txn-{secrets.randbelow(IDS)}"
-        return TransactionalProducer(self._connection, self._topic, name, self._timeout_ms)
+        return TransactionalProducer(self._connection, self._topic, name, self._timeout_ms, admit=self._admit)
 
     def _ended(self, task: asyncio.Task[Any]) -> None:
         self._running.discard(task)

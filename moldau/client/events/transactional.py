@@ -61,6 +61,9 @@ _NOT_APPLIED = frozenset({ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.COORDINAT
 
 R = TypeVar("R")
 
+# Called with the connection before each Produce request. It raises to keep the request from that broker.
+Admit = Callable[[AsyncBrokerConnection], Awaitable[None]]
+
 
 class ProducerFenced(KafkaError):
     """The transaction cannot go on: it timed out, or another producer took the transactional id."""
@@ -74,19 +77,28 @@ class TransactionalProducer:
     limits each request. Every call retries, and raises Unreachable, LoginFailed, ProducerFenced or KafkaError.
     """
 
-    def __init__(self, connection: Connection, topic: AsyncTopic, transactional_id: str, timeout_ms: int) -> None:
+    def __init__(
+        self,
+        connection: Connection,
+        topic: AsyncTopic,
+        transactional_id: str,
+        timeout_ms: int,
+        *,
+        admit: Admit | None = None,
+    ) -> None:
         self.transactional_id = transactional_id
         self.producer_id = self.epoch = -1
         self.is_ready = False  # False: the next transaction begins with `init`
         self._connection = connection
         self._topic = topic
+        self._admit = admit
         self._timeout_ms = timeout_ms
         self._links: dict[Address, AsyncBrokerConnection] = {}
         self._coordinator: Address | None = None
         self._is_tv2 = False
-        self._sequences: dict[int, int] = {}
-        self._partitions: set[int] = set()  # that the open transaction may include
-        self._added: set[int] = set()
+        self._sequences: dict[tuple[str, int], int] = {}
+        self._partitions: set[tuple[str, int]] = set()  # that the open transaction may include
+        self._added: set[tuple[str, int]] = set()
         self._unanswered = 0  # requests of this epoch whose effect is unknown
         self._must_abort = False
 
@@ -107,23 +119,28 @@ class TransactionalProducer:
         self._forget_transaction()
         self.is_ready = True
 
-    async def append(self, partition: int, batch: bytes) -> int:
+    async def append(self, partition: int, batch: bytes, topic: AsyncTopic | None = None) -> int:
         """Add a batch without a producer id to the transaction, with acks=all, and return its base offset.
 
-        After an error, including a ProduceError for a rejected batch, the transaction must be aborted.
+        `topic`: another open topic, to which `admit` does not apply. After an error, including a ProduceError for a
+        rejected batch, the transaction must be aborted.
         """
         if not self.is_ready and not self._partitions:
             await self.init()
         self._require_usable()
-        self._partitions.add(partition)
-        sequence = self._sequences.get(partition, 0)
+        target = topic or self._topic
+        key = target.name, partition
+        self._partitions.add(key)
+        sequence = self._sequences.get(key, 0)
         stamped, count = as_transactional(batch, self.producer_id, self.epoch, sequence)
         try:
-            offset = await self._with_retries(lambda: self._produce(partition, stamped), self._timeout_ms / 1000)
+            offset = await self._with_retries(
+                lambda: self._produce(target, partition, stamped), self._timeout_ms / 1000
+            )
         except BaseException:
             self._must_abort = True
             raise
-        self._sequences[partition] = (sequence + count) & _SEQUENCE_MASK
+        self._sequences[key] = (sequence + count) & _SEQUENCE_MASK
         return offset
 
     async def commit(self) -> None:
@@ -158,10 +175,9 @@ class TransactionalProducer:
     def _forget_transaction(self) -> None:
         self._partitions, self._added, self._must_abort = set(), set(), False
 
-    async def _produce(self, partition: int, batch: bytes) -> int:
-        topic = self._topic
-        if not self._is_tv2 and partition not in self._added:
-            await self._add(partition)
+    async def _produce(self, topic: AsyncTopic, partition: int, batch: bytes) -> int:
+        if not self._is_tv2 and (topic.name, partition) not in self._added:
+            await self._add(topic.name, partition)
         leader = topic.leaders[partition]
         if leader is None:
             await topic.open()
@@ -170,7 +186,10 @@ class TransactionalProducer:
         request = ProduceRequest(self.transactional_id, ALL, self._timeout_ms, [data])
         try:
             version = None if self._is_tv2 else _PRODUCE_TV1
-            response = await self._ask(leader.address, request, ProduceResponse, version)
+            link = await self._link(leader.address)
+            if self._admit is not None and topic is self._topic:
+                await self._admit(link)
+            response = await self._ask(link, request, ProduceResponse, version)
             result = response.responses[0].partition_responses[0]
             if result.error_code in _FENCED:
                 self._check(result.error_code)
@@ -183,16 +202,16 @@ class TransactionalProducer:
             raise
         return result.base_offset
 
-    async def _add(self, partition: int) -> None:
+    async def _add(self, topic: str, partition: int) -> None:
         request = AddPartitionsToTxnRequest(
             v3_and_below_transactional_id=self.transactional_id,
             v3_and_below_producer_id=self.producer_id,
             v3_and_below_producer_epoch=self.epoch,
-            v3_and_below_topics=[AddPartitionsToTxnTopic(self._topic.name, [partition])],
+            v3_and_below_topics=[AddPartitionsToTxnTopic(topic, [partition])],
         )
         response = await self._ask_coordinator(request, AddPartitionsToTxnResponse, _ADD_PARTITIONS)
         self._check(response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code)
-        self._added.add(partition)
+        self._added.add((topic, partition))
 
     async def _end(self, timeout_s: float, *, commit: bool) -> None:
         if not self._partitions:
@@ -233,12 +252,12 @@ class TransactionalProducer:
             self._check(found.error_code)
             address = self._coordinator = found.host, found.port
         try:
-            return await self._ask(address, request, response, version)
+            return await self._ask(await self._link(address), request, response, version)
         except Unreachable:
             self._coordinator = None
             raise
 
-    async def _ask(self, address: Address, request: Any, response: type[R], version: int | None) -> R:
+    async def _link(self, address: Address) -> AsyncBrokerConnection:
         link = self._links.get(address)
         if link is None or link.closed:
             timeout_s = min(self._connection.timeout_s, self._timeout_ms / 1000)
@@ -248,6 +267,9 @@ class TransactionalProducer:
                 link = self._links[address] = opened
             else:  # a concurrent append connected first
                 opened.close()
+        return link
+
+    async def _ask(self, link: AsyncBrokerConnection, request: Any, response: type[R], version: int | None) -> R:
         self._unanswered += 1
         result = await link.ask(request, response, version=version)
         self._unanswered = max(0, self._unanswered - 1)

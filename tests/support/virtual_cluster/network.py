@@ -251,7 +251,9 @@ def as_sent(request: Any, answer: Any) -> Any:
     if isinstance(answer, FetchResponse):
         for topic in answer.responses:
             for part in topic.partitions:
-                if part.records and not isinstance(part.records, bytes):
+                if isinstance(part.records, memoryview):
+                    part.records = bytes(part.records)
+                elif part.records and not isinstance(part.records, bytes):
                     piece = part.records
                     part.records = piece.read()
                     piece.release()
