@@ -15,19 +15,24 @@ from moldau.eventstore.errors import (
     KeysUnavailable,
     StoreError,
     SubjectForgotten,
+    Superseded,
     UnknownEvent,
+    ViewTimeout,
 )
 from moldau.eventstore.events.metadata import event_context
 from moldau.eventstore.events.personal import Forgotten, Personal
 from moldau.eventstore.logs.memory_log import MemoryLog
 from moldau.eventstore.positions import Position
-from moldau.eventstore.projections.projection import Progress, Projection
+from moldau.eventstore.projections.progress import Progress
+from moldau.eventstore.projections.projection import Projection
+from moldau.eventstore.projections.view_connection import AsyncViewConnection
 from moldau.eventstore.records import Appended, Batch, Committed, Recorded
 from moldau.eventstore.store import Store
 from moldau.eventstore.writing.transaction import Transaction
 
 __all__ = [
     "Appended",
+    "AsyncViewConnection",
     "Batch",
     "Committed",
     "Conflict",
@@ -46,8 +51,10 @@ __all__ = [
     "Store",
     "StoreError",
     "SubjectForgotten",
+    "Superseded",
     "Transaction",
     "UnknownEvent",
     "Unreachable",
+    "ViewTimeout",
     "event_context",
 ]

@@ -41,3 +41,11 @@ class KeysUnavailable(StoreError):
 
 class SubjectForgotten(InvalidEvent):
     """An event has a personal value of a subject that was forgotten. Nothing was appended."""
+
+
+class Superseded(StoreError):
+    """Another version of the view is live, so this version must not write."""
+
+
+class ViewTimeout(StoreError, TimeoutError):
+    """A view did not reach a position in time. The write itself is stored."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import AsyncGenerator, AsyncIterator, Collection
 
 from moldau.client.errors import Unreachable
@@ -18,6 +19,7 @@ from moldau.eventstore.records import Batch, Recorded
 from moldau.worker.failures import caused_by
 
 WAIT_S = 10.0
+OPEN_TRANSACTION_WAIT_S = 60.0
 
 logger = logging.getLogger("moldau.eventstore")
 
@@ -30,14 +32,14 @@ class EventFeed:
 
     async def end(self) -> Position:
         log = self._parts.log
-        return Position(tuple([await log.end(partition) for partition in range(log.partitions)]), log.identity)
+        return Position(tuple([await _acknowledged_end(log, each) for each in range(log.partitions)]), log.identity)
 
     async def read_all(self, after: Position | None) -> AsyncIterator[Recorded]:
         log = self._parts.log
         position, end = self._parts.begin(after), await self.end()
         for partition in range(log.partitions):
             while position.offsets[partition] < end.offsets[partition]:
-                page = await log.fetch(partition, position.offsets[partition])
+                page = await _fetch_acknowledged(log, partition, position.offsets[partition])
                 for recorded in (await self.decode(partition, page, position)).events:
                     yield recorded
                 position = position.behind(partition, page.next_offset)
@@ -79,10 +81,13 @@ class EventFeed:
         if page.start_offset > position.offsets[partition]:
             logger.warning("%s; their events are missing", self._deleted(partition, position.offsets[partition], page))
         events = []
+        before, after, topic_id = position.offsets[:partition], position.offsets[partition + 1 :], position.topic_id
         for stored in await parts.reveal(page.events):
             if stored.stream.startswith(RECEIPT_PREFIX):
                 continue
-            position = position.behind(partition, stored.offset + 1)
+            # `Position.behind` without its two Python calls, which cost more than decoding the event.
+            position = tuple.__new__(Position, ((*before, stored.offset + 1, *after),))
+            position.topic_id = topic_id
             try:
                 events.append(parts.recorded(stored, position))
             except Exception as error:
@@ -94,6 +99,25 @@ class EventFeed:
     def _deleted(self, partition: int, offset: int, page: EventPage) -> str:
         offsets = f"offsets {offset} to {page.start_offset - 1}"
         return f"{self._parts.topic}-{partition}: {offsets} were deleted before they were read"
+
+
+async def _acknowledged_end(log: EventLog, partition: int) -> int:
+    """The last stable offset is not enough: it stays before an open transaction, and before a late commit marker."""
+    stable = await log.end(partition)
+    return max(stable, (await log.fetch(partition, stable)).end_offset)
+
+
+async def _fetch_acknowledged(log: EventLog, partition: int, offset: int) -> EventPage:
+    """A page that advances past `offset`, which is before the end. Waits while a transaction blocks it."""
+    deadline_s, pause_s = time.monotonic() + OPEN_TRANSACTION_WAIT_S, 0.001
+    while (page := await log.fetch(partition, offset)).next_offset <= offset:
+        if time.monotonic() > deadline_s:
+            raise Unreachable(
+                f"partition {partition} has been blocked at offset {offset} for {OPEN_TRANSACTION_WAIT_S:g} s by an "
+                "open transaction: end or abort it"
+            )
+        await asyncio.sleep(pause_s := min(2 * pause_s, 0.1))
+    return page
 
 
 async def wait_for_more(log: EventLog, partition: int, offset: int) -> EventPage:

@@ -40,3 +40,11 @@ class Position(_Offsets):
         """The position with another offset for one partition."""
         offsets = self.offsets
         return Position((*offsets[:partition], next_offset, *offsets[partition + 1 :]), self.topic_id)
+
+    def has_reached(self, other: Position) -> bool:
+        """Whether no partition is before `other`. Comparing with `>=` would only sort."""
+        return self.lag(other) == 0
+
+    def lag(self, end: Position) -> int:
+        """The offsets that are left until `end`, in all partitions."""
+        return sum(max(0, last - at) for at, last in zip(self.offsets, end.offsets, strict=True))

@@ -19,8 +19,6 @@ async def later(*_: Any) -> Any:
 
 @pytest.mark.parametrize("function", [later, partial(later, 1)])
 def test_an_async_function_is_rejected_when_it_is_given(function: Any) -> None:
-    with pytest.raises(TypeError, match="handler"):
-        Projection("view", []).on(Opened)(function)
     with pytest.raises(TypeError, match="decide"):
         Decider(int, function, ACCOUNTS.evolve)
     with pytest.raises(TypeError, match="upcaster"):

@@ -32,6 +32,7 @@ PROGRESS_EVERY_S = 5.0
 @click.option("--database", required=True, envvar="MOLDAU_DATABASE", help="The SQLAlchemy URL of the database.")
 @click.option("--once", is_flag=True, help="Exit when the view has caught up.")
 @click.option("--rebuild", is_flag=True, help="Empty the view's tables and start from the first event.")
+@click.option("--revert", is_flag=True, help="Build this superseded version again and switch back to it.")
 @click.option("--skip-deleted", is_flag=True, help="Continue if events were deleted before the view read them.")
 @click.option("--http", metavar="HOST:PORT", help="Serve the projection's status and metrics at this address.")
 @listener_options
@@ -48,7 +49,8 @@ def project(
     """Run a projection that keeps a SQL view up to date.
 
     MODULE is imported from the current directory. The connection options replace the store's own connection. To resume
-    an interrupted rebuild, run the command again without --rebuild.
+    an interrupted rebuild, run the command again without --rebuild. A higher version of the projection is built beside
+    the live one and then replaces it.
 
     \b
     Example:
@@ -124,4 +126,4 @@ class _ProgressPrinter:
             return
         self._due_s = time.monotonic() + PROGRESS_EVERY_S
         left = "" if progress.seconds_left is None else f", {progress.seconds_left:,.0f} s left"
-        message(f"{progress.done:,} of {progress.total:,} events{left}")
+        message(f"{progress.done:,} of {progress.total:,} offsets{left}")

@@ -14,217 +14,156 @@ transaction.
 
 from __future__ import annotations
 
-import asyncio
 import logging
-import time
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import aclosing
-from functools import partial
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
-from moldau.client.errors import Unreachable
-from moldau.client.pipeline.model import RecordPosition
-from moldau.eventstore.errors import EventsDeleted
+from moldau.core.base.extras import install_command
+from moldau.eventstore.errors import StoreError
 from moldau.eventstore.positions import Position
-from moldau.eventstore.records import Recorded
+from moldau.eventstore.projections.handlers import Handlers
+from moldau.eventstore.projections.progress import Progress
+from moldau.eventstore.records import Appended, Committed, Recorded
 from moldau.eventstore.store import Store
-from moldau.worker.backoff import Backoff
-from moldau.worker.failures import caused_by
-from moldau.worker.user_code import require_sync, sync_result
+from moldau.worker.user_code import require_sync
 
 if TYPE_CHECKING:
     from sqlalchemy import Connection, Engine, Table
+    from sqlalchemy.ext.asyncio import AsyncEngine
 
     from moldau.eventstore.projections.projection_status import ProjectionStatus
-    from moldau.eventstore.projections.view_database import ViewDatabase
 
-Handler = Callable[["Connection", Recorded], object]
-H = TypeVar("H", bound=Callable[..., None])
-T = TypeVar("T")
+H = TypeVar("H", bound=Callable[..., Any])
 
 log = logging.getLogger("moldau.eventstore")
 
-_FIRST_PAUSE_S = 0.5
-_LONGEST_PAUSE_S = 30.0
-_FAILED_EVENT = "_moldau_event"  # an attribute of a handler's exception
-
-EVENTS_PER_TRANSACTION = 1000  # events per database transaction
-
-
-class Progress(NamedTuple):
-    """Offsets processed, offsets in total, and the estimated time left."""
-
-    done: int
-    total: int
-    seconds_left: float | None
+VERSION_MAX = 9_999_999  # shares a column with the topic's id
 
 
 class Projection:
-    """`name` identifies the view in its database. `tables` are created if they do not exist."""
+    """`name` identifies the view in its database. `tables` are created if they do not exist.
 
-    def __init__(self, name: str, tables: Sequence[Table]) -> None:
+    Raise `version` when tables or handlers change: the view is then built anew beside the live one, and replaces it.
+    """
+
+    def __init__(self, name: str, tables: Sequence[Table], *, version: int = 1) -> None:
+        if type(version) is not int or not 1 <= version <= VERSION_MAX:
+            raise ValueError(f"projection {name}: version must be an integer from 1 to {VERSION_MAX:,}")
         self.name = name
         self.tables = tuple(tables)
-        self._handlers: dict[type, Handler] = {}
+        self.version = version
+        self._handlers = Handlers(name)
 
     def on(self, *events: type) -> Callable[[H], H]:
-        """Register the decorated function `(connection, recorded)` as the handler of these event types."""
+        """Register the decorated function `(connection, recorded)` as the handler of these event types.
 
+        An `async def` awaits the connection's methods.
+        """
+        return self._decorator(events, takes_batch=False)
+
+    def on_batch(self, *events: type) -> Callable[[H], H]:
+        """Like `on`, but the function gets a list: consecutive events, up to the next one that has another handler."""
+        return self._decorator(events, takes_batch=True)
+
+    def _decorator(self, events: Sequence[type], *, takes_batch: bool) -> Callable[[H], H]:
         def register(handler: H) -> H:
-            require_sync(handler, f"a handler of projection {self.name}")
-            for event in events:
-                if event in self._handlers:
-                    raise ValueError(f"projection {self.name}: {event.__name__} already has a handler")
-                self._handlers[event] = handler
+            self._handlers.add(handler, events, takes_batch=takes_batch)
             return handler
 
         return register
 
     def apply(self, database: Connection, events: Sequence[Recorded]) -> None:
-        """Pass events to their handlers, in order. Events without a handler are skipped."""
-        for recorded in events:
-            handler = self._handlers.get(type(recorded.event))
-            if handler is None:
-                continue
-            try:
-                sync_result(handler(database, recorded), "a handler")
-            except Exception as error:
-                error.add_note(f"projection {self.name}, at version {recorded.version} of stream {recorded.stream!r}")
-                vars(error)[_FAILED_EVENT] = recorded
-                raise
+        """Pass events to their handlers, in order. Events without a handler are skipped. Not for async handlers."""
+        self._handlers.apply(database, events)
 
     async def run(
         self,
         store: Store,
-        database: str | Engine,
+        database: str | Engine | AsyncEngine,
         *,
         once: bool = False,
         rebuild: bool = False,
+        revert: bool = False,
         progress: Callable[[Progress], None] | None = None,
         skip_deleted: bool = False,
         status: ProjectionStatus | None = None,
     ) -> None:
-        """Keep the view up to date until cancelled, or with `once` until it reaches the current end.
+        """Keep the view up to date until cancelled, or with `once` until it is live and has reached the current end.
 
         `rebuild` empties the tables and starts from the first event. The next run (without `rebuild`) resumes an
         interrupted rebuild. `progress` is called after each transaction. If two processes run the same view, each event
         is still applied once. An error in a handler rolls back its transaction and is raised.
 
+        Raises Superseded once another version has replaced this one; `revert` builds it again and switches back.
+
         Once the view has started, database and cluster outages are retried. Raises EventsDeleted if the events after
         the checkpoint were deleted from the topic; with `skip_deleted` it logs a warning and continues without them.
         `status` is kept current for the HTTP listener of `moldau eventstore project`.
         """
-        from moldau.eventstore.projections.view_database import CheckpointConflict, DatabaseUnavailable, ViewDatabase
+        _require_sqlalchemy()
+        from moldau.eventstore.projections.bridges import bridge_for
+        from moldau.eventstore.projections.runner import ProjectionRunner
+        from moldau.eventstore.projections.view_database import ViewDatabase
+
+        def apply(connection: Connection, events: Sequence[Recorded]) -> None:
+            self._handlers.apply(connection, events, bridge)
 
         if progress is not None:
             require_sync(progress, "progress")
-        view = ViewDatabase(self.name, self.tables, self.apply, database)
-        # One thread, because an SQLite connection belongs to the thread that opened it.
-        with ThreadPoolExecutor(1, f"view-{self.name}") as thread:
+        view = ViewDatabase(self.name, self.tables, apply, database, self.version)
+        bridge = bridge_for(view.database.engine, self.name)
+        try:
+            await ProjectionRunner(
+                self.name, self._handlers, store, view, bridge, once, rebuild, revert, skip_deleted, progress, status
+            ).run()
+        finally:
             try:
-                backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
-                while True:
-                    try:
-                        await self._run(
-                            store,
-                            view,
-                            thread,
-                            once=once,
-                            rebuild=rebuild,
-                            progress=progress,
-                            skip_deleted=skip_deleted,
-                            status=status,
-                        )
-                    except CheckpointConflict as error:
-                        log.info("%s: resuming from the stored checkpoint", error)
-                        rebuild = False
-                    except (DatabaseUnavailable, Unreachable) as error:
-                        if not view.opened:
-                            raise
-                        pause = backoff.failed()
-                        if status is not None:
-                            status.retrying(error)
-                        log.warning("view %s: %s; trying again in %.1f s", self.name, error, pause)
-                        await asyncio.sleep(pause)
-                        rebuild = rebuild and not view.rebuilt
-                    else:
-                        return
+                await bridge.call(view.close)
             finally:
-                thread.submit(view.close).result()
+                bridge.close()
 
-    async def _run(
+    async def wait_for(
         self,
-        store: Store,
-        view: ViewDatabase,
-        thread: ThreadPoolExecutor,
+        write: Appended | Committed | Position | str,
+        database: str | Engine | AsyncEngine,
         *,
-        once: bool,
-        rebuild: bool,
-        progress: Callable[[Progress], None] | None,
-        skip_deleted: bool,
-        status: ProjectionStatus | None,
+        timeout: float = 10.0,
     ) -> None:
-        async def call(function: Callable[[], T]) -> T:
-            return await asyncio.get_running_loop().run_in_executor(thread, function)
+        """Wait until the view's tables contain a write, whichever process and version maintains them.
 
-        end = await store.end()
-        position = await call(partial(view.open, store.identity, len(end.offsets), rebuild=rebuild))
-        begun, first = time.monotonic(), sum(position.offsets)
-        if status is not None:
-            status.committed(position.offsets)
-        if once and _reached(position, end):
-            return
-        async with aclosing(store.batches(after=position, needed=self._handlers, skip_deleted=skip_deleted)) as batches:
-            while True:
-                try:
-                    batch = await anext(batches)
-                except EventsDeleted as error:
-                    # Raises CheckpointConflict if another process applied them in time.
-                    await call(partial(view.advance, position, position, []))
-                    raise EventsDeleted(
-                        f"the view {self.name} would miss events: {error}. Restore the topic from a backup, or "
-                        "continue without them: skip_deleted=True, or --skip-deleted"
-                    ) from None
-                for start in range(0, max(1, len(batch.events)), EVENTS_PER_TRANSACTION):
-                    events = batch.events[start : start + EVENTS_PER_TRANSACTION]
-                    last = start + EVENTS_PER_TRANSACTION >= len(batch.events)
-                    reached = batch.position if last else events[-1].position
-                    span = None
-                    if store.tracer is not None and events:
-                        span = store.tracer.start(f"project {self.name}", batch.traces)
-                    try:
-                        await call(partial(view.advance, position, reached, events))
-                    except BaseException as error:
-                        if (failed := vars(error).pop(_FAILED_EVENT, None)) is not None:
-                            caused_by(error, _record_of(failed, store.topic, position))
-                        if span is not None:
-                            span.end(error)
-                        raise
-                    if span is not None:
-                        span.add(messaging__batch__message_count=len(events))
-                        span.end()
-                    position = reached
-                    if status is not None:
-                        status.committed(position.offsets, len(events))
-                    if progress is not None:
-                        sync_result(progress(_progress(position, end, first, time.monotonic() - begun)), "progress")
-                if once and _reached(position, end):
-                    return
+        Raises ViewTimeout after `timeout` seconds, and StoreError for a position of another topic.
+        """
+        _require_sqlalchemy()
+        from moldau.eventstore.projections.waiting import ViewWaiter
+
+        await ViewWaiter(self.name, write, database, timeout).wait()
+
+    def wait_for_sync(
+        self, write: Appended | Committed | Position | str, database: str | Engine, *, timeout: float = 10.0
+    ) -> None:
+        """`wait_for` for programs without an event loop."""
+        _require_sqlalchemy()
+        from moldau.eventstore.projections.waiting import ViewWaiter
+
+        ViewWaiter(self.name, write, database, timeout).wait_blocking()
+
+    async def discard_build(self, database: str | Engine | AsyncEngine) -> bool:
+        """Drop this version's unfinished build and stop its processes. Returns whether there was one."""
+        _require_sqlalchemy()
+        from moldau.eventstore.projections.bridges import bridge_for
+        from moldau.eventstore.projections.view_database import ViewDatabase
+
+        view = ViewDatabase(self.name, self.tables, self.apply, database, self.version)
+        bridge = bridge_for(view.database.engine, self.name)
+        try:
+            return await bridge.call(view.discard_build)
+        finally:
+            await bridge.call(view.close)
+            bridge.close()
 
 
-def _record_of(event: Recorded, topic: str, before: Position) -> RecordPosition:
-    """A batch is from one partition: the one in which the event's position differs from the batch's start."""
-    after = event.position.offsets
-    partition = next(index for index, offset in enumerate(before.offsets) if offset != after[index])
-    return RecordPosition(topic, partition, after[partition] - 1)
-
-
-def _reached(position: Position, end: Position) -> bool:
-    return all(at >= least for at, least in zip(position.offsets, end.offsets, strict=True))
-
-
-def _progress(position: Position, end: Position, first: int, seconds: float) -> Progress:
-    done, total = sum(position.offsets), max(sum(end.offsets), sum(position.offsets))
-    speed = (done - first) / seconds if seconds > 0 else 0
-    return Progress(done, total, (total - done) / speed if speed > 0 else None)
+def _require_sqlalchemy() -> None:
+    try:
+        import sqlalchemy  # noqa: F401
+    except ModuleNotFoundError as missing:
+        raise StoreError(f"views need SQLAlchemy: {install_command('eventstore')}") from missing

@@ -1,213 +1,208 @@
-"""The database side of a projection: its tables and its checkpoint row. All calls come from one thread.
-
-moldau_projections   name | topic (its id) | position
-"""
+"""The live tables of a view and their checkpoint. Calls come one at a time, from one thread."""
 
 from __future__ import annotations
 
-import sqlite3
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+import logging
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
 
-from moldau.core.base.extras import install_command
+from sqlalchemy import Connection, Engine, Table, inspect
+from sqlalchemy.exc import DBAPIError, IntegrityError
+
 from moldau.eventstore.errors import StoreError
 from moldau.eventstore.positions import Position
+from moldau.eventstore.projections.checkpoints import (
+    PROJECTIONS,
+    REBUILDING,
+    VERSIONS,
+    CheckpointConflict,
+    position_text,
+    read_live,
+    topic_text,
+)
+from moldau.eventstore.projections.database import Database, reason
+from moldau.eventstore.projections.staging import by_metadata, require_unused
+from moldau.eventstore.projections.versions import Version
 from moldau.eventstore.records import Recorded
 
-try:
-    from sqlalchemy import Column, Connection, Engine, MetaData, String, Table, create_engine, inspect, select
-    from sqlalchemy.exc import ArgumentError, DBAPIError, IntegrityError
-except ModuleNotFoundError as missing:
-    raise StoreError(f"views need SQLAlchemy: {install_command('eventstore')}") from missing
+if TYPE_CHECKING:
+    from sqlalchemy.ext.asyncio import AsyncEngine
 
-_CONFLICTS = ("40001", "40P01", "55P03")  # serialization failure, deadlock, lock timeout
+Apply = Callable[[Connection, Sequence[Recorded]], None]
+ReadUntil = Callable[[Position, Position], tuple[Sequence[Recorded], Position]]
 
-REBUILDING = ""  # a checkpoint that means: the tables must be recreated
-
-_METADATA = MetaData()
-PROJECTIONS = Table(
-    "moldau_projections",
-    _METADATA,
-    Column("name", String(200), primary_key=True),
-    Column("topic", String(40), nullable=False),
-    Column("position", String(4000), nullable=False),
-)
-
-
-class CheckpointConflict(StoreError):
-    """Another process runs the same view and advanced the checkpoint first. Nothing was changed."""
-
-
-class DatabaseUnavailable(StoreError):
-    """The connection failed, or another transaction conflicted. The transaction was not applied."""
-
-
-def _is_conflict(error: object) -> bool:
-    """Whether another transaction made this one fail: an SQLite lock, or a PostgreSQL conflict."""
-    state = getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
-    return state in _CONFLICTS or getattr(error, "sqlite_errorcode", 0) & 0xFF == sqlite3.SQLITE_BUSY
-
-
-def _autocommits(connection: Connection) -> bool:
-    """Whether the driver would commit each statement by itself. SQLAlchemy 2.0 has no public way to ask."""
-    driver = connection.connection.dbapi_connection
-    if isinstance(driver, sqlite3.Connection):
-        return not driver.in_transaction and (
-            driver.isolation_level is None or getattr(driver, "autocommit", 0) is True
-        )
-    if (ask := getattr(driver, "get_autocommit", None)) is not None:  # MySQL's drivers
-        return bool(ask())
-    return getattr(driver, "autocommit", False) is True
-
-
-@contextmanager
-def _atomic(connection: Connection) -> Iterator[None]:
-    """A real transaction, also on an AUTOCOMMIT engine, where a checkpoint would be stored without its events."""
-    with connection.begin():
-        if not _autocommits(connection):
-            yield
-            return
-        connection.exec_driver_sql("BEGIN")
-        try:
-            yield
-            connection.exec_driver_sql("COMMIT")
-        except BaseException:
-            if not connection.invalidated:
-                with suppress(DBAPIError):  # the database may have rolled back already
-                    connection.exec_driver_sql("ROLLBACK")
-            raise
-
-
-def _checkpoint(position: Position) -> str:
-    """The offsets only: the topic's id has a column of its own."""
-    return str(Position(position.offsets))
+log = logging.getLogger("moldau.eventstore")
 
 
 class ViewDatabase:
-    """`database` is an SQLAlchemy URL, or an engine, which is left open. Raises StoreError for an invalid URL."""
+    """One version of a view. After `open` it is either live or `building`."""
 
     def __init__(
         self,
         name: str,
         tables: Sequence[Table],
-        apply: Callable[[Connection, Sequence[Recorded]], None],
-        database: str | Engine,
+        apply: Apply,
+        database: str | Engine | AsyncEngine,
+        version: int = 1,
     ) -> None:
-        self._name, self._view_tables, self._apply = name, tables, apply
-        self._own = not isinstance(database, Engine)
+        self._name, self._tables, self._apply = name, tables, apply
+        self.database = Database(database)
+        self._version = Version(name, version, tables)
         self._row = PROJECTIONS.c.name == name
         self._topic = ""
         self.opened = False  # at least once, so the URL is right
-        self.rebuilt = False  # the tables were recreated
-        if isinstance(database, Engine):
-            self._engine = database
-            return
-        try:
-            self._engine = create_engine(database)
-        except ArgumentError as error:
-            raise StoreError(f"not a valid SQLAlchemy database URL: {error}") from None
-        except ModuleNotFoundError as error:
-            raise StoreError(
-                f"the database driver is not installed (no module named {error.name}): install the package that "
-                "SQLAlchemy's documentation names for this database, or choose an installed driver in the URL"
-            ) from None
+        self.building = False
 
-    @contextmanager
-    def _transaction(self) -> Iterator[Connection]:
-        """Raises DatabaseUnavailable."""
-        try:
-            connection = self._engine.connect()
-        except DBAPIError as error:
-            raise DatabaseUnavailable(f"the database cannot be reached: {str(error.orig).strip()}") from None
-        with connection:
-            try:
-                with _atomic(connection):
-                    yield connection
-            except DBAPIError as error:
-                if error.connection_invalidated:
-                    raise DatabaseUnavailable(
-                        f"the connection to the database broke: {str(error.orig).strip()}"
-                    ) from None
-                if _is_conflict(error.orig):
-                    raise DatabaseUnavailable(f"conflict with another transaction: {str(error.orig).strip()}") from None
-                raise
+    def open(self, topic: str, partitions: int, *, rebuild: bool, revert: bool = False) -> Position:
+        """Create what is missing and return the checkpoint.
 
-    def open(self, topic: str, partitions: int, *, rebuild: bool) -> Position:
-        """Create what is missing and return the checkpoint. Raises StoreError if the tables are not this view's."""
-        name, begin = self._name, Position((0,) * partitions)
-        self._topic = topic
-        self._create_checkpoint_table()
-        with self._transaction() as connection:
-            row = connection.execute(select(PROJECTIONS.c.topic, PROJECTIONS.c.position).where(self._row)).first()
-            if row is None:
-                self._begin(connection)
-            elif rebuild or row.position == REBUILDING:
-                pass
-            elif row.topic != topic:
+        Raises Superseded, and StoreError if the tables are not this view's.
+        """
+        begin = Position((0,) * partitions)
+        self._topic, self.building = topic, False
+        self._create(PROJECTIONS)
+        with self.database.transaction() as connection:
+            live = read_live(connection, self._name)
+            if live is None:
+                self._register(connection)
+        if live is not None and live.version != self._version.number:
+            self._create(VERSIONS)
+            with self.database.transaction() as connection:
+                self._lock(connection, topic_text(live.topic, live.version))
+                self._version.require_allowed(connection, live.version, revert=revert)
+                if not rebuild or self._version.can_build(connection):
+                    position = self._version.begin_build(connection, live.version, topic, begin, restart=rebuild)
+                    self.building = True
+                    return position
+        elif live is not None and live.position is not None and not rebuild:
+            if live.topic != topic:
                 raise StoreError(
-                    f"the view {name} was built from another topic, or its topic was recreated: rebuild it"
+                    f"the view {self._name} was built from another topic, or its topic was recreated: rebuild it"
                 )
-            else:
-                return Position.parse(row.position)
-        with self._transaction() as connection:
-            # Update the row first, to lock out other processes. If DDL is not transactional, the row also tells the
-            # next run that the tables may be incomplete.
-            mine = PROJECTIONS.update().where(self._row)
-            claim = mine if rebuild else mine.where(PROJECTIONS.c.position == REBUILDING)
-            if connection.execute(claim.values(topic=topic, position=REBUILDING)).rowcount != 1:
-                raise CheckpointConflict(f"the view {name} was set up by another process just now")
-            for metadata, tables in self._tables():
-                metadata.drop_all(connection, tables)
-                metadata.create_all(connection, tables)
-            connection.execute(mine.values(position=_checkpoint(begin)))
-        self.rebuilt = True
+            self._record_tables()
+            return live.position
+        found = topic_text("", self._version.number) if live is None else topic_text(live.topic, live.version)
+        self._recreate(found, begin, rebuild=rebuild)
+        self._record_tables()
         return begin
-
-    def _create_checkpoint_table(self) -> None:
-        try:
-            with self._transaction() as connection:
-                self.opened = True
-                _METADATA.create_all(connection)
-        except DBAPIError:
-            # Another process may have created it between the check and the CREATE.
-            with self._transaction() as connection:
-                if not inspect(connection).has_table(PROJECTIONS.name):
-                    raise
-
-    def _begin(self, connection: Connection) -> None:
-        """Register the view on its first run. Tables that already hold rows are not ours and must not be dropped."""
-        name = self._name
-        # The row comes first: once it is ours, no other process of this view creates or fills the tables.
-        try:
-            connection.execute(PROJECTIONS.insert().values(name=name, topic="", position=REBUILDING))
-        except IntegrityError:
-            raise CheckpointConflict(f"the view {name} was started by another process just now") from None
-        for table in self._view_tables:
-            exists = inspect(connection).has_table(table.name, table.schema)
-            if exists and connection.execute(select(table).limit(1)).first() is not None:
-                # Also where tables have no rollback, the next run must not take the table for this view's.
-                connection.execute(PROJECTIONS.delete().where(self._row))
-                raise StoreError(f"the view {name} needs its own table: {table.name} exists and holds rows")
-
-    def _tables(self) -> list[tuple[MetaData, list[Table]]]:
-        """The view's tables, grouped by the MetaData that orders them by foreign keys."""
-        tables = self._view_tables
-        return [
-            (metadata, [table for table in tables if table.metadata is metadata])
-            for metadata in dict.fromkeys(table.metadata for table in tables)
-        ]
 
     def advance(self, position: Position, reached: Position, events: Sequence[Recorded]) -> None:
         """Apply the events after `position` atomically. Raises CheckpointConflict, and whatever a handler raises."""
-        with self._transaction() as connection:
+        with self.database.transaction() as connection:
             # Update the checkpoint first, to lock out other processes.
-            mine = PROJECTIONS.update().where(
-                self._row, PROJECTIONS.c.topic == self._topic, PROJECTIONS.c.position == _checkpoint(position)
-            )
-            if connection.execute(mine.values(position=_checkpoint(reached))).rowcount != 1:
+            if self.building:
+                self._advance_build(connection, position, reached, events)
+                return
+            at = PROJECTIONS.c.topic == self._topic_text, PROJECTIONS.c.position == position_text(position)
+            mine = PROJECTIONS.update().where(self._row, *at)
+            if connection.execute(mine.values(position=position_text(reached))).rowcount != 1:
                 raise CheckpointConflict(f"another process runs the view {self._name}")
             self._apply(connection, events)
 
+    def switch(self, position: Position, read_until: ReadUntil) -> None:
+        """Make the build at `position` the live version, atomically. Raises like `advance`, and StoreError.
+
+        The live version is held still meanwhile, and the events that it is ahead by are applied first: readers never
+        go back in time, and a live version that is always a little faster cannot delay the switch.
+        """
+        with self.database.transaction() as connection:
+            self._lock(connection)
+            live = read_live(connection, self._name)
+            if live is None or live.version == self._version.number:
+                raise CheckpointConflict(f"another process changed the version of the view {self._name}")
+            events: Sequence[Recorded] = ()
+            reached = position
+            if live.position is not None and live.topic == self._topic:
+                events, reached = read_until(position, live.position)
+            self._advance_build(connection, position, reached, events)
+            self._version.replace(connection, live.version)
+            mine = PROJECTIONS.update().where(self._row)
+            connection.execute(mine.values(topic=self._topic_text, position=position_text(reached)))
+        self.building = False
+
+    def check_live(self) -> None:
+        """Raises CheckpointConflict if this version was live and no longer is."""
+        with self.database.transaction() as connection:
+            live = read_live(connection, self._name)
+        if not self.building and (live is None or live.version != self._version.number):
+            raise CheckpointConflict(f"another process changed the version of the view {self._name}")
+
+    def discard_build(self) -> bool:
+        with self.database.transaction() as connection:
+            if not inspect(connection).has_table(VERSIONS.name):
+                return False
+        with self.database.transaction() as connection:
+            self._lock(connection)
+            return self._version.discard_build(connection)
+
     def close(self) -> None:
-        if self._own:
-            self._engine.dispose()
+        self.database.close()
+
+    @property
+    def _topic_text(self) -> str:
+        return topic_text(self._topic, self._version.number)
+
+    def _advance_build(self, connection: Connection, at: Position, to: Position, events: Sequence[Recorded]) -> None:
+        self._version.move_checkpoint(connection, self._topic, at, to)
+        if events:
+            with self._version.redirected(connection):
+                self._apply(connection, events)
+
+    def _lock(self, connection: Connection, expected_topic: str | None = None) -> None:
+        """Wait for the live version's transaction and block its next. On SQLite this also makes DDL transactional."""
+        lock = PROJECTIONS.update().where(self._row).values(topic=PROJECTIONS.c.topic)
+        if expected_topic is None:
+            connection.execute(lock)
+        elif connection.execute(lock.where(PROJECTIONS.c.topic == expected_topic)).rowcount != 1:
+            raise CheckpointConflict(f"the view {self._name} was changed by another process just now")
+
+    def _create(self, table: Table) -> None:
+        try:
+            with self.database.transaction() as connection:
+                self.opened = True
+                table.create(connection, checkfirst=True)
+        except DBAPIError:
+            # Another process may have created it between the check and the CREATE.
+            with self.database.transaction() as connection:
+                if not inspect(connection).has_table(table.name):
+                    raise
+
+    def _register(self, connection: Connection) -> None:
+        """The view's first run. Tables that already hold rows are not ours and must not be dropped."""
+        # The row comes first: once it is ours, no other process of this view creates or fills the tables.
+        row = {"name": self._name, "topic": topic_text("", self._version.number), "position": REBUILDING}
+        try:
+            connection.execute(PROJECTIONS.insert().values(row))
+        except IntegrityError:
+            raise CheckpointConflict(f"the view {self._name} was started by another process just now") from None
+        try:
+            require_unused(connection, self._name, self._tables)
+        except StoreError:
+            # Also where tables have no rollback, the next run must not take the table for this view's.
+            connection.execute(PROJECTIONS.delete().where(self._row))
+            raise
+
+    def _recreate(self, found_topic: str, begin: Position, *, rebuild: bool) -> None:
+        with self.database.transaction() as connection:
+            # Update the row first, to lock out other processes. If DDL is not transactional, the row also tells the
+            # next run that the tables may be incomplete.
+            mine = PROJECTIONS.update().where(self._row)
+            claim = mine.where(PROJECTIONS.c.topic == found_topic)
+            if not rebuild:
+                claim = claim.where(PROJECTIONS.c.position == REBUILDING)
+            if connection.execute(claim.values(topic=self._topic_text, position=REBUILDING)).rowcount != 1:
+                raise CheckpointConflict(f"the view {self._name} was set up by another process just now")
+            for metadata, tables in by_metadata(self._tables):
+                metadata.drop_all(connection, tables)
+                metadata.create_all(connection, tables)
+            connection.execute(mine.values(position=position_text(begin)))
+
+    def _record_tables(self) -> None:
+        """Tell later versions which tables to replace. A role that may not create tables can still run the view."""
+        try:
+            self._create(VERSIONS)
+            with self.database.transaction() as connection:
+                self._lock(connection, self._topic_text)
+                self._version.record(connection)
+        except DBAPIError as error:
+            log.warning("view %s: its tables are not recorded in %s: %s", self._name, VERSIONS.name, reason(error))

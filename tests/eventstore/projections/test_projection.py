@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
@@ -16,28 +16,11 @@ from moldau.client.errors import Unreachable
 from moldau.eventstore import EventsDeleted, MemoryLog, Position, Progress, Projection, Recorded, Store
 from moldau.eventstore.errors import UnknownEvent
 from moldau.eventstore.logs.log import EncodedEvent, EventPage
-from moldau.eventstore.projections import projection
-from moldau.eventstore.projections.view_database import DatabaseUnavailable, ViewDatabase
+from moldau.eventstore.projections import runner
+from moldau.eventstore.projections.database import DatabaseUnavailable
+from moldau.eventstore.projections.view_database import ViewDatabase
 from tests.support.apps.account_views import BALANCES, balances
 from tests.support.apps.accounts import EVENTS, Deposited, Opened
-from tests.support.apps.postgresql import PostgreSQL
-
-
-@pytest.fixture(scope="module")
-def postgresql() -> Iterator[PostgreSQL]:
-    server = PostgreSQL()
-    yield server
-    server.stop()
-
-
-@pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.slow)])
-def empty_database(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[[], str]:
-    """Returns the address of an empty database at each call."""
-    if request.param == "sqlite":
-        numbers = count()
-        return lambda: f"sqlite:///{tmp_path}/{next(numbers)}.db"
-    server = request.getfixturevalue("postgresql")
-    return lambda: server.emptied().replace("postgresql:", "postgresql+psycopg:")
 
 
 def rows(url: str) -> dict[str, int]:
@@ -74,11 +57,11 @@ def test_a_view_is_brought_up_to_date(tmp_path: Path, partitions: int) -> None:
 
 def test_what_a_handler_raises_counts_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     url = f"sqlite:///{tmp_path}/view.db"
-    monkeypatch.setattr(projection, "EVENTS_PER_TRANSACTION", 4)
+    monkeypatch.setattr(runner, "EVENTS_PER_TRANSACTION", 4)
 
     async def case(store: Store) -> None:
         view = Projection("balances", BALANCES.tables)
-        view._handlers.update(BALANCES._handlers)
+        view.on(Opened)(lambda database, recorded: BALANCES.apply(database, [recorded]))
         seen = 0
 
         def fails(database: Connection, recorded: Recorded) -> None:
@@ -86,9 +69,9 @@ def test_what_a_handler_raises_counts_nothing(tmp_path: Path, monkeypatch: pytes
             seen += 1
             if seen == 7:
                 raise ValueError("a bug")
-            BALANCES._handlers[Deposited](database, recorded)
+            BALANCES.apply(database, [recorded])
 
-        view._handlers[Deposited] = fails
+        view.on(Deposited)(fails)
         with pytest.raises(ValueError, match="a bug") as caught:
             await view.run(store, url, once=True)
         assert caught.value.__notes__ == ["projection balances, at version 3 of stream 'b'"]
@@ -101,7 +84,7 @@ def test_what_a_handler_raises_counts_nothing(tmp_path: Path, monkeypatch: pytes
 
 def test_a_rebuild_that_was_interrupted_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     url = f"sqlite:///{tmp_path}/view.db"
-    monkeypatch.setattr(projection, "EVENTS_PER_TRANSACTION", 4)
+    monkeypatch.setattr(runner, "EVENTS_PER_TRANSACTION", 4)
 
     async def case(store: Store) -> None:
         await BALANCES.run(store, url, once=True)
@@ -154,7 +137,7 @@ def test_an_event_has_one_handler() -> None:
 
 def test_a_database_that_goes_away_is_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     url = f"sqlite:///{tmp_path}/view.db"
-    monkeypatch.setattr(projection, "_FIRST_PAUSE_S", 0.001)
+    monkeypatch.setattr(runner, "_FIRST_PAUSE_S", 0.001)
     advance, away = ViewDatabase.advance, [1, 1, 1]
 
     def sometimes(view: ViewDatabase, *arguments: Any) -> None:
@@ -178,7 +161,7 @@ def test_a_cluster_that_is_away_with_the_database_is_waited_for(
 ) -> None:
     """One machine may run both, and start anew."""
     url = f"sqlite:///{tmp_path}/view.db"
-    monkeypatch.setattr(projection, "_FIRST_PAUSE_S", 0.001)
+    monkeypatch.setattr(runner, "_FIRST_PAUSE_S", 0.001)
     advance, end = ViewDatabase.advance, Store.end
     away: list[Exception] = []
 
@@ -207,10 +190,10 @@ def test_a_view_is_rebuilt_also_if_the_database_goes_away_first(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     url = f"sqlite:///{tmp_path}/view.db"
-    monkeypatch.setattr(projection, "_FIRST_PAUSE_S", 0.001)
+    monkeypatch.setattr(runner, "_FIRST_PAUSE_S", 0.001)
     begin = ViewDatabase.open
 
-    def breaks(view: ViewDatabase, topic: str, partitions: int, *, rebuild: bool) -> Position:
+    def breaks(view: ViewDatabase, topic: str, partitions: int, **_: bool) -> Position:
         monkeypatch.setattr(ViewDatabase, "open", begin)
         view.opened = True
         raise DatabaseUnavailable("the connection broke")
@@ -286,7 +269,7 @@ def test_a_failed_handler_loses_no_event_on_an_autocommit_engine(empty_database:
     url = empty_database()
     engine = create_engine(url, isolation_level="AUTOCOMMIT")
     faulty = Projection("balances", BALANCES.tables)
-    faulty.on(Opened)(BALANCES._handlers[Opened])
+    faulty.on(Opened)(lambda database, recorded: BALANCES.apply(database, [recorded]))
 
     @faulty.on(Deposited)
     def fails(database: Connection, recorded: Recorded) -> None:

@@ -11,13 +11,9 @@ from sqlalchemy import Engine, create_engine, select
 
 from moldau.eventstore.errors import StoreError
 from moldau.eventstore.positions import Position
-from moldau.eventstore.projections.view_database import (
-    PROJECTIONS,
-    REBUILDING,
-    CheckpointConflict,
-    DatabaseUnavailable,
-    ViewDatabase,
-)
+from moldau.eventstore.projections.checkpoints import PROJECTIONS, REBUILDING, CheckpointConflict
+from moldau.eventstore.projections.database import DatabaseUnavailable
+from moldau.eventstore.projections.view_database import ViewDatabase
 from tests.support.apps.account_views import BALANCES, balances
 
 
@@ -51,11 +47,11 @@ def test_a_topic_that_was_made_again(tmp_path: Path) -> None:
 def test_a_crash_while_tables_are_made_anew(tmp_path: Path) -> None:
     view = balances_view(f"sqlite:///{tmp_path}/view.db")
     view.open("one", 1, rebuild=False)
-    with view._engine.begin() as database:
+    with view.database.engine.begin() as database:
         database.execute(balances.insert().values(account="old", balance=1))
         database.execute(PROJECTIONS.update().values(position=REBUILDING))
     assert view.open("one", 1, rebuild=False) == Position((0,))
-    with view._engine.begin() as database:
+    with view.database.engine.begin() as database:
         assert database.execute(select(balances)).all() == []
     view.close()
 

@@ -1,0 +1,133 @@
+"""Runs a view's blocking database code for an event loop, and coroutines for that code.
+
+A blocking driver gets a thread. An asyncio driver runs on the loop, in SQLAlchemy's greenlets.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+from collections.abc import Awaitable, Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+from queue import SimpleQueue
+from typing import Any, Protocol, TypeVar
+
+from sqlalchemy import Connection, Engine
+
+from moldau.eventstore.projections.view_connection import AsyncViewConnection
+
+T = TypeVar("T")
+
+
+class Bridge(Protocol):
+    async def call(self, function: Callable[[], T]) -> T:
+        """Run database code. If cancelled, it returns only after that code has committed or rolled back."""
+
+    def wait(self, start: Callable[[], Awaitable[T]]) -> T:
+        """From database code: run a coroutine on the event loop."""
+
+    def handle(self, handler: Callable[[Any, Any], Awaitable[object]], connection: Connection, given: Any) -> None:
+        """From database code: run an async handler in the transaction of `connection`."""
+
+    def close(self) -> None: ...
+
+
+def bridge_for(engine: Engine, name: str) -> Bridge:
+    return GreenletBridge(engine) if engine.dialect.is_async else ThreadBridge(name)
+
+
+class GreenletBridge:
+    def __init__(self, engine: Engine) -> None:
+        from sqlalchemy.ext.asyncio import AsyncEngine  # needs greenlet
+
+        self._engine = AsyncEngine(engine)
+
+    async def call(self, function: Callable[[], T]) -> T:
+        from sqlalchemy.util import greenlet_spawn
+
+        return await greenlet_spawn(function)
+
+    def wait(self, start: Callable[[], Awaitable[T]]) -> T:
+        from sqlalchemy.util import await_only
+
+        return await_only(start())
+
+    def handle(self, handler: Callable[[Any, Any], Awaitable[object]], connection: Connection, given: Any) -> None:
+        from sqlalchemy.ext.asyncio import AsyncConnection
+
+        self.wait(partial(handler, AsyncConnection(self._engine, connection), given))
+
+    def close(self) -> None:
+        """Nothing to release."""
+
+
+class ThreadBridge:
+    """One thread, because an SQLite connection belongs to the thread that opened it."""
+
+    def __init__(self, name: str) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._thread = ThreadPoolExecutor(1, f"view-{name}")
+        self._requests: SimpleQueue[Callable[[], None] | None] = SimpleQueue()  # None: the coroutine has ended
+        self._task: asyncio.Future[Any] | None = None
+        self._cancelled = False
+
+    async def call(self, function: Callable[[], T]) -> T:
+        self._cancelled = False
+        running = self._loop.run_in_executor(self._thread, contextvars.copy_context().run, function)
+        try:
+            return await asyncio.shield(running)
+        except asyncio.CancelledError:
+            self._cancelled = True
+            while not running.done():
+                if self._task is not None:
+                    self._task.cancel()
+                with suppress(asyncio.CancelledError):
+                    await asyncio.wait([running])
+            if not running.cancelled():
+                running.exception()  # the cancellation takes its place
+            raise
+
+    def wait(self, start: Callable[[], Awaitable[T]]) -> T:
+        async def run() -> T:
+            if self._cancelled:
+                raise asyncio.CancelledError
+            return await start()
+
+        def begin() -> None:
+            self._task = self._loop.create_task(run())
+            self._task.add_done_callback(lambda _: self._requests.put(None))
+
+        self._loop.call_soon_threadsafe(begin)
+        while (request := self._requests.get()) is not None:
+            request()
+        assert self._task is not None
+        result: T = self._task.result()
+        if self._cancelled:  # a handler that caught the cancellation may have done half of its work
+            raise asyncio.CancelledError
+        return result
+
+    def handle(self, handler: Callable[[Any, Any], Awaitable[object]], connection: Connection, given: Any) -> None:
+        async def run() -> None:
+            with AsyncViewConnection(connection, self._submit) as database:
+                await handler(database, given)
+
+        self.wait(run)
+
+    def _submit(self, function: Callable[[], T]) -> Awaitable[T]:
+        """Have the thread, which is inside `wait`, call a function."""
+        done = Future[T]()
+
+        def request() -> None:
+            if done.set_running_or_notify_cancel():
+                try:
+                    done.set_result(function())
+                except BaseException as error:  # noqa: BLE001 - raised in the handler
+                    done.set_exception(error)
+
+        self._requests.put(request)
+        return asyncio.wrap_future(done)
+
+    def close(self) -> None:
+        self._thread.shutdown()

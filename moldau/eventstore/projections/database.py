@@ -1,0 +1,128 @@
+"""Engines and transactions of a view's database, and which of its errors are temporary."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Any
+
+from sqlalchemy import Connection, Engine, create_engine, make_url
+from sqlalchemy.exc import ArgumentError, DBAPIError
+
+from moldau.eventstore.errors import StoreError
+
+if TYPE_CHECKING:
+    from sqlalchemy.ext.asyncio import AsyncEngine
+
+_CONFLICTS = ("40001", "40P01", "55P03")  # serialization failure, deadlock, lock timeout
+
+
+class DatabaseUnavailable(StoreError):
+    """The connection failed, or another transaction conflicted. The transaction was not applied."""
+
+
+class Database:
+    """`given` is an SQLAlchemy URL, or an engine, which is left open. Raises StoreError for an invalid URL.
+
+    With an asyncio driver, use it only through a `Bridge`.
+    """
+
+    def __init__(self, given: str | Engine | AsyncEngine) -> None:
+        engine = getattr(given, "sync_engine", given)
+        self._own = not isinstance(engine, Engine)
+        self.engine: Engine = engine if isinstance(engine, Engine) else _create_engine(engine)
+
+    @contextmanager
+    def transaction(self) -> Iterator[Connection]:
+        """Raises DatabaseUnavailable."""
+        try:
+            connection = self.engine.connect()
+        except DBAPIError as error:
+            raise DatabaseUnavailable(f"the database cannot be reached: {reason(error)}") from None
+        with connection:
+            try:
+                with _atomic(connection):
+                    yield connection
+            except DBAPIError as error:
+                if error.connection_invalidated:
+                    raise DatabaseUnavailable(f"the connection to the database broke: {reason(error)}") from None
+                if _is_conflict(error.orig):
+                    raise DatabaseUnavailable(f"conflict with another transaction: {reason(error)}") from None
+                raise
+
+    def close(self) -> None:
+        if self._own:
+            self.engine.dispose()
+
+
+def reason(error: DBAPIError) -> str:
+    """The database's own message, without the statement."""
+    return str(error.orig).strip()
+
+
+def is_temporary(error: DBAPIError) -> bool:
+    return error.connection_invalidated or _is_conflict(error.orig)
+
+
+def quoted(*names: str) -> str:
+    """A qualified identifier for SQLite and PostgreSQL."""
+    return ".".join('"' + name.replace('"', '""') + '"' for name in names)
+
+
+def run_sql(connection: Connection, statement: str) -> None:
+    """Execute a statement in which `%` and `:` are ordinary characters."""
+    connection.exec_driver_sql(statement, execution_options={"no_parameters": True})
+
+
+def _create_engine(url: Any) -> Engine:
+    try:
+        if not make_url(url).get_dialect().is_async:
+            return create_engine(url)
+        from sqlalchemy.ext.asyncio import create_async_engine
+
+        return create_async_engine(url).sync_engine
+    except ArgumentError as error:
+        raise StoreError(f"not a valid SQLAlchemy database URL: {error}") from None
+    except ImportError as error:
+        raise StoreError(
+            f"the database driver is not installed (no module named {error.name or 'greenlet'}): install the package "
+            "that SQLAlchemy's documentation names for this database, or choose an installed driver in the URL"
+        ) from None
+
+
+def _is_conflict(error: object) -> bool:
+    """Whether another transaction made this one fail: an SQLite lock, or a PostgreSQL conflict."""
+    state = getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
+    return state in _CONFLICTS or getattr(error, "sqlite_errorcode", 0) & 0xFF == sqlite3.SQLITE_BUSY
+
+
+def _autocommits(connection: Connection) -> bool:
+    """Whether the driver would commit each statement by itself. SQLAlchemy 2.0 has no public way to ask."""
+    driver: Any = connection.connection.dbapi_connection
+    if connection.dialect.name == "sqlite":
+        driver = connection.connection.driver_connection
+        return not driver.in_transaction and (
+            driver.isolation_level is None or getattr(driver, "autocommit", 0) is True
+        )
+    if (ask := getattr(driver, "get_autocommit", None)) is not None:  # MySQL's drivers
+        return bool(ask())
+    return getattr(driver, "autocommit", False) is True
+
+
+@contextmanager
+def _atomic(connection: Connection) -> Iterator[None]:
+    """A real transaction, also on an AUTOCOMMIT engine, where a checkpoint would be stored without its events."""
+    with connection.begin():
+        if not _autocommits(connection):
+            yield
+            return
+        connection.exec_driver_sql("BEGIN")
+        try:
+            yield
+            connection.exec_driver_sql("COMMIT")
+        except BaseException:
+            if not connection.invalidated:
+                with suppress(DBAPIError):  # the database may have rolled back already
+                    connection.exec_driver_sql("ROLLBACK")
+            raise

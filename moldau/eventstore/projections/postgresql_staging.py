@@ -1,0 +1,151 @@
+"""Staged tables in PostgreSQL: under their own names, in a schema that comes first in the build's `search_path`.
+
+The switch moves them to the live schema with their indexes, constraints, sequences and types. It copies no rows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any
+
+from sqlalchemy import Connection, Table, event, text
+from sqlalchemy.dialects.postgresql import CreateEnumType
+from sqlalchemy.schema import CreateSequence
+
+from moldau.eventstore.errors import StoreError
+from moldau.eventstore.projections.database import quoted, run_sql
+from moldau.eventstore.projections.staging import by_metadata
+
+# Readers queue behind a switch that waits for a lock. Below `deadlock_timeout`, so that the switch gives way.
+_LOCK_TIMEOUT = "300ms"
+
+_IN_SCHEMA = "(SELECT oid FROM pg_namespace WHERE nspname = :schema)"
+_NAMED = f"c.relnamespace = {_IN_SCHEMA} AND c.relname = ANY(:names)"
+_OBJECTS = f"""
+    SELECT CASE relkind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END, relname FROM pg_class c
+    WHERE relnamespace = {_IN_SCHEMA} AND (relkind IN ('r', 'p') OR relkind = 'S' AND NOT EXISTS (
+        SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype IN ('a', 'i')))
+    UNION ALL SELECT 'TYPE', typname FROM pg_type WHERE typnamespace = {_IN_SCHEMA} AND typtype IN ('e', 'd')"""
+_UNUSED_TYPES = f"""
+    SELECT typname FROM pg_type t WHERE typnamespace = {_IN_SCHEMA} AND typtype IN ('e', 'd')
+    AND NOT EXISTS (SELECT FROM pg_depend WHERE refobjid IN (t.oid, t.typarray) AND deptype = 'n')"""
+_LABELS = "SELECT enumlabel FROM pg_enum WHERE enumtypid = to_regtype(:name) ORDER BY enumsortorder"
+_TOUCHED = (
+    f"SELECT relname FROM pg_locks l JOIN pg_class c ON c.oid = l.relation WHERE pid = pg_backend_pid() AND {_NAMED}"
+)
+_ROW_SECURITY = f"SELECT relname FROM pg_class c WHERE {_NAMED} AND relrowsecurity"
+_GRANTS = f"""
+    SELECT relname, privilege_type, CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END, is_grantable
+    FROM pg_class c, aclexplode(coalesce(relacl, acldefault('r', relowner))) WHERE {_NAMED}"""
+_VIEWS = f"""
+    SELECT DISTINCT v.oid::regclass::text, array_to_string(v.reloptions, ','), pg_get_viewdef(v.oid)
+    FROM pg_class c JOIN pg_depend d ON d.refobjid = c.oid AND d.classid = 'pg_rewrite'::regclass
+    JOIN pg_rewrite r ON r.oid = d.objid JOIN pg_class v ON v.oid = r.ev_class AND v.relkind = 'v' WHERE {_NAMED}"""
+
+
+class PostgreSQLStaging:
+    """A `Staging`."""
+
+    def __init__(self, connection: Connection, name: str, tables: Sequence[Table]) -> None:
+        self._connection, self._schema, self._tables = connection, name, tables
+        self._path, default = self._query("SELECT current_setting('search_path'), current_schema()")[0]
+        schemas = {connection.schema_for_object(table) or default for table in tables} or {default}
+        if len(schemas) > 1:
+            raise StoreError(f"a new version needs all its tables in one schema, not in {', '.join(sorted(schemas))}")
+        self._live_schema: str = schemas.pop()
+        # Only qualified names need translating. The others can still refer to tables outside the view.
+        self._translated = {table.schema: name for table in tables if connection.schema_for_object(table)}
+
+    def create(self, live: Sequence[str]) -> None:
+        def skip_shared(_connection: Connection, statement: Any, *parameters: Any) -> tuple[Any, ...]:
+            return text("SELECT 1") if self._is_shared(statement) else statement, *parameters[:2]
+
+        self._run(f"CREATE SCHEMA {quoted(self._schema)}")
+        with self._search_path():
+            event.listen(self._connection, "before_execute", skip_shared, retval=True)
+            for metadata, tables in by_metadata(self._tables):
+                metadata.create_all(self._connection, tables, checkfirst=False)
+        for (name,) in self._query(_UNUSED_TYPES, schema=self._schema):  # of the MetaData's other tables
+            self._run(f"DROP TYPE {quoted(self._schema, name)}")
+        self._require_row_security(live)
+
+    @contextmanager
+    def redirected(self, live: Sequence[str]) -> Iterator[None]:
+        with self._search_path():
+            yield
+        for (name,) in self._query(_TOUCHED, schema=self._live_schema, names=list(live)):
+            raise StoreError(
+                f"a handler used the live table {self._live_schema}.{name} while a new version was built; that was "
+                "rolled back. In raw SQL, name the view's tables directly and without their schema"
+            )
+
+    def replace(self, live: Sequence[str]) -> None:
+        home, staged, old = self._live_schema, self._schema, f"{self._schema}_old"
+        self._require_row_security(live)
+        new = [tuple(row) for row in self._query(_OBJECTS, schema=staged)]
+        replaced = [
+            (kind, name)
+            for kind, name in self._query(_OBJECTS, schema=home)
+            if (kind, name) in new or (kind == "TABLE" and name in live)
+        ]
+        for table, privilege, role, may_grant in self._query(_GRANTS, schema=home, names=list(live)):
+            if ("TABLE", table) in new:
+                option = " WITH GRANT OPTION" if may_grant else ""
+                self._run(f"GRANT {privilege} ON {quoted(staged, table)} TO {role}{option}")
+        for table in self._tables:
+            self._run(f"ANALYZE {quoted(staged, table.name)}")
+        self._run(f"SET LOCAL lock_timeout = '{_LOCK_TIMEOUT}'")
+        views = self._query(_VIEWS, schema=home, names=list(live))
+        self._run(f"CREATE SCHEMA {quoted(old)}")
+        for kind, name in replaced:
+            self._run(f"ALTER {kind} {quoted(home, name)} SET SCHEMA {quoted(old)}")
+        for kind, name in new:
+            self._run(f"ALTER {kind} {quoted(staged, name)} SET SCHEMA {quoted(home)}")
+        for name, options, query in views:  # they follow the old tables
+            self._run(f"CREATE OR REPLACE VIEW {name} {f'WITH ({options})' if options else ''} AS {query}")
+        # Never CASCADE: what else depends on the old tables makes the switch fail instead of disappearing.
+        for dropped in ("TABLE", "SEQUENCE", "TYPE"):
+            if names := [quoted(old, name) for kind, name in replaced if kind == dropped]:
+                self._run(f"DROP {dropped} {', '.join(names)}")
+        self._run(f"DROP SCHEMA {quoted(old)}, {quoted(staged)}")
+
+    def drop(self) -> None:
+        self._run(f"DROP SCHEMA IF EXISTS {quoted(self._schema)} CASCADE")
+
+    def _is_shared(self, statement: Any) -> bool:
+        """Whether the statement creates a sequence of another table, or an enum that exists with the same labels."""
+        if isinstance(statement, CreateSequence):
+            return not any(column.default is statement.element for table in self._tables for column in table.columns)
+        if isinstance(statement, CreateEnumType) and (enum := statement.element).schema not in self._translated:
+            name = quoted(enum.schema, enum.name) if enum.schema else quoted(enum.name)
+            return [label for (label,) in self._query(_LABELS, name=name)] == list(enum.enums)
+        return False
+
+    def _require_row_security(self, live: Sequence[str]) -> None:
+        """A switch must not show readers the rows that a policy hides from them."""
+        kept = [table.name for table in self._tables if table.name in live]
+        before = {name for (name,) in self._query(_ROW_SECURITY, schema=self._live_schema, names=kept)}
+        after = {name for (name,) in self._query(_ROW_SECURITY, schema=self._schema, names=kept)}
+        if lost := before - after:
+            raise StoreError(
+                f"the table {min(lost)} has row-level security and its new version has none: enable it, with its "
+                "policies, in an `after_create` DDL event of the Table"
+            )
+
+    @contextmanager
+    def _search_path(self) -> Iterator[None]:
+        connection, set_path = self._connection, "SELECT set_config('search_path', :path, true)"
+        own = connection.get_execution_options().get("schema_translate_map")
+        self._query(set_path, path=f"{quoted(self._schema)}, {self._path}")
+        if self._translated:
+            connection.execution_options(schema_translate_map={**(own or {}), **self._translated})
+        yield
+        connection.execution_options(schema_translate_map=own)
+        self._query(set_path, path=self._path)
+
+    def _query(self, query: str, **values: Any) -> Sequence[Any]:
+        return self._connection.execute(text(query), values).all()
+
+    def _run(self, statement: str) -> None:
+        run_sql(self._connection, statement)

@@ -1,0 +1,118 @@
+"""Staged tables in SQLite: in the same file, with a prefix before their names and those of their indexes.
+
+Each transaction of a build renames the live tables away and the staged ones into their place, and undoes that before
+it commits. No other connection sees it, and every statement, also in raw SQL, reaches the staged tables.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any
+
+from sqlalchemy import Connection, Table, event
+
+from moldau.eventstore.errors import StoreError
+from moldau.eventstore.projections.database import quoted, run_sql
+from moldau.eventstore.projections.staging import by_metadata
+
+_HIDDEN = "moldau_hidden_"
+_BEFORE_INDEX_NAME = re.compile(
+    r"""\s*CREATE\s+(?:UNIQUE\s+)?INDEX\s+(?:IF\s+NOT\s+EXISTS\s+)?["`\[]?""", re.IGNORECASE
+)
+
+
+class SQLiteStaging:
+    """A `Staging`."""
+
+    def __init__(self, connection: Connection, name: str, tables: Sequence[Table]) -> None:
+        self._connection, self._prefix, self._tables = connection, f"{name}_", tables
+        for table in tables:
+            if connection.schema_for_object(table) not in (None, "main"):
+                raise StoreError(f"a new version cannot be built in an attached database: remove {table}'s schema")
+
+    def create(self, live: Sequence[str]) -> None:
+        # Index names are unique in the whole file.
+        def prefix_index(*call: Any) -> tuple[str, Any]:
+            _, _, statement, parameters, *_ = call
+            if found := _BEFORE_INDEX_NAME.match(statement):
+                statement = found[0] + self._prefix + statement[found.end() :]
+            return statement, parameters
+
+        with self.redirected(live):
+            event.listen(self._connection, "before_cursor_execute", prefix_index, retval=True)
+            for metadata, tables in by_metadata(self._tables):
+                metadata.create_all(self._connection, tables)
+
+    @contextmanager
+    def redirected(self, live: Sequence[str]) -> Iterator[None]:
+        hidden = self._swap_in(live)
+        yield
+        for table in self._tables:
+            self._rename(table.name, self._prefix + table.name)
+        for name in hidden:
+            self._rename(_HIDDEN + name, name)
+
+    def replace(self, live: Sequence[str]) -> None:
+        before = self._objects("view", "trigger")
+        hidden = [_HIDDEN + name for name in self._swap_in(live)]
+        self._require_unreferenced(hidden)
+        self._drop_tables(hidden)
+        # Renaming made the user's views and triggers follow the old tables.
+        after = self._objects("view", "trigger")
+        changed = [key for key, sql in after.items() if _HIDDEN in sql]
+        for kind, name in changed:
+            self._run(f"DROP {kind} IF EXISTS {quoted(name)}")
+        dropped = after.keys() - self._objects("view", "trigger").keys()
+        for key, sql in before.items():
+            if key in dropped:
+                self._run(sql)
+        for kind, name in changed:
+            if kind == "view":
+                self._connection.exec_driver_sql(f"SELECT * FROM {quoted(name)} LIMIT 0").close()
+        for (_, name), sql in self._objects("index").items():
+            if name.startswith(self._prefix):  # SQLite cannot rename an index
+                self._run(f"DROP INDEX {quoted(name)}")
+                self._run(sql.replace(self._prefix, "", 1))
+
+    def drop(self) -> None:
+        self._drop_tables([name for _, name in self._objects("table") if name.startswith(self._prefix)])
+
+    def _swap_in(self, live: Sequence[str]) -> list[str]:
+        """Returns the live tables that exist, which are hidden now."""
+        existing = [name for _, name in self._objects("table")]
+        hidden = [name for name in live if name in existing]
+        for name in hidden:
+            self._rename(name, _HIDDEN + name)
+        for name in existing:
+            if name.startswith(self._prefix):
+                self._rename(name, name.removeprefix(self._prefix))
+        return hidden
+
+    def _require_unreferenced(self, hidden: Sequence[str]) -> None:
+        references = self._connection.exec_driver_sql(
+            "SELECT t.name, k.\"table\" FROM sqlite_master t, pragma_foreign_key_list(t.name) k WHERE t.type = 'table'"
+        )
+        for child, parent in references.all():
+            if parent in hidden and child not in hidden:
+                raise StoreError(
+                    f"the new version cannot replace the table {parent.removeprefix(_HIDDEN)}: {child} has a foreign "
+                    "key to it and is not part of the view. Remove that key and run it again"
+                )
+
+    def _drop_tables(self, parents_first: Sequence[str]) -> None:
+        self._run("PRAGMA defer_foreign_keys = ON")  # until the commit
+        for name in reversed(parents_first):
+            self._run(f"DROP TABLE {quoted(name)}")
+
+    def _objects(self, *kinds: str) -> dict[tuple[str, str], str]:
+        """The SQL of each (kind, name), oldest first."""
+        rows = self._connection.exec_driver_sql("SELECT type, name, sql FROM sqlite_master ORDER BY rowid").all()
+        return {(kind, name): sql for kind, name, sql in rows if kind in kinds and sql}
+
+    def _rename(self, old: str, new: str) -> None:
+        self._run(f"ALTER TABLE {quoted(old)} RENAME TO {quoted(new)}")
+
+    def _run(self, statement: str) -> None:
+        run_sql(self._connection, statement)

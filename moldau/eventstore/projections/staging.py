@@ -1,0 +1,49 @@
+"""The place where a new version's tables are built, out of the readers' sight. Each database has its own way."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+from contextlib import AbstractContextManager
+from typing import Protocol
+
+from sqlalchemy import Connection, MetaData, Table, inspect, literal, select
+
+from moldau.eventstore.errors import StoreError
+
+
+class Staging(Protocol):
+    """Works inside its connection's transaction. `live` names the tables that may exist and are to be replaced."""
+
+    def create(self, live: Sequence[str]) -> None:
+        """Create the empty tables."""
+
+    def redirected(self, live: Sequence[str]) -> AbstractContextManager[None]:
+        """Inside the block, statements on the view's tables reach the staged ones. After an error, roll back."""
+
+    def replace(self, live: Sequence[str]) -> None:
+        """Drop the live tables and put the staged ones in their place."""
+
+    def drop(self) -> None:
+        """Drop the staged tables, if there are any."""
+
+
+def staging_name(view: str, version: int) -> str:
+    """Short enough for an identifier, whatever the view's name."""
+    return f"moldau_{hashlib.sha256(view.encode()).hexdigest()[:12]}_v{version}"
+
+
+def by_metadata(tables: Sequence[Table]) -> list[tuple[MetaData, list[Table]]]:
+    """Tables grouped by the MetaData that orders them by foreign keys."""
+    return [
+        (metadata, [table for table in tables if table.metadata is metadata])
+        for metadata in dict.fromkeys(table.metadata for table in tables)
+    ]
+
+
+def require_unused(connection: Connection, view: str, tables: Sequence[Table]) -> None:
+    """Raises StoreError if one of the tables exists and holds rows."""
+    for table in tables:
+        exists = inspect(connection).has_table(table.name, connection.schema_for_object(table))
+        if exists and connection.execute(select(literal(1)).select_from(table).limit(1)).first() is not None:
+            raise StoreError(f"the view {view} needs its own table: {table.name} exists and holds rows")

@@ -1,0 +1,127 @@
+"""The life of a view's version: it is built beside the live one, replaces it, and is superseded in turn.
+
+Except for `move_checkpoint` and `redirected`, callers hold the lock on the view's row in `moldau_projections`.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
+from typing import Any
+
+from sqlalchemy import Connection, Table, select
+from sqlalchemy.exc import DBAPIError
+from sqlalchemy.schema import sort_tables_and_constraints
+
+from moldau.eventstore.errors import StoreError, Superseded
+from moldau.eventstore.positions import Position
+from moldau.eventstore.projections.checkpoints import VERSIONS, CheckpointConflict, position_text, read_live
+from moldau.eventstore.projections.database import is_temporary, reason
+from moldau.eventstore.projections.postgresql_staging import PostgreSQLStaging
+from moldau.eventstore.projections.sqlite_staging import SQLiteStaging
+from moldau.eventstore.projections.staging import Staging, require_unused, staging_name
+
+_STAGINGS: dict[str, Callable[[Connection, str, Sequence[Table]], Staging]] = {
+    "sqlite": SQLiteStaging,
+    "postgresql": PostgreSQLStaging,
+}
+
+
+class Version:
+    def __init__(self, view: str, number: int, tables: Sequence[Table]) -> None:
+        self._view, self.number, self._tables = view, number, tables
+        self._names = [table.name for table, _ in sort_tables_and_constraints(tables) if table is not None]
+        self._row = (VERSIONS.c.name == view) & (VERSIONS.c.version == number)
+
+    def can_build(self, connection: Connection) -> bool:
+        return connection.dialect.name in _STAGINGS
+
+    def require_allowed(self, connection: Connection, live: int, *, revert: bool) -> None:
+        """Raises Superseded unless this version is being built, or is new and higher than the live one."""
+        row = self._read(connection)
+        if not (revert or (self.number > live if row is None else row.position is not None)):
+            raise Superseded(
+                f"version {self.number} of the view {self._view} was superseded: version {live} is live. Run that "
+                f"version, or go back to version {self.number} with revert=True or --revert"
+            )
+
+    def record(self, connection: Connection, topic: str | None = None, position: str | None = None) -> None:
+        values = {"tables": json.dumps(self._names), "topic": topic, "position": position}
+        if connection.execute(VERSIONS.update().where(self._row).values(values)).rowcount == 0:
+            connection.execute(VERSIONS.insert().values(name=self._view, version=self.number, **values))
+
+    def begin_build(self, connection: Connection, live: int, topic: str, begin: Position, *, restart: bool) -> Position:
+        """The checkpoint of the build, which is created if there is none. Raises StoreError."""
+        if not self.can_build(connection):
+            raise StoreError(
+                f"version {self.number} of the view {self._view} cannot be built beside version {live}: that needs "
+                f"PostgreSQL or SQLite, not {connection.dialect.name}. Replace the view in place with rebuild=True or "
+                "--rebuild, or give the new version its own name and tables"
+            )
+        row = self._read(connection)
+        if row is not None and row.position is not None and not restart:
+            if row.topic != topic:
+                raise StoreError(f"version {self.number} of the view {self._view} began on another topic: rebuild it")
+            return Position.parse(row.position)
+        self.record(connection, topic, position_text(begin))
+        staging = self._staging(connection)
+        staging.drop()
+        self._require_own_tables(connection, live)
+        staging.create(self._replaced(connection, live))
+        return begin
+
+    def move_checkpoint(self, connection: Connection, topic: str, position: Position, reached: Position) -> None:
+        """Raises CheckpointConflict."""
+        at = VERSIONS.c.topic == topic, VERSIONS.c.position == position_text(position)
+        mine = VERSIONS.update().where(self._row, *at)
+        if connection.execute(mine.values(position=position_text(reached))).rowcount != 1:
+            raise CheckpointConflict(f"another process builds version {self.number} of the view {self._view}")
+
+    def redirected(self, connection: Connection) -> AbstractContextManager[None]:
+        live = read_live(connection, self._view)
+        return self._staging(connection).redirected(self._replaced(connection, live.version if live else 0))
+
+    def replace(self, connection: Connection, live: int) -> None:
+        """Replace the live tables, and discard the builds of lower versions. Raises StoreError."""
+        self._require_own_tables(connection, live)
+        lower = select(VERSIONS.c.version).where(VERSIONS.c.name == self._view, VERSIONS.c.version < self.number)
+        try:
+            for number in connection.scalars(lower).all():
+                Version(self._view, number, ()).discard_build(connection)
+            self._staging(connection).replace(self._replaced(connection, live))
+        except DBAPIError as error:
+            if is_temporary(error):
+                raise
+            raise StoreError(
+                f"version {self.number} of the view {self._view} is built, but cannot replace version {live}, which "
+                f"stays live. Remove the cause and run it again: {reason(error)}"
+            ) from None
+        self.record(connection)
+
+    def discard_build(self, connection: Connection) -> bool:
+        """Whether there was one. The version counts as superseded afterwards, so that its processes stop."""
+        build = VERSIONS.update().where(self._row, VERSIONS.c.position.is_not(None))
+        if connection.execute(build.values(topic=None, position=None)).rowcount == 0:
+            return False
+        self._staging(connection).drop()
+        return True
+
+    def _read(self, connection: Connection) -> Any:
+        return connection.execute(select(VERSIONS).where(self._row)).first()
+
+    def _recorded_tables(self, connection: Connection, version: int) -> list[str] | None:
+        """None for a version that only ran on a release without versions."""
+        row = Version(self._view, version, ())._read(connection)
+        return None if row is None else list(json.loads(row.tables))
+
+    def _replaced(self, connection: Connection, live: int) -> list[str]:
+        return list(dict.fromkeys([*(self._recorded_tables(connection, live) or ()), *self._names]))
+
+    def _require_own_tables(self, connection: Connection, live: int) -> None:
+        if (known := self._recorded_tables(connection, live)) is not None:
+            require_unused(connection, self._view, [table for table in self._tables if table.name not in known])
+
+    def _staging(self, connection: Connection) -> Staging:
+        name = staging_name(self._view, self.number)
+        return _STAGINGS[connection.dialect.name](connection, name, self._tables)
