@@ -171,7 +171,7 @@ class EventCodec:
             return (
                 f"{place_of(stored)} is of type {stored.type!r}: add its struct to `events`, or a function to `upcast`"
             )
-        return f"{where} does not match its type {stored.type!r}: {why}"
+        return f"{place_of(stored)} does not match its type {stored.type!r}: {why}"
 
 
 def is_encrypted(data: bytes) -> bool:
