@@ -74,7 +74,7 @@ async def rebuild(count: int, seconds: float, address: str) -> dict[str, float]:
             for version in range(0, EVENTS, 100):
                 events = [Changed(version + number, TEXT) for number in range(100)]
                 await store.append(f"s{stream}", events, id=f"s{stream}-{version}")
-        await store.load(decider, "s0")  # builds the index
+        await store.load(decider, "s0")  # connects
         begun, used, done = time.monotonic(), time.process_time(), 0
         while time.monotonic() < begun + seconds:
             state, _ = await store.load(decider, f"s{done % count}")

@@ -19,6 +19,7 @@ from bench.sides import ClientFailed, Side, Usage
 
 ROOT = Path(__file__).parent.parent
 STREAMS = 4
+FIRST_LOAD_EVENTS = (1_000_000, 10_000_000)
 PEER = "eventsourcing on SQLite"
 
 
@@ -59,13 +60,54 @@ class Events:
             side.broker.stop()
 
     def _load(self, side: str, seconds: float, place: str) -> dict[str, float]:
-        arguments = [side, self.what, str(self.number), str(seconds), place]
-        command = [sys.executable, "-m", "bench.events_load", *arguments]
-        done = subprocess.run(command, capture_output=True, text=True, check=False, cwd=ROOT)
-        if done.returncode != 0:
-            raise ClientFailed(f"{' '.join(command[2:])} ended with {done.returncode}: {done.stderr}")
-        answer: dict[str, float] = json.loads(done.stdout)
-        return answer
+        return _run_module("bench.events_load", side, self.what, self.number, seconds, place)
+
+
+class FirstLoad:
+    """The first load of a new process, after its store has connected. The peer is not measured.
+
+    Every round restarts the broker, which has then read nothing of the topic. A quick run has a hundredth of the events.
+    """
+
+    name = "events-first-load"
+    own_brokers = True
+
+    def __init__(self) -> None:
+        self.figures = tuple(
+            Figure(
+                f"first load in a new process, {events // 10**6} million events", "ms", "synced", against=PEER, limit=20
+            )
+            for events in FIRST_LOAD_EVENTS
+        )
+
+    def warm_up(self, side: Side, scale: Scale) -> None:
+        if side.name == "moldau":
+            with side.broker:
+                for events in _scaled(scale):
+                    _run_module("bench.events_first_load", "fill", events, side.broker.bootstrap)
+
+    def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
+        if side.name != "moldau":
+            return Measured({}, Usage(1.0, 0.0))
+        values = {}
+        with side.broker, side.usage() as used:
+            for figure, events in zip(self.figures, _scaled(scale), strict=True):
+                found = _run_module("bench.events_first_load", "load", events, side.broker.bootstrap, round_number)
+                values[figure] = found["ms"]
+        return Measured(values, used)
+
+
+def _scaled(scale: Scale) -> list[int]:
+    return [events // (100 if scale.bulk_bytes < Scale().bulk_bytes else 1) for events in FIRST_LOAD_EVENTS]
+
+
+def _run_module(*arguments: object) -> dict[str, float]:
+    command = [sys.executable, "-m", *map(str, arguments)]
+    done = subprocess.run(command, capture_output=True, text=True, check=False, cwd=ROOT)
+    if done.returncode != 0:
+        raise ClientFailed(f"{' '.join(command[2:])} ended with {done.returncode}: {done.stderr}")
+    answer: dict[str, float] = json.loads(done.stdout)
+    return answer
 
 
 def eventstore_rows() -> list[Row]:
@@ -75,4 +117,4 @@ def eventstore_rows() -> list[Row]:
         return Events(f"events-append-{clients}", "append", clients, figure)
 
     rebuilt = Figure("aggregates of 1,000 events rebuilt", "aggregates/s", "synced", Better.HIGHER, 20, PEER)
-    return [appended(1, 1), appended(32, 5), Events("events-rebuild", "rebuild", STREAMS, rebuilt)]
+    return [appended(1, 1), appended(32, 5), Events("events-rebuild", "rebuild", STREAMS, rebuilt), FirstLoad()]

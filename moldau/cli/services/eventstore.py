@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections import Counter
-from collections.abc import Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -19,7 +19,7 @@ from moldau.cli.services.eventstore_project import project
 from moldau.client.config import Connection
 
 if TYPE_CHECKING:
-    from moldau.eventstore.logs.log import EncodedEvent, StoredEvent
+    from moldau.eventstore.logs.log import EncodedEvent, EventLog, StoredEvent
 
 T = TypeVar("T")
 
@@ -40,77 +40,190 @@ def _run(work: Coroutine[Any, Any, T]) -> T:
         return asyncio.run(work)
 
 
-@eventstore.command()
-@click.argument("topic")
-@click.option("--partitions", type=click.IntRange(1, 10_000), default=1, show_default=True, help="Cannot be changed.")
-@connection_options
-def create(connection: Connection, topic: str, partitions: int) -> None:
-    """Create the topic of an event store."""
+def _with_log(
+    connection: Connection,
+    topic: str,
+    work: Callable[[EventLog], Awaitable[T]],
+    partitions: int = 0,
+    replication_factor: int | None = None,
+) -> T:
+    """Open the topic, which is created only if `partitions` is given, and run `work`."""
     from moldau.eventstore.logs.topic_log import TopicLog
 
-    async def work() -> int:
-        log = TopicLog(connection, topic, partitions)
+    async def main() -> T:
+        log = TopicLog(connection, topic, partitions, replication_factor=replication_factor)
         try:
             await log.open()
-            return log.partitions
+            return await work(log)
         finally:
             await log.close()
 
-    there = _run(work())
+    return _run(main())
+
+
+@eventstore.command()
+@click.argument("topic")
+@click.option("--partitions", type=click.IntRange(1, 10_000), default=1, show_default=True, help="Cannot be changed.")
+@click.option("--replication-factor", type=click.IntRange(1, 32_767), help="Default: up to 3, as the cluster allows.")
+@connection_options
+def create(connection: Connection, topic: str, partitions: int, replication_factor: int | None) -> None:
+    """Create the topic of an event store."""
+
+    async def work(log: EventLog) -> tuple[int, int | None]:
+        return log.partitions, None if replication_factor is None else await _replication_factor(connection, topic)
+
+    there, factor = _with_log(connection, topic, work, partitions, replication_factor)
     if there != partitions:
         raise CliError(f"{topic} already exists with {there} partitions; that cannot be changed")
+    if factor not in (None, replication_factor):
+        raise CliError(f"{topic} already exists with replication factor {factor}; reassign its partitions to change it")
     message(f"{topic} is ready for events")
+
+
+async def _replication_factor(connection: Connection, name: str) -> int | None:
+    """None if the broker that responds does not know the topic yet, because it was just created."""
+    from moldau.client.events.async_topic import AsyncTopic
+    from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
+
+    topic = AsyncTopic(connection, name)
+    try:
+        request = MetadataRequest([MetadataRequestTopic(name=name)], allow_auto_topic_creation=False)
+        (found,) = (await topic.ask_any(request, MetadataResponse)).topics
+    finally:
+        topic.close()
+    return min((len(part.replica_nodes) for part in found.partitions), default=None)
 
 
 @eventstore.command()
 @click.argument("topic")
 @click.argument("stream", required=False)
 @click.option("--after", type=click.IntRange(0), default=0, help="Only events after this stream version.")
+@click.option("--backwards", is_flag=True, help="Show the newest events of STREAM first.")
 @click.option("--limit", type=click.IntRange(1), default=1000, show_default=True, help="The most events to show.")
+@click.option("--receipts", is_flag=True, help="Also show the records that remember command and transaction ids.")
 @output_option
 @connection_options
-def read(connection: Connection, topic: str, stream: str | None, after: int, limit: int, output: str) -> None:
+def read(
+    connection: Connection, topic: str, stream: str | None, after: int, limit: int, output: str, **modes: bool
+) -> None:
     """Show the events of one STREAM, or of all streams."""
-    found = _run(_read(connection, topic, stream, after, limit + 1))
-    emit_rows(output, COLUMNS, [_row(event) for event in found[:limit]])
+    if modes["backwards"] and stream is None:
+        hint = f"`moldau eventstore streams {topic}` lists the most recently written streams"
+        raise CliError("--backwards needs a STREAM", hint=hint, code=Exit.USAGE)
+
+    async def work(log: EventLog) -> list[StoredEvent]:
+        if stream is None:
+            return await _read_all(log, after, limit + 1, modes["receipts"])
+        return await _read_stream(log, stream, after, limit + 1, modes["backwards"])
+
+    found = _with_log(connection, topic, work)
+    shown = found[:limit]
+    columns = (*COLUMNS, "metadata") if any(event.metadata for event in shown) else COLUMNS
+    emit_rows(output, columns, [_row(event) for event in shown])
     if len(found) > limit:
         message(f"there are more than {limit:,} events: raise --limit to see them")
 
 
-async def _read(connection: Connection, topic: str, stream: str | None, after: int, limit: int) -> list[StoredEvent]:
-    from moldau.eventstore.logs.topic_log import TopicLog
+async def _read_stream(log: EventLog, stream: str, after: int, limit: int, backwards: bool) -> list[StoredEvent]:
+    from moldau.eventstore.logs.log import PAGE, StreamQuery
 
-    log = TopicLog(connection, topic, partitions=0)
     found: list[StoredEvent] = []
-    try:
-        await log.open()
-        partitions = range(log.partitions) if stream is None else [log.partition_of(stream)]
-        for partition in partitions:
-            offset, end = 0, await log.end(partition)
-            while offset < end and len(found) < limit:
-                page = await log.fetch(partition, offset)
-                offset = page.next_offset
-                found += [each for each in page.events if stream in (None, each.stream) and each.version > after]
-    finally:
-        await log.close()
+    upto: int | None = None
+    while len(found) < limit and (upto is None or after < upto):
+        (page,) = await log.read_streams([StreamQuery(stream, after, upto, min(limit - len(found), PAGE), backwards)])
+        if not page.events:
+            break
+        found += page.events
+        if backwards:
+            upto = found[-1].version - 1
+        else:
+            after, upto = found[-1].version, upto or page.version
+    return found
+
+
+async def _read_all(log: EventLog, after: int, limit: int, receipts: bool) -> list[StoredEvent]:
+    from moldau.core.protocol.event_records import RECEIPT_PREFIX
+
+    found: list[StoredEvent] = []
+    for partition in range(log.partitions):
+        offset, end = 0, await log.end(partition)
+        while offset < end and len(found) < limit:
+            page = await log.fetch(partition, offset)
+            offset = page.next_offset
+            found += [
+                event
+                for event in page.events
+                if event.version > after and (receipts or not event.stream.startswith(RECEIPT_PREFIX))
+            ]
     return found[:limit]
 
 
 def _row(event: StoredEvent) -> dict[str, Any]:
-    when = datetime.fromtimestamp(event.time_ms / 1000, UTC).isoformat(timespec="milliseconds")
-    try:
-        data = json.loads(event.data)
-    except (ValueError, RecursionError):
-        data = event.data.decode("utf-8", "replace")
-    place = {"partition": event.partition, "offset": event.offset, "id": event.id}
     return {
         "stream": event.stream,
         "version": event.version,
-        "time": when.replace("+00:00", "Z"),
+        "time": _time(event.time_ms),
         "type": event.type,
-        "data": data,
-        **place,
+        "data": _json_or_text(event.data),
+        "metadata": _json_or_text(event.metadata) if event.metadata else {},
+        "partition": event.partition,
+        "offset": event.offset,
+        "id": event.id,
     }
+
+
+def _time(time_ms: int) -> str:
+    try:
+        return datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    except (ValueError, OverflowError, OSError):  # another producer can send any timestamp
+        return str(time_ms)
+
+
+def _json_or_text(data: bytes) -> Any:
+    try:
+        return json.loads(data)
+    except (ValueError, RecursionError):
+        return data.decode("utf-8", "replace")
+
+
+@eventstore.command()
+@click.argument("topic")
+@click.option("--prefix", default="", help="Only streams whose names start with this.")
+@click.option("--limit", type=click.IntRange(1), default=50, show_default=True, help="The most streams to show.")
+@click.option("--scan", type=click.IntRange(1), default=20_000, show_default=True, help="The most records to search.")
+@click.option("--receipts", is_flag=True, help="Also show the streams that remember command and transaction ids.")
+@output_option
+@connection_options
+def streams(
+    connection: Connection, topic: str, prefix: str, limit: int, scan: int, receipts: bool, output: str
+) -> None:
+    """List the most recently written streams, newest first."""
+    from moldau.eventstore.logs.recent_streams import SCAN_BYTES, SCAN_OFFSETS, recent_streams
+
+    scan_bytes = SCAN_BYTES * max(scan, SCAN_OFFSETS) // SCAN_OFFSETS
+    found = _with_log(
+        connection,
+        topic,
+        lambda log: recent_streams(
+            log, limit, prefix=prefix, receipts=receipts, scan_offsets=scan, scan_bytes=scan_bytes
+        ),
+    )
+    rows = [
+        {
+            "stream": name,
+            "version": version,
+            "time": _time(time_ms),
+            "type": type,
+            "partition": partition,
+            "offset": offset,
+        }
+        for name, version, time_ms, type, partition, offset in found.streams
+    ]
+    emit_rows(output, ("stream", "version", "time", "type"), rows)
+    if found.has_more:
+        message(f"there are more than {limit:,} streams: raise --limit to see them")
+    if found.scan_limited:
+        message("only the latest records were searched: raise --scan to find older streams")
 
 
 @eventstore.command()
@@ -119,10 +232,18 @@ def _row(event: StoredEvent) -> dict[str, Any]:
 @click.argument("events", metavar="EVENT...", nargs=-1, required=True)
 @click.option("--expected", type=click.IntRange(0), required=True, help="The stream's current version; 0 if it is new.")
 @click.option("--id", "id", help="An idempotency key: repeating an append with the same id changes nothing.")
+@click.option("--metadata", metavar="JSON", help="A JSON object that is stored with each event.")
 @output_option
 @connection_options
 def append(
-    connection: Connection, topic: str, stream: str, events: tuple[str, ...], expected: int, id: str | None, output: str
+    connection: Connection,
+    topic: str,
+    stream: str,
+    events: tuple[str, ...],
+    expected: int,
+    id: str | None,
+    metadata: str | None,
+    output: str,
 ) -> None:
     """Append events to a stream atomically.
 
@@ -132,29 +253,31 @@ def append(
     Example:
       moldau eventstore append accounts acc-1 --expected 0 '{"type": "account-opened", "owner": "Ann"}'
     """
-    from moldau.eventstore.logs.topic_log import TopicLog
+    from moldau.eventstore.writing.arguments import checked_id, writable_stream
 
-    payloads = [_payload(text) for text in events]
-
-    async def work() -> None:
-        log = TopicLog(connection, topic, partitions=0)
-        try:
-            await log.open()
-            await log.append(stream, payloads, expected, id or "")
-        finally:
-            await log.close()
-
-    _run(work())
+    encoded = b"" if metadata is None else _json_object(metadata, "a JSON object", lambda _: True)[1]
+    payloads = [_payload(text)._replace(metadata=encoded) for text in events]
+    try:
+        stream, id = writable_stream(stream), checked_id(id or None)
+    except ValueError as error:
+        raise CliError(str(error), code=Exit.USAGE) from None
+    _with_log(connection, topic, lambda log: log.append(stream, payloads, expected, id))
     version = expected + len(payloads)
     emit_object(output, {"stream": stream, "version": version}, lambda: [f"{stream} is at version {version}"])
 
 
 def _payload(text: str) -> EncodedEvent:
-    """The event as it was typed, so that long numbers keep their digits. Raises CliError if no store could read it."""
+    from moldau.eventstore.logs.log import EncodedEvent
+
+    event, data = _json_object(text, 'a JSON object with a "type"', lambda found: isinstance(found.get("type"), str))
+    return EncodedEvent(event["type"], data)
+
+
+def _json_object(text: str, wanted: str, fits: Callable[[dict[str, Any]], bool]) -> tuple[dict[str, Any], bytes]:
+    """The object, and its text as typed, so that long numbers keep their digits. Raises CliError if it is invalid."""
     import msgspec
 
     from moldau.eventstore.events.codec import check_depth
-    from moldau.eventstore.logs.log import EncodedEvent
 
     data = text.strip().encode()
     try:
@@ -166,11 +289,11 @@ def _payload(text: str) -> EncodedEvent:
     except (ValueError, msgspec.MsgspecError) as error:
         reason = f": {error}"
     else:
-        if isinstance(event, dict) and isinstance(event.get("type"), str):
-            return EncodedEvent(event["type"], data)
+        if isinstance(event, dict) and fits(event):
+            return event, data
         reason = ""
     shown = text if len(text) <= SHOWN_MAX else f"{text[:SHOWN_MAX]}..."
-    raise CliError(f'{shown} is not a JSON object with a "type"{reason}', code=Exit.USAGE)
+    raise CliError(f"{shown} is not {wanted}{reason}", code=Exit.USAGE)
 
 
 def _reject_repeated_names(pairs: list[tuple[str, Any]]) -> None:

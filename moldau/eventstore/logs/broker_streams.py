@@ -100,7 +100,7 @@ class BrokerStreams:
             )
         return StoreError(
             f"the latest events of {where} are still not replicated {after}: check the in-sync replicas with "
-            f"`moldau topics describe {self._topic.name}`"
+            f"`moldau topic describe {self._topic.name}`"
         )
 
     def _ask_together(self, partition: int, queries: Sequence[StreamQuery]) -> asyncio.Future[_Answer | None]:

@@ -13,6 +13,7 @@ import pytest
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.client.admin.offsets import delete_records
+from moldau.eventstore.logs.log import EncodedEvent
 from moldau.eventstore.logs.topic_log import TopicLog
 from tests.support.apps.event_store_connections import connection_to
 from tests.support.brokers.in_process import InProcessBroker
@@ -103,6 +104,9 @@ def test_a_view_is_kept(
     ("arguments", "words"),
     [
         (["append", "t", "s", "{}", "--expected", "0"], 'is not a JSON object with a "type"'),
+        (["append", "t", "s", '{"type": "t"}', "--expected", "0", "--metadata", "[]"], "[] is not a JSON object"),
+        (["append", "t", "moldau.receipt.0:", '{"type": "t"}', "--expected", "0"], "are reserved"),
+        (["read", "t", "--backwards"], "--backwards needs a STREAM"),
         (["append", "t", "s", "[", "--expected", "0"], 'is not a JSON object with a "type"'),
         (["project", "json", "x:y", "--database", "sqlite://"], "is not MODULE:NAME"),
         (["project", "nowhere_to_be_found:x", "x:y", "--database", "sqlite://"], "there is no module nowhere"),
@@ -148,3 +152,34 @@ def test_a_long_number_keeps_its_digits(broker: str, capsys: pytest.CaptureFixtu
         return [each.data for each in page.events]
 
     assert asyncio.run(stored()) == [event.encode()]
+
+
+def test_streams_metadata_and_receipts(broker: str, capsys: pytest.CaptureFixture[str]) -> None:
+    def rows(*arguments: str) -> list[dict[str, object]]:
+        shown = said(capsys, 0, *arguments, "--output", "ndjson", "-b", broker)[0]
+        return [json.loads(line) for line in shown.splitlines()]
+
+    async def add_receipt() -> None:
+        log = TopicLog(connection_to(int(broker.rpartition(":")[2])), "listed")
+        await log.open()
+        await log.append("moldau.receipt.0:1:x:", [EncodedEvent("moldau.receipt", b"{}")], 0, "x")
+        await log.close()
+
+    event = '{"type": "t"}'
+    assert "eplication factor" in said(capsys, 1, "create", "listed", "--replication-factor", "2", "-b", broker)[1]
+    said(capsys, 0, "create", "listed", "--replication-factor", "1", "-b", broker)
+    assert (
+        "exists with replication factor 1"
+        in said(capsys, 1, "create", "listed", "--replication-factor", "2", "-b", broker)[1]
+    )
+    rows("append", "listed", "a", event, event, event, "--expected", "0", "--metadata", '{"user": "ann"}')
+    rows("append", "listed", "b", event, "--expected", "0")
+    asyncio.run(add_receipt())
+    newest = rows("read", "listed", "a", "--backwards", "--limit", "2")
+    assert [(row["version"], row["metadata"]) for row in newest] == [(3, {"user": "ann"}), (2, {"user": "ann"})]
+    assert [row["version"] for row in rows("read", "listed", "a", "--backwards", "--after", "2")] == [3]
+    assert '{"user": "ann"}' in said(capsys, 0, "read", "listed", "a", "-b", broker)[0]
+    assert (len(rows("read", "listed")), len(rows("read", "listed", "--receipts"))) == (4, 5)
+    assert [(row["stream"], row["version"]) for row in rows("streams", "listed")] == [("b", 1), ("a", 3)]
+    assert "raise --limit" in said(capsys, 0, "streams", "listed", "--limit", "1", "-b", broker)[1]
+    assert "raise --scan" in said(capsys, 0, "streams", "listed", "--scan", "2", "-b", broker)[1]

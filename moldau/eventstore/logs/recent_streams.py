@@ -1,0 +1,103 @@
+"""Lists the most recently written streams by reading the end of each partition backwards, within a bound."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from moldau.core.protocol.event_records import RECEIPT_PREFIX
+from moldau.eventstore.logs.log import EventLog
+
+SCAN_OFFSETS = 20_000
+SCAN_BYTES = 64 << 20
+
+# A log can only be fetched forwards, so it is read in windows that grow towards its start.
+_FIRST_WINDOW, _LARGEST_WINDOW, _GROWTH = 64, 4096, 4
+
+
+class StreamSummary(NamedTuple):
+    """A stream and its latest event."""
+
+    stream: str
+    version: int
+    time_ms: int
+    type: str
+    partition: int
+    offset: int
+
+
+class RecentStreams(NamedTuple):
+    """`streams` are newest first. `has_more`: there are others. `scan_limited`: a bound ended the search early."""
+
+    streams: list[StreamSummary]
+    has_more: bool
+    scan_limited: bool
+
+
+async def recent_streams(
+    log: EventLog,
+    limit: int = 50,
+    *,
+    prefix: str = "",
+    receipts: bool = False,
+    scan_offsets: int = SCAN_OFFSETS,
+    scan_bytes: int = SCAN_BYTES,
+) -> RecentStreams:
+    """Up to `limit` streams of an open log whose names start with `prefix`.
+
+    The partitions share `scan_offsets` and `scan_bytes` equally. Events after an open transaction are not seen.
+    """
+    streams: list[StreamSummary] = []
+    scan_limited = False
+    for partition in range(log.partitions):
+        scan = _PartitionScan(log, partition, prefix, receipts, scan_bytes // log.partitions)
+        scan_limited |= not await scan.run(limit + 1, max(1, scan_offsets // log.partitions))
+        # Within a partition the offsets decide, because the clocks of writers differ.
+        streams += sorted(scan.found.values(), key=lambda each: -each.offset)[: limit + 1]
+    if log.partitions > 1:
+        streams.sort(key=lambda each: -each.time_ms)
+    return RecentStreams(streams[:limit], len(streams) > limit, scan_limited)
+
+
+class _PartitionScan:
+    def __init__(self, log: EventLog, partition: int, prefix: str, receipts: bool, bytes_max: int) -> None:
+        self.found: dict[str, StreamSummary] = {}
+        self._log = log
+        self._partition = partition
+        self._prefix = prefix
+        self._receipts = receipts
+        self._bytes_left = bytes_max
+        self._start_offset = 0
+
+    async def run(self, wanted: int, offsets_max: int) -> bool:
+        """Find `wanted` streams, or all. False if a bound was reached first."""
+        high = await self._log.end(self._partition)
+        lowest, window = high - offsets_max, _FIRST_WINDOW
+        while high > self._start_offset and len(self.found) < wanted:
+            low = max(high - window, lowest, self._start_offset)
+            if low >= high or not await self._read_window(low, high):
+                return False
+            high, window = low, min(window * _GROWTH, _LARGEST_WINDOW)
+        return True
+
+    async def _read_window(self, offset: int, high: int) -> bool:
+        """A window counts only if it was read to its end, because its later events replace the earlier ones."""
+        latest: dict[str, StreamSummary] = {}
+        while offset < high:
+            if self._bytes_left < 0:
+                return False
+            page = await self._log.fetch(self._partition, offset)
+            self._start_offset = page.start_offset
+            for event in page.events:
+                self._bytes_left -= len(event.data) + len(event.metadata)
+                if event.offset < high and self._is_wanted(event.stream):
+                    latest[event.stream] = StreamSummary(
+                        event.stream, event.version, event.time_ms, event.type, event.partition, event.offset
+                    )
+            if page.next_offset <= offset and page.next_offset >= page.start_offset:
+                break
+            offset = max(page.next_offset, page.start_offset)
+        self.found = latest | self.found
+        return True
+
+    def _is_wanted(self, stream: str) -> bool:
+        return stream.startswith(self._prefix) and (self._receipts or not stream.startswith(RECEIPT_PREFIX))
