@@ -66,7 +66,7 @@ class Events:
 class FirstLoad:
     """The first load of a new process, after its store has connected. The peer is not measured.
 
-    Every round restarts the broker, which has then read nothing of the topic. A quick run has a hundredth of the events.
+    Every round restarts the broker, which has then read nothing of the topic. A quick run has 1% of the events.
     """
 
     name = "events-first-load"

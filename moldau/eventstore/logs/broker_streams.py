@@ -208,9 +208,10 @@ def _events_of(partition: int, fetched: FetchedStreams, queries: Sequence[Stream
     if not fetched.batches:
         return {}
     events: dict[str, list[StoredEvent]] = {query.stream: [] for query in queries}
+    keys = {stream.encode() for stream in events}
     for batch in fetched.batches:
-        for offset, time_ms, stream, version, type, id, data, _, metadata in read_events(batch):
-            if offset >= fetched.start_offset and stream in events:
+        for offset, time_ms, stream, version, type, id, data, _, metadata in read_events(batch, keys):
+            if offset >= fetched.start_offset:
                 events[stream].append(
                     StoredEvent(stream, version, partition, offset, time_ms, type, id, data, metadata)
                 )

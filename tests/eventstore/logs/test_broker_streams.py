@@ -24,8 +24,8 @@ from moldau.client.events.transactional import TransactionalProducer
 from moldau.core.protocol.messages.alter_client_quotas import (
     AlterClientQuotasRequest,
     AlterClientQuotasResponse,
-    EntityData,
-    EntryData,
+    AlterEntityData,
+    AlterEntryData,
     OpData,
 )
 from moldau.core.protocol.messages.fetch import FetchResponse
@@ -85,6 +85,7 @@ async def client(connection: Connection, name: str = "", read_timeout_s: float =
         await log.close()
 
 
+@pytest.mark.slow
 def test_queries_match_a_model_before_and_after_a_restart(tmp_path: Path) -> None:
     """With shared batches, many segments, small responses and deleted records."""
     random, names = Random(27), ["a", "b", "c", "ü"]
@@ -197,7 +198,7 @@ def test_a_transaction_delays_only_reads_of_its_streams(
 
 @pytest.mark.slow
 def test_a_throttled_read_is_repeated(store_broker: InProcessBroker) -> None:
-    entry = EntryData([EntityData("client-id", "throttled")], [OpData("consumer_byte_rate", 10_000)])
+    entry = AlterEntryData([AlterEntityData("client-id", "throttled")], [OpData("consumer_byte_rate", 10_000)])
     with store_broker.connect() as wire:
         assert not wire.call(AlterClientQuotasRequest([entry]), AlterClientQuotasResponse, 1).entries[0].error_code
     connection = Connection.build(f"127.0.0.1:{store_broker.port}", "", overrides={"client.id": "throttled"})
