@@ -28,6 +28,8 @@ from moldau.core.base.errors import KafkaError
 from moldau.core.net.node_client import NodeAddress, RequestFailure
 from moldau.core.protocol import codec
 from moldau.core.protocol.api_keys import APIS
+from moldau.core.protocol.messages.end_txn import EndTxnRequest
+from moldau.core.protocol.messages.produce import ProduceRequest
 from moldau.core.protocol.schema import schema_of
 from moldau.eventstore import Conflict, Recorded, Store
 from moldau.eventstore.writing import retries
@@ -41,7 +43,7 @@ from tests.support.virtual_cluster.timeline import VirtualClock, VirtualLoop
 ACCOUNTS = 4
 CLIENTS = 3
 WRITERS = 2  # of each client
-TRANSFERS = 400  # at most
+TRANSFERS = 200  # at most
 OUTAGES = (Unreachable, KafkaError, NotFound)
 
 
@@ -119,10 +121,18 @@ class VirtualLink:
             else:
                 heard.set_result(_through_codec(outcome, request))
 
-        if self.closed:
-            hear(RequestFailure.LOST)
+        def send() -> None:
+            if self.closed:
+                hear(RequestFailure.LOST)
+                return
+            then = (lambda _: hear(RequestFailure.LOST)) if mishap == "response lost" else hear
+            self._connection.send(_through_codec(request, request), then, (self._timeout_s + extra_s) * 1000)
+
+        mishap = self._loop.world.mishap(request)
+        if mishap == "late":
+            self._loop.call_later(4.5, send)  # after the transaction's timeout
         else:
-            self._connection.send(_through_codec(request, request), hear, (self._timeout_s + extra_s) * 1000)
+            send()
         return heard
 
     def close(self) -> None:
@@ -153,6 +163,16 @@ class StoreWorld(World):
         self.outcomes: Counter[str] = Counter()
         self.is_open = False
         self.history: list[Recorded] | None = None
+
+    def mishap(self, request: object) -> str:
+        """Faults aimed at the requests that decide an outcome; faults at random times would rarely hit them."""
+        if self.is_open and not self.ledger.stopping and isinstance(request, (ProduceRequest, EndTxnRequest)):
+            draw = self.random.random()
+            if draw < 0.02 and isinstance(request, EndTxnRequest):
+                return "late"
+            if draw > 0.95:
+                return "response lost"
+        return ""
 
     def spawn(self, live: Callable[[ClientLoop], Coroutine[Any, Any, None]]) -> ClientLoop:
         loop = ClientLoop(self, next(self.numbers))
@@ -189,7 +209,7 @@ class StoreWorld(World):
                 id = f"t{len(self.transfers)}"
                 self.transfers[id], self.open_ids[id] = bank.Transfer.draw(random, ACCOUNTS), None
             self.outcomes[await self._transfer(store, id)] += 1
-            await asyncio.sleep(random.choice((0, 0.02, 0.2)))
+            await asyncio.sleep(random.choice((0, 0.02, 0.2, 0.5)))
 
     async def _transfer(self, store: Store, id: str) -> str:
         was_done = id in self.done
@@ -204,7 +224,7 @@ class StoreWorld(World):
             self.open_ids.pop(id, None)
             if id not in self.shared:
                 self.refused.add(id)
-            return type(error).__name__
+            return "conflict" if isinstance(error, Conflict) else "overdrawn"
         if was_done and not result.repeated:
             raise Broken(f"twice: {id} was acknowledged as new again")
         self.done.add(id)
@@ -289,7 +309,7 @@ def _run(world: StoreWorld, steps: int) -> None:
     world.spawn(world.open_accounts)
     world.run_until("the accounts are open", lambda: world.is_open)
     world.running = [world.spawn(world.client) for _ in range(CLIENTS)]
-    world.run(500)
+    world.run(1500)
     network.losses, network.calm = losses, random.random() < 0.5
     for _ in range(steps):
         if random.random() < 0.6:
