@@ -27,12 +27,15 @@ from moldau.eventstore.projections.progress import Progress
 from moldau.eventstore.projections.projection import Projection
 from moldau.eventstore.projections.view_connection import AsyncViewConnection
 from moldau.eventstore.records import Appended, Batch, Committed, Recorded
+from moldau.eventstore.states.snapshots import Snapshots
 from moldau.eventstore.store import Store
+from moldau.eventstore.sync_store import Background, SyncStore, SyncTransaction
 from moldau.eventstore.writing.transaction import Transaction
 
 __all__ = [
     "Appended",
     "AsyncViewConnection",
+    "Background",
     "Batch",
     "Committed",
     "Conflict",
@@ -48,10 +51,13 @@ __all__ = [
     "Progress",
     "Projection",
     "Recorded",
+    "Snapshots",
     "Store",
     "StoreError",
     "SubjectForgotten",
     "Superseded",
+    "SyncStore",
+    "SyncTransaction",
     "Transaction",
     "UnknownEvent",
     "Unreachable",

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from moldau.eventstore.errors import UnknownEvent
 from moldau.eventstore.positions import Position
 
 CORRELATION_ID = "correlation_id"
@@ -67,7 +68,10 @@ class Recorded(_RecordedFields):
     def metadata(self) -> dict[str, Any]:
         """An event that no other event caused has the id of its append as correlation and causation id."""
         own = self.id or self.event_id
-        stored = msgspec.json.decode(self.stored_metadata, type=dict[str, Any]) if self.stored_metadata else {}
+        try:
+            stored = msgspec.json.decode(self.stored_metadata or b"{}", type=dict[str, Any])
+        except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:  # written by another producer
+            raise UnknownEvent(f"the metadata of event {self.event_id} is not a JSON object: {error}") from None
         return {CORRELATION_ID: own, CAUSATION_ID: own, **stored}
 
     @property

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterable, Mapping, Sequence
-from contextlib import aclosing
+from contextlib import AsyncExitStack, aclosing
 from datetime import datetime
 from types import TracebackType
 from typing import Any, Self, TypeVar
@@ -45,7 +45,7 @@ class Store:
     `events`: all event types. `upcast`: for each retired type, a function from its fields to a current event.
     `settings`: Kafka client settings, including TLS and SASL. `index`: on Apache Kafka, a file that avoids reading the
     whole topic at the next start. `conflict_timeout`: for how many seconds a call retries after conflicts.
-    `cache_bytes`: memory for the events of streams with a mutable state. `log`: a `MemoryLog`, in tests.
+    `cache_bytes`: memory for snapshots, and for the events of mutable states. `log`: a `MemoryLog`, in tests.
     """
 
     def __init__(
@@ -68,6 +68,8 @@ class Store:
             raise ValueError("partitions must be at least 1")
         if replication_factor is not None and replication_factor < 1:
             raise ValueError("replication_factor must be at least 1")
+        if not conflict_timeout >= 0 or cache_bytes < 0:
+            raise ValueError("conflict_timeout and cache_bytes must be 0 or more")
         self.topic = topic
         self._partitions = partitions
         self._replication_factor = replication_factor
@@ -118,7 +120,7 @@ class Store:
             if parts.privacy is not None:
                 await parts.privacy.open(parts.log)
         except BaseException:
-            await parts.log.close()
+            await self._close()
             raise
         self._start_empty()
         parts.tracer = parts.tracer or ambient_tracer()
@@ -128,13 +130,16 @@ class Store:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        await self._close()
+
+    async def _close(self) -> None:
         parts = self.parts
         parts.is_open = False
-        try:
+        async with AsyncExitStack() as closing:  # in reverse order, and each even if another fails
+            closing.push_async_callback(parts.log.close)
             if parts.privacy is not None:
-                await parts.privacy.close()
-        finally:
-            await parts.log.close()
+                closing.push_async_callback(parts.privacy.close)
+            await self._loader.snapshots.close()
 
     # -- writing
 
@@ -205,7 +210,7 @@ class Store:
         stream = text_of(stream, "stream")
         self.parts.require_open()
         if as_of is None:
-            loaded = await self._loader.load(decider, stream)
+            loaded = await self._loader.load(decider, stream, rebuilds=0)
             return loaded.state, loaded.version
         if isinstance(as_of, datetime):
             if as_of.utcoffset() is None:

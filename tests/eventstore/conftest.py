@@ -10,7 +10,7 @@ import pytest
 
 from moldau.eventstore import MemoryLog
 from moldau.eventstore.logs.topic_log import TopicLog
-from tests.support import peer
+from tests.support import peer, requirements
 from tests.support.apps.event_store_connections import Case, Run, connection_to
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.process import BrokerProcess
@@ -24,8 +24,7 @@ def store_broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcess
 
 @pytest.fixture(scope="session")
 def store_kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
-    if (missing := peer.missing()) is not None:
-        pytest.skip(f"missing: {missing}")
+    requirements.need_peer()
     with peer.ApacheKafka(tmp_path_factory.mktemp("apache-kafka")) as running:
         yield running
 

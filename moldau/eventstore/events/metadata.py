@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -32,7 +33,11 @@ def encode_metadata(given: Mapping[str, Any] | None) -> bytes:
     ambient = _AMBIENT.get()
     if not given and not ambient:
         return b""
+    metadata = {**ambient, **(given or {})}
     try:
-        return msgspec.json.encode({**ambient, **(given or {})})
-    except (TypeError, UnicodeError, RecursionError) as error:
+        data = msgspec.json.encode(metadata)
+        if b"null" in data:  # which is also what NaN and Infinity become
+            json.dumps(msgspec.to_builtins(metadata, str_keys=True), allow_nan=False)
+    except (TypeError, ValueError, RecursionError) as error:
         raise InvalidEvent(f"nothing was appended, because the metadata cannot be stored as JSON: {error}") from None
+    return data

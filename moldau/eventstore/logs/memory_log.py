@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import threading
 import time
 import uuid
 from collections.abc import Callable, Mapping, Sequence
@@ -28,7 +30,7 @@ def _now_ms() -> int:
 
 
 class MemoryLog:
-    """Rejects the same appends as a broker. Stores on one event loop can share it."""
+    """Rejects the same appends as a broker. Stores can share it, also between threads."""
 
     def __init__(self, partitions: int = 1, now_ms: Callable[[], int] = _now_ms) -> None:
         self.partitions = partitions
@@ -39,30 +41,33 @@ class MemoryLog:
         self._ids: dict[tuple[str, str], IdMatch] = {}
         self._siblings: dict[str, MemoryLog] = {}
         self._traces: dict[str, None] = {}  # unbounded, which is fine for a test
-        self._more = asyncio.Event()
+        self._lock = threading.RLock()
+        self._waiting: dict[asyncio.Event, asyncio.AbstractEventLoop] = {}
 
     async def open(self) -> None:
         """Nothing to create."""
 
     async def append(self, stream: str, events: Sequence[EncodedEvent], expected: int, id: str, trace: str = "") -> int:
-        stored = self._streams.get(stream, [])
-        if len(stored) != expected:
-            if id and len(stored) == expected + len(events) and stored[-1].id == id:
-                return stored[-1].offset - len(events) + 1  # a retry
-            raise Conflict(stream, expected, len(stored))
-        return self._write(stream, events, id, trace)
+        with self._lock:
+            stored = self._streams.get(stream, [])
+            if len(stored) != expected:
+                if id and len(stored) == expected + len(events) and stored[-1].id == id:
+                    return stored[-1].offset - len(events) + 1  # a retry
+                raise Conflict(stream, expected, len(stored))
+            return self._write(stream, events, id, trace)
 
     async def commit(
         self, writes: Sequence[StreamWrite], checks: Mapping[str, int], id: str, trace: str = ""
     ) -> Mapping[int, int]:
-        for stream, expected in [*((write.stream, write.expected) for write in writes), *checks.items()]:
-            actual = len(self._streams.get(stream, ()))
-            if actual != expected:
-                raise Conflict(stream, expected, actual)
-        return {
-            self.partition_of(stream): self._write(stream, events, id, trace) + len(events)
-            for stream, _, events in writes
-        }
+        with self._lock:
+            for stream, expected in [*((write.stream, write.expected) for write in writes), *checks.items()]:
+                actual = len(self._streams.get(stream, ()))
+                if actual != expected:
+                    raise Conflict(stream, expected, actual)
+            return {
+                self.partition_of(stream): self._write(stream, events, id, trace) + len(events)
+                for stream, _, events in writes
+            }
 
     def _write(self, stream: str, events: Sequence[EncodedEvent], id: str, trace: str) -> int:
         if trace:
@@ -76,12 +81,15 @@ class MemoryLog:
             stored.append(event)
         if id:
             self._ids[stream, id] = IdMatch(len(stored), len(log) - 1)
-        self._more.set()
-        self._more = asyncio.Event()
+        waiting, self._waiting = self._waiting, {}
+        for more, loop in waiting.items():
+            with contextlib.suppress(RuntimeError):  # its loop is closed
+                loop.call_soon_threadsafe(more.set)
         return first
 
     async def read_streams(self, queries: Sequence[StreamQuery]) -> Sequence[StreamPage]:
-        pages = [self._answer(query) for query in queries]
+        with self._lock:
+            pages = [self._answer(query) for query in queries]
         await asyncio.sleep(0)  # as with a broker, other writers can act before the caller does
         return pages
 
@@ -94,17 +102,28 @@ class MemoryLog:
     async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> EventPage:
         log = self._events[partition]
         if offset >= len(log) and wait_s > 0:
-            try:
+            with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(wait_s):
-                    while offset >= len(log):
-                        await self._more.wait()
-            except TimeoutError:
-                pass
-        events = log[offset : offset + PAGE]
-        return EventPage(events, offset + len(events), len(log), traces=self._traces)
+                    await self._wait_for(log, offset)
+        with self._lock:
+            events = log[offset : offset + PAGE]
+            return EventPage(events, offset + len(events), len(log), traces=tuple(self._traces))
+
+    async def _wait_for(self, log: Sequence[StoredEvent], offset: int) -> None:
+        while True:
+            with self._lock:
+                if offset < len(log):
+                    return
+                self._waiting[more := asyncio.Event()] = asyncio.get_running_loop()
+            try:
+                await more.wait()
+            finally:
+                with self._lock:
+                    self._waiting.pop(more, None)
 
     async def end(self, partition: int) -> int:
-        return len(self._events[partition])
+        with self._lock:
+            return len(self._events[partition])
 
     def fork(self) -> MemoryLog:
         return self
@@ -113,7 +132,7 @@ class MemoryLog:
         if suffix not in self._siblings:
             if not create:
                 raise NotFound(f"There is no log {suffix} beside this one")
-            self._siblings[suffix] = MemoryLog(self.partitions, self._now_ms)
+            self._siblings.setdefault(suffix, MemoryLog(self.partitions, self._now_ms))
         return self._siblings[suffix]
 
     def partition_of(self, stream: str) -> int:

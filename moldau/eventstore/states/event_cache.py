@@ -10,6 +10,10 @@ from moldau.eventstore.logs.log import StoredEvent
 _EVENT_OVERHEAD = 400  # bytes of Python objects per event
 
 
+def size_of(events: Sequence[StoredEvent]) -> int:
+    return sum([len(event.data) + len(event.metadata) for event in events]) + len(events) * _EVENT_OVERHEAD
+
+
 class CachedEvents(NamedTuple):
     """A stream's first events, and the log start offset at the time: a stream can be deleted and start again."""
 
@@ -34,7 +38,7 @@ class EventCache:
             self._bytes -= known.size
             if known.log_start == log_start and len(known.events) <= len(events):
                 size, counted = known.size, len(known.events)
-        size += sum(len(event.data) + len(event.metadata) + _EVENT_OVERHEAD for event in events[counted:])
+        size += size_of(events[counted:])
         if not events or size > self._bytes_max:
             return
         self._kept[stream] = CachedEvents(events, log_start, size)

@@ -1,17 +1,20 @@
-"""Loads the state of a stream: from a cached state or cached events, and the events after them."""
+"""Loads the state of a stream: from a cached state, a snapshot or cached events, and the events after them."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, TypeVar
 
 from moldau.eventstore.decider import Decider
-from moldau.eventstore.errors import StoreError
 from moldau.eventstore.logs.log import StoredEvent, StreamPage, StreamQuery
 from moldau.eventstore.parts import StoreParts
-from moldau.eventstore.states.event_cache import EventCache
-from moldau.eventstore.states.state_cache import CachedState, StateCache
-from moldau.worker.user_code import sync_result
+from moldau.eventstore.states.event_cache import EventCache, size_of
+from moldau.eventstore.states.fold import evolve, fold_stream, initial_of, require_next
+from moldau.eventstore.states.snapshot_keeper import SnapshotKeeper
+from moldau.eventstore.states.snapshot_log import Restored, Snapshot
+from moldau.eventstore.states.state_cache import CachedState, StateCache, is_cacheable
+
+__all__ = ["LoadedState", "StateLoader", "evolve"]
 
 S = TypeVar("S")
 
@@ -30,54 +33,160 @@ class LoadedState(NamedTuple):
     generation: int
 
 
+class _Start(NamedTuple):
+    """Where a load begins: a state at `version`, and the `events` after it that are cached."""
+
+    state: Callable[[], Any]
+    version: int = 0
+    events: Sequence[StoredEvent] = ()
+    log_start: int | None = None  # when it was cached
+    snapshot: Snapshot | None = None
+
+    @property
+    def after(self) -> int:
+        """A snapshot's last event is read again, to compare it."""
+        return self.version + len(self.events) - (self.snapshot is not None)
+
+    def holds(self, page: StreamPage) -> bool:
+        """False if the stream may have been deleted and started again."""
+        if self.snapshot is not None:
+            return self.snapshot.continues(page)
+        return self.log_start is None or (self.log_start == page.start_offset and page.version >= self.after)
+
+
+class _Replay:
+    """Builds a mutable state again, from an earlier state and the events since, while they are `complete`."""
+
+    def __init__(self, parts: StoreParts, decider: Decider[Any, Any], origin: Callable[[], Any], limit: float) -> None:
+        self._parts = parts
+        self._decider = decider
+        self._origin = origin
+        self._free_bytes = self._limit = limit
+        self._revealed: list[StoredEvent] = []
+        self.stored: list[StoredEvent] = []
+        self.complete = True
+
+    def __call__(self) -> Any:
+        return evolve(self._decider, self._origin(), self._parts.codec.decode_many(self._revealed))
+
+    def add(self, stored: Sequence[StoredEvent], revealed: Sequence[StoredEvent]) -> None:
+        if self.complete:
+            self.stored += stored
+            self._revealed += revealed
+
+    def trim(self, state: Any, added: Sequence[StoredEvent]) -> None:
+        """Between pages: let go of the events if `state` can stand for them, or if they exceed the limit."""
+        self._free_bytes -= size_of(added)
+        if is_cacheable(state):
+            self._origin, self._free_bytes, self.complete = lambda: state, self._limit, True
+        elif self._free_bytes < 0:
+            self.complete = False
+        else:
+            return
+        self.stored, self._revealed = [], []
+
+
 class StateLoader:
     def __init__(self, parts: StoreParts, cache_bytes: int) -> None:
         self._parts = parts
+        self._cache_bytes = cache_bytes
         self._states = StateCache()
         self._events = EventCache(cache_bytes)
         self._generation = 0
+        self.snapshots = SnapshotKeeper(parts, cache_bytes)
 
     async def load(
-        self, decider: Decider[Any, Any], stream: str, *, id: str = "", others: Sequence[StreamQuery] = ()
+        self,
+        decider: Decider[Any, Any],
+        stream: str,
+        *,
+        id: str = "",
+        others: Sequence[StreamQuery] = (),
+        rebuilds: int | None = None,
     ) -> LoadedState:
-        """The current state. `id` and `others` are looked up in the same request. Raises StoreError, UnknownEvent."""
+        """The current state. Raises StoreError, UnknownEvent.
+
+        `id` and `others` are looked up in the same request. With an `id` that is found, in the stream or as an event
+        of `others`, there is no state. `rebuilds` limits the calls of `rebuild`, and so the memory for events.
+        """
         parts = self._parts
         if parts.privacy is not None:
             await parts.privacy.refresh()
-        generation = self._current_generation()
-        kept = self._states.get(decider, stream)
-        cached = None if kept is not None else self._events.get(stream)
-        known: Sequence[StoredEvent] = () if cached is None else cached.events
-        base = kept or cached
-        after = len(known) if kept is None else kept.version
-        events, page, answers = await self._read(StreamQuery(stream, after, id=id), others)
-        if base is not None and (base.log_start != page.start_offset or page.version < after):
-            kept, known = None, ()
-            events, page, answers = await self._read(StreamQuery(stream, id=id), others)
-        if kept is not None and not events:
-            state = kept.state
+        generation, cached = self._current_generation(), True
+        while True:
+            kept = self._states.get(decider, stream) if cached else None
+            start = await self._start(decider, stream, kept, cached=cached)
+            page, *answers = await parts.log.read_streams([StreamQuery(stream, start.after, id=id), *others])
+            if id and (page.found is not None or any(answer.events for answer in answers)):
+                return LoadedState(None, page.version, lambda: None, page, answers, generation)
+            if start.holds(page):
+                break
+            if start.snapshot is not None and decider.snapshots is not None:
+                self.snapshots.discard(decider.snapshots, stream)
+            cached = False
+        if kept is not None and page.version == kept.version:
             self._states.touch(decider, stream)
-            return LoadedState(state, page.version, lambda: state, page, answers, generation)
-        stored = [*known, *events] if events else known
-        replay = self._replay(decider, kept, await parts.reveal(stored))
-        state = replay()
-        loaded = LoadedState(state, page.version, replay, page, answers, generation)
-        if self.remember(decider, stream, state, page.version, loaded):
+            return LoadedState(kept.state, kept.version, start.state, page, answers, generation)
+
+        replay = _Replay(parts, decider, start.state, float("inf") if rebuilds is None else self._cache_bytes)
+        state, version, log_start = start.state(), start.version, page.start_offset
+        events = [*start.events, *page.events[start.snapshot is not None :]]
+        if start.snapshot is None:
+            require_next(parts, stream, start.after, page.events, page.version)
+        while True:
+            if events:
+                revealed = await parts.reveal(events)
+                state, version = evolve(decider, state, parts.codec.decode_many(revealed)), events[-1].version
+                replay.add(events, revealed)
+            if version >= page.version:
+                break
+            replay.trim(state, events)
+            page, *answers = await parts.log.read_streams([StreamQuery(stream, version, id=id), *others])
+            if page.start_offset != log_start:  # events were deleted meanwhile, maybe those that were folded
+                return await self.load(decider, stream, id=id, others=others, rebuilds=rebuilds)
+            require_next(parts, stream, version, events := list(page.events), page.version)
+
+        loaded = LoadedState(state, version, replay, page, answers, generation)
+        self.snapshots.reached(decider, stream, version)
+        if self.remember(decider, stream, state, version, loaded):
             return loaded._replace(rebuild=lambda: state)
-        if kept is None:
-            self._events.put(stream, stored, page.start_offset)
+        if not replay.complete:
+            copies = [(await self.load_past(decider, stream, version, None))[0] for _ in range(rebuilds or 0)]
+            return loaded._replace(rebuild=copies.pop)
+        if len(replay.stored) == version:
+            self._events.put(stream, replay.stored, log_start)
         return loaded
+
+    async def _start(
+        self, decider: Decider[Any, Any], stream: str, kept: CachedState | None, *, cached: bool
+    ) -> _Start:
+        if kept is not None:
+            return _Start(lambda: kept.state, kept.version, (), kept.log_start)
+        restored = decider.snapshots and await self.snapshots.latest(decider.snapshots, stream)
+        if restored:
+            return _Start(restored.state, restored.snapshot.version, snapshot=restored.snapshot)
+        known = self._events.get(stream) if cached else None
+        if known is None:
+            return _Start(initial_of(decider))
+        return _Start(initial_of(decider), 0, known.events, known.log_start)
 
     async def load_past(
         self, decider: Decider[Any, S], stream: str, version: int | None, time_ms: int | None
     ) -> tuple[S, int]:
         """The state at `version`, or before the first event that is later than `time_ms`."""
-        events, page, _ = await self._read(StreamQuery(stream, upto=version), ())
-        if version is not None and page.version < version:
-            raise StoreError(f"stream {stream!r} has no version {version}: it is at version {page.version}")
-        if time_ms is not None:
-            events = events[: next((at for at, event in enumerate(events) if event.time_ms > time_ms), len(events))]
-        return self._replay(decider, None, await self._parts.reveal(events))(), len(events)
+
+        def fits(snapshot: Snapshot) -> bool:
+            return (version is None or snapshot.version <= version) and (
+                time_ms is None or snapshot.latest_ms <= time_ms
+            )
+
+        if self._parts.privacy is not None:
+            await self._parts.privacy.refresh()
+        start: Restored | None = None
+        if decider.snapshots is not None:
+            start = await self.snapshots.latest_that(decider.snapshots, stream, fits)
+        fold = await fold_stream(self._parts, decider, stream, start, upto=version, time_ms=time_ms)
+        return fold.state, fold.version
 
     def remember(self, decider: Decider[Any, Any], stream: str, state: Any, version: int, origin: LoadedState) -> bool:
         """Cache a state that was derived from `origin`, if it is immutable and nobody was forgotten since."""
@@ -90,41 +199,3 @@ class StateLoader:
         if privacy is not None and privacy.generation != self._generation:
             self._generation, self._states = privacy.generation, StateCache()
         return self._generation
-
-    async def _read(
-        self, query: StreamQuery, others: Sequence[StreamQuery]
-    ) -> tuple[list[StoredEvent], StreamPage, Sequence[StreamPage]]:
-        """All events of a query. The pages are those of the last request, which saw the last event."""
-        events: list[StoredEvent] = []
-        while True:
-            page, *answers = await self._parts.log.read_streams([query, *others])
-            last = page.version if query.upto is None else min(query.upto, page.version)
-            if query.after < last:
-                if not page.events or page.events[0].version != query.after + 1:
-                    raise self._deleted(query.stream, page.events[0].version if page.events else last + 1)
-                events += page.events
-            if query.after >= last or events[-1].version >= last:
-                return events, page, answers
-            query = query._replace(after=events[-1].version)
-
-    def _deleted(self, stream: str, first: int) -> StoreError:
-        return StoreError(
-            f"stream {stream!r} cannot be loaded: its events before version {first} were deleted from the topic "
-            f"{self._parts.topic}. Restore the topic from a backup; `read` returns the remaining events"
-        )
-
-    def _replay(
-        self, decider: Decider[Any, S], kept: CachedState | None, revealed: Sequence[StoredEvent]
-    ) -> Callable[[], S]:
-        def replay() -> S:
-            state = sync_result(decider.initial(), "a decider's initial") if kept is None else kept.state
-            return evolve(decider, state, self._parts.codec.decode_many(revealed))
-
-        return replay
-
-
-def evolve(decider: Decider[Any, S], state: S, events: Iterable[Any]) -> S:
-    step = decider.evolve
-    for event in events:
-        state = step(state, event)
-    return sync_result(state, "a decider's evolve")

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import time
-from random import Random
+from random import SystemRandom
 
 from moldau.eventstore.errors import Conflict
 
 _FIRST_PAUSE_S = 0.002
 _LONGEST_PAUSE_S = 0.1
-_JITTER = Random()  # not the global generator: retries must not disturb a program that seeds it
+_JITTER = SystemRandom()  # does not disturb a seeded program, and differs between forked workers
 
 
 class ConflictRetries:

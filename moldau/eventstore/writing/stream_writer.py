@@ -62,7 +62,7 @@ class StreamWriter:
         """A conflict is returned, so that one that `decide` raises is not retried."""
         parts = self._parts
         receipt = [StreamQuery(receipt_name(parts.log.partition_of(stream), id, stream), limit=1)] if id else []
-        loaded = await self._loader.load(decider, stream, id=id, others=receipt)
+        loaded = await self._loader.load(decider, stream, id=id, others=receipt, rebuilds=1)
         if loaded.page.found is not None:
             return self._earlier(stream, loaded.page.found)
         if id and loaded.others[0].events:
@@ -78,6 +78,7 @@ class StreamWriter:
         # With a caller's id, the stored events may be those of another attempt. Personal fields may read as masks.
         if not id and parts.privacy is None:
             self._loader.remember(decider, stream, state, appended.version, loaded)
+        self._loader.snapshots.reached(decider, stream, appended.version)
         return appended
 
     async def _without_events(

@@ -1,0 +1,1 @@
+"""Runs an asynchronous store in a thread, for `SyncStore`."""

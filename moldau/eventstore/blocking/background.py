@@ -1,0 +1,56 @@
+"""A projection, subscription or other job that runs on a store's thread while its caller goes on."""
+
+from __future__ import annotations
+
+import logging
+import os
+import threading
+from typing import Any, Self
+
+from moldau.eventstore.blocking.call import Outcome, StoreClosed
+from moldau.eventstore.blocking.lifecycle import Lifecycle
+from moldau.eventstore.blocking.store_thread import Work
+
+logger = logging.getLogger("moldau.eventstore")
+
+
+class Background:
+    """Returned by `SyncStore.start`. As a context manager, it stops the job at the end of the block."""
+
+    def __init__(self, owner: object, lifecycle: Lifecycle, work: Work, name: str) -> None:
+        self._owner = owner  # a store that is garbage collected closes
+        self._name = name
+        self._pid = os.getpid()
+        self._ended = threading.Event()
+        self._outcome = Outcome()
+        self._call = lifecycle.submit(work, self._finish)
+
+    @property
+    def running(self) -> bool:
+        """False in a forked child: the job runs only in the process that started it."""
+        return self._pid == os.getpid() and not self._ended.is_set()
+
+    def wait(self, timeout: float | None = None) -> Any:
+        """The job's result, None if it was stopped. Raises its error, or TimeoutError if it is still running."""
+        if self.running and not self._ended.wait(timeout):
+            raise TimeoutError(f"{self._name} is still running after {timeout:g} s")
+        return self._outcome.unwrap()
+
+    def stop(self, timeout: float | None = None) -> None:
+        """Cancel the job and wait for its end. Raises like `wait`."""
+        if not self._call.abandoned:  # a second cancellation would interrupt its cleanup
+            self._call.abandon()
+        self.wait(timeout)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+    def _finish(self, outcome: Outcome) -> None:
+        if not isinstance(outcome.error, StoreClosed):
+            self._outcome = outcome
+            if outcome.error is not None:
+                logger.error("%s has stopped", self._name, exc_info=outcome.error)
+        self._ended.set()

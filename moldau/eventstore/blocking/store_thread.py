@@ -1,0 +1,122 @@
+"""A thread with an event loop and one store, which is opened by the first call. It serves one process."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import threading
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any
+
+from moldau.eventstore.blocking.call import Call, Outcome, StoreClosed
+from moldau.eventstore.blocking.daemon_executor import DaemonExecutor
+from moldau.eventstore.store import Store
+
+Work = Callable[[Store, Call], Awaitable[Any]]
+
+logger = logging.getLogger("moldau.eventstore")
+
+
+class StoreThread:
+    """The owner must not call `submit` during or after `stop`."""
+
+    def __init__(self, new_store: Callable[[], Store]) -> None:
+        self._new_store = new_store
+        self._store: Store | None = None
+        self._opening: asyncio.Task[Store] | None = None
+        self._calls: set[Call] = set()
+        self._loop = asyncio.new_event_loop()
+        self._stopping = self._loop.create_future()
+        self._thread = threading.Thread(target=self._run, name="moldau-store", daemon=True)
+        self._thread.start()
+
+    @property
+    def is_current(self) -> bool:
+        return threading.current_thread() is self._thread
+
+    @property
+    def is_idle(self) -> bool:
+        return all(call.abandoned for call in self._calls.copy())
+
+    @property
+    def is_alive(self) -> bool:
+        return self._thread.is_alive()
+
+    def submit(self, work: Work, done: Callable[[Outcome], None] | None = None) -> Call:
+        """Start `work` with the caller's context variables. `done` gets the outcome instead of the call."""
+        if self.is_current:
+            raise RuntimeError(
+                "a SyncStore was called from its own event loop, where it would wait for itself: deciders must not "
+                "use the store, and an `async def` must use the Store that it is given"
+            )
+        call = Call(self._loop)
+        self._calls.add(call)
+        self._loop.call_soon_threadsafe(self._start, call, work, done or call.finish)
+        return call
+
+    def stop(self) -> None:
+        """Cancel the calls and close the store, without waiting."""
+        with contextlib.suppress(RuntimeError):  # the loop is closed
+            self._loop.call_soon_threadsafe(lambda: self._stopping.done() or self._stopping.set_result(None))
+
+    def join(self, timeout_s: float) -> None:
+        if not self.is_current:
+            self._thread.join(timeout_s)
+
+    def _start(self, call: Call, work: Work, done: Callable[[Outcome], None]) -> None:
+        call.task = self._loop.create_task(self._perform(call, work))
+        call.task.add_done_callback(partial(self._finish, call, done))
+
+    async def _perform(self, call: Call, work: Work) -> Outcome:
+        try:
+            return Outcome(await work(self._store or await self._opened(), call))
+        except asyncio.CancelledError:
+            raise
+        except BaseException as error:
+            return Outcome(error=error)
+
+    def _finish(self, call: Call, done: Callable[[Outcome], None], task: asyncio.Task[Outcome]) -> None:
+        self._calls.discard(call)
+        call.task = None
+        if task.cancelled():
+            done(Outcome(error=StoreClosed("the store was closed during this call; a write may have taken effect")))
+        else:
+            done(task.result())
+
+    async def _opened(self) -> Store:
+        """Concurrent calls share an attempt, so that time-outs do not add up. The next call after a failure retries."""
+        if self._opening is None or self._opening.done():
+            self._opening = asyncio.create_task(self._open())
+            self._opening.add_done_callback(lambda task: task.cancelled() or task.exception())
+        return await asyncio.shield(self._opening)
+
+    async def _open(self) -> Store:
+        self._store = await self._new_store().__aenter__()
+        return self._store
+
+    def _run(self) -> None:
+        loop, executor = self._loop, DaemonExecutor()
+        loop.set_default_executor(executor)
+        try:
+            loop.run_until_complete(self._serve())
+        except Exception:
+            logger.exception("The store could not be closed")
+        finally:
+            loop.run_until_complete(_cancel(asyncio.all_tasks(loop)))
+            loop.run_until_complete(loop.shutdown_asyncgens())
+            executor.shutdown()
+            loop.close()
+
+    async def _serve(self) -> None:
+        await self._stopping
+        await _cancel({task for task in (self._opening, *(call.task for call in self._calls.copy())) if task})
+        if self._store is not None:
+            await self._store.__aexit__(None, None, None)
+
+
+async def _cancel(tasks: set[asyncio.Task[Any]]) -> None:
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)

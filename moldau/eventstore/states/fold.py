@@ -1,0 +1,85 @@
+"""Folds a stream into a state page by page, so that its length does not matter."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, TypeVar
+
+from moldau.eventstore.decider import Decider
+from moldau.eventstore.errors import StoreError
+from moldau.eventstore.logs.log import StoredEvent, StreamPage, StreamQuery
+from moldau.eventstore.parts import StoreParts
+from moldau.eventstore.states.snapshot_log import Restored
+from moldau.worker.user_code import sync_result
+
+S = TypeVar("S")
+
+
+def evolve(decider: Decider[Any, S], state: S, events: Iterable[Any]) -> S:
+    step = decider.evolve
+    for event in events:
+        state = step(state, event)
+    return sync_result(state, "a decider's evolve")
+
+
+def initial_of(decider: Decider[Any, S]) -> Callable[[], S]:
+    return lambda: sync_result(decider.initial(), "a decider's initial")
+
+
+def require_next(parts: StoreParts, stream: str, version: int, events: Sequence[StoredEvent], last: int) -> None:
+    """Raises StoreError unless `events` continue a state at `version`, in a stream that reaches `last`."""
+    first = events[0].version if events else last + 1
+    if version < last and first != version + 1:
+        raise StoreError(
+            f"stream {stream!r} cannot be loaded: its events before version {first} were deleted from the topic "
+            f"{parts.topic}. Restore the topic from a backup; `read` returns the remaining events"
+        )
+
+
+class Fold:
+    """A state, and what a snapshot of it has to record. `last` is None until an event was added."""
+
+    def __init__(self, state: Any, start: Restored | None) -> None:
+        self.state = state
+        self.version = 0 if start is None else start.snapshot.version
+        self.first_offset = -1 if start is None else start.snapshot.first_offset
+        self.latest_ms = 0 if start is None else start.snapshot.latest_ms
+        self.subjects = set() if start is None else set(start.subjects)
+        self.last: StoredEvent | None = None
+        self.start = start
+
+
+async def fold_stream(
+    parts: StoreParts,
+    decider: Decider[Any, Any],
+    stream: str,
+    start: Restored | None,
+    *,
+    upto: int | None = None,
+    time_ms: int | None = None,
+) -> Fold:
+    """Fold up to a version, or to the first event that is later than `time_ms`. An outdated `start` is ignored."""
+
+    async def read(after: int) -> StreamPage:
+        return (await parts.log.read_streams([StreamQuery(stream, after, upto)]))[0]
+
+    page = await read(0 if start is None else start.snapshot.version - 1)
+    if start is not None and not start.snapshot.continues(page):
+        start, page = None, await read(0)
+    if upto is not None and page.version < upto:
+        raise StoreError(f"stream {stream!r} has no version {upto}: it is at version {page.version}")
+    fold = Fold(initial_of(decider)() if start is None else start.state(), start)
+    events, last = page.events if start is None else page.events[1:], page.version if upto is None else upto
+    while fold.version < last:
+        events = events or (await read(fold.version)).events
+        require_next(parts, stream, fold.version, events, last)
+        later = None if time_ms is None else next((each for each in events if each.time_ms > time_ms), None)
+        if later is not None:
+            events, last = events[: later.version - fold.version - 1], later.version - 1
+        if events:
+            revealed = await parts.reveal(events, fold.subjects)
+            fold.state = evolve(decider, fold.state, parts.codec.decode_many(revealed))
+            fold.first_offset = fold.first_offset if fold.version else events[0].offset
+            fold.latest_ms = max(fold.latest_ms, *(each.time_ms for each in events))
+            fold.last, fold.version, events = events[-1], events[-1].version, ()
+    return fold
