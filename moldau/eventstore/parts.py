@@ -43,6 +43,13 @@ class StoreParts:
         """As `Privacy.reveal`."""
         return events if self.privacy is None or not events else await self.privacy.reveal(events, subjects)
 
+    async def forgot_since(self, generation: int | None) -> bool:
+        """Whether values that were revealed at this `Privacy.generation` may be outdated."""
+        if self.privacy is None:
+            return False
+        await self.privacy.refresh()
+        return self.privacy.generation != generation
+
     def recorded(self, revealed: StoredEvent, position: Position) -> Recorded:
         """Raises UnknownEvent."""
         stream, version, _, _, time_ms, _, id, _, metadata = revealed

@@ -8,7 +8,7 @@ async with Store("accounts", events=[Opened, Deposited], bootstrap_servers="loca
 from __future__ import annotations
 
 import os
-from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing
 from datetime import datetime
 from types import TracebackType
@@ -17,13 +17,15 @@ from uuid import UUID
 
 from moldau.client.config import Connection, from_java
 from moldau.eventstore.decider import Decider
-from moldau.eventstore.events.codec import EventCodec, Upcast
+from moldau.eventstore.errors import StoreError
+from moldau.eventstore.events.codec import EventCodec, EventTypes, Upcast
 from moldau.eventstore.events.metadata import encode_metadata
 from moldau.eventstore.feed import EventFeed
 from moldau.eventstore.logs.log import PAGE, EventLog, StreamQuery
 from moldau.eventstore.logs.topic_log import TopicLog
 from moldau.eventstore.parts import StoreParts
 from moldau.eventstore.positions import Position
+from moldau.eventstore.privacy.setup import privacy_for
 from moldau.eventstore.records import Appended, Batch, Committed, Recorded
 from moldau.eventstore.states.loader import StateLoader
 from moldau.eventstore.writing.arguments import check_append, checked_id, text_of, writable_stream
@@ -42,20 +44,22 @@ class Store:
     """An event store. Use it as an async context manager, from one event loop.
 
     `topic` is created if it does not exist, with `partitions`, which can never change, and `replication_factor`.
-    `events`: all event types. `upcast`: for each retired type, a function from its fields to a current event.
-    `settings`: Kafka client settings, including TLS and SASL. `index`: on Apache Kafka, a file that avoids reading the
-    whole topic at the next start. `conflict_timeout`: for how many seconds a call retries after conflicts.
-    `cache_bytes`: memory for snapshots, and for the events of mutable states. `log`: a `MemoryLog`, in tests.
+    `events`: all event types, as tagged structs or by stored name. `upcast`: for each retired type, a function from its
+    fields to a current event. `keys`: the URL of the database with the keys of personal fields. `settings`: Kafka
+    client settings, including TLS and SASL. `index`: on Apache Kafka, a file that avoids reading the whole topic at the
+    next start. `conflict_timeout`: for how many seconds a call retries after conflicts. `cache_bytes`: memory for
+    snapshots, and for the events of mutable states. `log`: a `MemoryLog`, in tests.
     """
 
     def __init__(
         self,
         topic: str,
-        events: Iterable[type],
+        events: EventTypes,
         *,
         bootstrap_servers: str | None = None,
         settings: Mapping[str, str] | None = None,
         upcast: Mapping[str, Upcast] | None = None,
+        keys: str | None = None,
         index: str | os.PathLike[str] | None = None,
         partitions: int = 1,
         replication_factor: int | None = None,
@@ -79,7 +83,7 @@ class Store:
         if log is None:
             given = from_java(dict(settings or {}))
             log = self._topic_log(Connection.build(bootstrap_servers, DEFAULT_SERVER, overrides=given))
-        self.parts = StoreParts(topic, log, codec)  # for projections and subscriptions, not for users
+        self.parts = StoreParts(topic, log, codec, privacy_for(codec, keys, topic))  # not for users
         self._feed = EventFeed(self.parts)
         self._start_empty()
 
@@ -194,6 +198,17 @@ class Store:
         run = TransactionRun(self.parts, self._loader, function, checked_id(id), metadata)
         return await run.run(self._queues, self._conflict_timeout_s)
 
+    async def forget(self, subject: str | UUID) -> None:
+        """Destroy the key of a subject, by default a stream, so that its personal fields read as their masks.
+
+        It cannot be undone. After an error, call it again.
+        """
+        subject = text_of(subject, "subject")
+        self._require_writable()
+        if self.parts.privacy is None:
+            raise StoreError('forget needs the key database: pass keys="sqlite:///keys.db" to the store')
+        await self.parts.privacy.forget(subject)
+
     def _require_writable(self) -> None:
         self.parts.require_open()
         require_no_transaction(self.parts)
@@ -243,28 +258,47 @@ class Store:
             (page,) = await parts.log.read_streams([query])
             if not page.events:
                 return
+            generation = parts.privacy and parts.privacy.generation
             for stored in await parts.reveal(page.events):
+                if parts.privacy is not None and await parts.forgot_since(generation):
+                    break  # read the rest again
                 yield parts.recorded(stored, parts.position_after(stream, stored.offset + 1))
-            limit = None if limit is None else limit - len(page.events)
-            if backwards:
-                upto = page.events[-1].version - 1
-            else:
-                after, upto = page.events[-1].version, page.version if upto is None else min(upto, page.version)
+                limit = None if limit is None else limit - 1
+                after, upto = (after, stored.version - 1) if backwards else (stored.version, upto)
+            upto = page.version if upto is None else min(upto, page.version)
 
-    async def read_all(self, *, after: Position | None = None) -> AsyncIterator[Recorded]:
+    def read_all(self, *, after: Position | None = None) -> AsyncIterator[Recorded]:
         """The events of all streams, up to the current end.
 
         Each stream's events are in order. Order across streams is guaranteed only with one partition.
         """
-        async for recorded in self._feed.read_all(after):
-            yield recorded
+        return self._never_outdated(self._feed.read_all, after)
 
-    async def subscribe(self, *, after: Position | None = None) -> AsyncIterator[Recorded]:
+    def subscribe(self, *, after: Position | None = None) -> AsyncIterator[Recorded]:
         """Like `read_all`, but keeps waiting for new events."""
+        return self._never_outdated(self._follow, after)
+
+    async def _follow(self, after: Position | None) -> AsyncGenerator[Recorded]:
         async with aclosing(self.batches(after=after)) as batches:
             async for batch in batches:
                 for recorded in batch.events:
                     yield recorded
+
+    async def _never_outdated(
+        self, source: Callable[[Position | None], Any], after: Position | None
+    ) -> AsyncGenerator[Recorded]:
+        """A slow reader must not get values that were decrypted before their subject was forgotten."""
+        parts = self.parts
+        while True:
+            generation = parts.privacy and parts.privacy.generation
+            async with aclosing(source(after)) as events:
+                async for recorded in events:
+                    if parts.privacy is not None and await parts.forgot_since(generation):
+                        break
+                    yield recorded
+                    after = recorded.position
+                else:
+                    return
 
     def batches(
         self, *, after: Position | None = None, needed: Collection[type] | None = None, skip_deleted: bool = True

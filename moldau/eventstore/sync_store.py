@@ -10,7 +10,7 @@ import contextlib
 import contextvars
 import os
 import weakref
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Generator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Generator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
@@ -21,7 +21,7 @@ from moldau.eventstore.blocking.background import Background
 from moldau.eventstore.blocking.call import Call, StoreClosed
 from moldau.eventstore.blocking.lifecycle import Lifecycle
 from moldau.eventstore.decider import Decider
-from moldau.eventstore.events.codec import Upcast
+from moldau.eventstore.events.codec import EventTypes, Upcast
 from moldau.eventstore.logs.log import EventLog
 from moldau.eventstore.positions import Position
 from moldau.eventstore.records import Appended, Batch, Committed, Recorded
@@ -65,11 +65,12 @@ class SyncStore:
     def __init__(
         self,
         topic: str,
-        events: Iterable[type] | Mapping[str, type],
+        events: EventTypes,
         *,
         bootstrap_servers: str | None = None,
         settings: Mapping[str, str] | None = None,
         upcast: Mapping[str, Upcast] | None = None,
+        keys: str | None = None,
         index: str | os.PathLike[str] | None = None,
         partitions: int = 1,
         replication_factor: int | None = None,
@@ -85,6 +86,7 @@ class SyncStore:
                 "bootstrap_servers": bootstrap_servers,
                 "settings": dict(settings or {}),
                 "upcast": dict(upcast or {}),
+                "keys": keys,
                 "index": index,
                 "partitions": partitions,
                 "replication_factor": replication_factor,
@@ -93,6 +95,7 @@ class SyncStore:
                 "log": log,
             }
         )
+        self._chunk = CHUNK if keys is None else 1  # an event that waits here would not notice a `forget`
         self._recipe.build()  # rejects wrong arguments now
         self._lifecycle = Lifecycle(self._recipe.build)
         weakref.finalize(self, self._lifecycle.release).atexit = False
@@ -199,6 +202,9 @@ class SyncStore:
         committed: Committed = self._lifecycle.submit(work).result()
         return committed
 
+    def forget(self, subject: str | UUID) -> None:
+        self.run(Store.forget, subject)
+
     # -- reading
 
     def load(
@@ -216,13 +222,16 @@ class SyncStore:
         limit: int | None = None,
     ) -> Generator[Recorded]:
         return self._iterate(
-            lambda store: store.read(stream, after=after, before=before, backwards=backwards, limit=limit), CHUNK
+            lambda store: store.read(stream, after=after, before=before, backwards=backwards, limit=limit), self._chunk
         )
 
     def read_all(self, *, after: Position | None = None) -> Generator[Recorded]:
-        return self._iterate(lambda store: store.read_all(after=after), CHUNK)
+        return self._iterate(lambda store: store.read_all(after=after), self._chunk)
 
     def subscribe(self, *, after: Position | None = None) -> Generator[Recorded]:
+        if self._chunk == 1:
+            yield from self._follow(lambda store: store.subscribe(after=after))
+            return
         with contextlib.closing(self.batches(after=after)) as batches:
             for batch in batches:
                 yield from batch.events
@@ -230,15 +239,17 @@ class SyncStore:
     def batches(
         self, *, after: Position | None = None, needed: Collection[type] | None = None, skip_deleted: bool = True
     ) -> Generator[Batch]:
-        if self._lifecycle.closed:
-            raise StoreClosed("the store is closed")
-        with contextlib.suppress(StoreClosed):
-            yield from self._iterate(
-                lambda store: store.batches(after=after, needed=needed, skip_deleted=skip_deleted), 1
-            )
+        return self._follow(lambda store: store.batches(after=after, needed=needed, skip_deleted=skip_deleted))
 
     def end(self) -> Position:
         return self.run(Store.end)
+
+    def _follow(self, source: Callable[[Store], AsyncIterator[T]]) -> Generator[T]:
+        """An endless source ends when the store is closed."""
+        if self._lifecycle.closed:
+            raise StoreClosed("the store is closed")
+        with contextlib.suppress(StoreClosed):
+            yield from self._iterate(source, 1)
 
     def _iterate(self, source: Callable[[Store], AsyncIterator[T]], size: int) -> Generator[T]:
         async def work(store: Store, call: Call) -> None:

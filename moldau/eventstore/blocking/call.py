@@ -60,7 +60,7 @@ class Call:
             for function in requests:
                 try:
                     self._reply = Outcome(function())
-                except Exception as error:
+                except Exception as error:  # noqa: BLE001 - raised again in the task
                     self._reply = Outcome(error=error)
         assert self._outcome is not None
         outcome, self._outcome, self._reply = self._outcome, Outcome(), Outcome()

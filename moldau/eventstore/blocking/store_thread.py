@@ -74,7 +74,7 @@ class StoreThread:
             return Outcome(await work(self._store or await self._opened(), call))
         except asyncio.CancelledError:
             raise
-        except BaseException as error:
+        except BaseException as error:  # noqa: BLE001 - the caller raises it
             return Outcome(error=error)
 
     def _finish(self, call: Call, done: Callable[[Outcome], None], task: asyncio.Task[Outcome]) -> None:

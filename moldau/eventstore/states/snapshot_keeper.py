@@ -121,7 +121,7 @@ class SnapshotKeeper:
         try:
             async with asyncio.timeout(settings.timeout):
                 return await find()
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 - a snapshot is optional
             self._no_lookups_until = time.monotonic() + PAUSE_S
             self._warn(settings, "read", error)
             return None
@@ -134,7 +134,7 @@ class SnapshotKeeper:
                 continue
             try:
                 self._note(key, await self._write(decider, settings, stream, version))
-            except Exception as error:
+            except Exception as error:  # noqa: BLE001 - a snapshot is optional
                 known = self._known.get(key)
                 self._note(key, _Known(known and known.snapshot, version))  # not again at every command
                 self._warn(settings, "written", error)

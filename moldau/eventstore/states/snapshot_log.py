@@ -1,7 +1,7 @@
 """Keeps snapshots in the log `TOPIC-snapshots`, as one stream for each stream and kind of state.
 
-The key starts with a digest of the decider's name and version, the state's type and the topic's id. After a change of
-any of them the old snapshots are never read again, and retention deletes them.
+The key starts with a digest of the decider's name and version, the state's type, the events' personal fields and the
+topic's id. After a change of any of them the old snapshots are never read again, and retention deletes them.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ import msgspec
 from moldau.eventstore.logs.log import EncodedEvent, EventLog, StoredEvent, StreamPage, StreamQuery
 from moldau.eventstore.parts import StoreParts
 from moldau.eventstore.states.snapshots import Snapshots
+from moldau.eventstore.states.state_types import personal_markers
 from moldau.eventstore.writing.arguments import new_id
 
 SNAPSHOT_TYPE = "moldau.snapshot"
@@ -62,6 +63,7 @@ class SnapshotLog:
 
     def __init__(self, parts: StoreParts) -> None:
         self._parts = parts
+        self._personal = personal_markers(parts.codec.personal_types)
         self._opening: asyncio.Task[EventLog] | None = None
 
     async def latest(self, settings: Snapshots, stream: str) -> tuple[Snapshot | None, int]:
@@ -101,12 +103,12 @@ class SnapshotLog:
         try:
             data = zlib.decompress(packed)
             unused = [decode(data)]
-        except Exception:  # the type's own validation may raise anything
+        except Exception:  # noqa: BLE001 - the type's own validation may raise anything
             return None
         return Restored(snapshot, lambda: unused.pop() if unused else decode(data), subjects)
 
     def _key(self, settings: Snapshots, stream: str) -> str:
-        kind = [settings.name, settings.version, settings._codec.fingerprint, self._parts.log.identity]
+        kind = [settings.name, settings.version, settings._codec.fingerprint, self._personal, self._parts.log.identity]
         return f"{hashlib.sha256(msgspec.json.encode(kind)).hexdigest()[:24]}:{stream}"
 
     async def _read(self, query: StreamQuery) -> StreamPage:

@@ -9,13 +9,13 @@ from enum import Enum
 from typing import Any
 from uuid import UUID
 
-import msgspec
-
 from moldau.eventstore.errors import StoreError
-from moldau.eventstore.states.state_types import fingerprint, is_model
+from moldau.eventstore.events.fields import fields_of, is_pydantic
+from moldau.eventstore.events.typed_json import JsonMismatch, TypedJson
+from moldau.eventstore.states.state_types import fingerprint
 
 _EQUAL_BY_VALUE = frozenset({type(None), bool, int, str, bytes, date, timedelta, UUID})
-_EQUAL_BY_REPR = frozenset({float, Decimal, datetime, time})  # `==` ignores precision, time zones and signs of zero
+_EQUAL_BY_REPR = frozenset({float, Decimal})  # `==` ignores precision and the sign of zero
 _MISSING = object()
 
 
@@ -26,29 +26,20 @@ class StateNotStorable(StoreError):
 class StateCodec:
     def __init__(self, kind: Any) -> None:
         """Raises TypeError for a type that cannot be stored."""
-        self.decode = msgspec.json.Decoder(kind, dec_hook=_decode_model).decode
+        self._json = TypedJson[Any](kind)
+        self.decode = self._json.decode
         self.fingerprint = fingerprint(kind)
 
     def encode(self, state: Any) -> bytes:
         """Raises StateNotStorable."""
         try:
-            data = msgspec.json.encode(state, enc_hook=_encode_model)
+            data = self._json.encode_unchecked(state)
             problem = difference(state, self.decode(data))
-        except Exception as error:
-            problem = f"it does not match the declared type ({type(error).__name__})"
+        except JsonMismatch as error:
+            problem = str(error)
         if problem:
             raise StateNotStorable(f"the state does not read back as it is: {problem}")
         return data
-
-
-def _encode_model(value: Any) -> Any:
-    if not is_model(type(value)):
-        raise TypeError(type(value).__name__)
-    return msgspec.Raw(value.model_dump_json(by_alias=True, round_trip=True).encode())
-
-
-def _decode_model(kind: Any, value: Any) -> Any:
-    return kind.model_validate_json(msgspec.json.encode(value))
 
 
 def difference(state: Any, copy: Any) -> str:
@@ -67,6 +58,8 @@ def difference(state: Any, copy: Any) -> str:
             same = one == other
         elif kind in _EQUAL_BY_REPR:
             same = repr(one) == repr(other)
+        elif kind in (datetime, time):
+            same = _clock_reading(one) == _clock_reading(other)
         else:
             if not _is_frozen(one):
                 if id(one) in mutable:
@@ -80,17 +73,26 @@ def difference(state: Any, copy: Any) -> str:
     return ""
 
 
+def _clock_reading(value: datetime | time) -> tuple[object, ...]:
+    """A zone with daylight saving time has no fixed offset, and differs from the offset that JSON keeps."""
+    fixed_offset = None if value.tzinfo is None else value.tzinfo.utcoffset(None)
+    return value.isoformat(), value.fold, fixed_offset, (value.tzname() or "").removeprefix("UTC")
+
+
 def _is_frozen(value: Any) -> bool:
     config = getattr(value, "__struct_config__", None) or getattr(value, "__dataclass_params__", None)
     if config is not None:
         return bool(config.frozen)
-    return bool(value.model_config.get("frozen")) if is_model(type(value)) else isinstance(value, tuple | frozenset)
+    return bool(value.model_config.get("frozen")) if is_pydantic(type(value)) else isinstance(value, tuple | frozenset)
 
 
 def _same_shape(one: Any, other: Any) -> bool:
     if isinstance(one, set | frozenset | bytearray):
         return bool(one == other)
-    return not isinstance(one, list | tuple | dict) or len(one) == len(other)
+    if isinstance(one, list | tuple | dict):
+        return len(one) == len(other)
+    # An object may keep its value where no attribute shows it.
+    return fields_of(one.__class__) is not None or bool(one == other)
 
 
 def _members(path: str, one: Any, other: Any) -> Iterator[tuple[str, Any, Any]]:

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Iterable
 from enum import Enum
-from typing import Any
+from typing import Any, get_args, get_origin
 
 import msgspec
 from msgspec import inspect as types
 
-
-def is_model(kind: object) -> bool:
-    """Whether a type is a pydantic model, without importing pydantic."""
-    return isinstance(kind, type) and hasattr(kind, "model_validate_json") and hasattr(kind, "model_json_schema")
+from moldau.eventstore.events.fields import fields_of, is_pydantic
+from moldau.eventstore.events.personal import Personal
 
 
 def fingerprint(kind: Any) -> str:
@@ -47,9 +46,30 @@ def _class_details(info: Any) -> str:
         return ",".join(f"{each.name}={_constant(each.value)}" for each in info.cls)
     if not isinstance(info, types.CustomType):
         return ""
-    if not is_model(info.cls):
+    if is_pydantic(info.cls):
+        return _constant(info.cls.model_json_schema())
+    if not hasattr(info.cls, "__get_pydantic_core_schema__"):
         raise TypeError(f"{_constant(info.cls)} is not a Struct, a dataclass, a pydantic model or a standard type")
-    return _constant(info.cls.model_json_schema())
+    return ""
+
+
+def personal_markers(events: Iterable[type]) -> list[str]:
+    """Which fields are personal, and how. A snapshot from before a change would hold values that are masked now."""
+    found, seen, aliases = set[str](), set[type](), set[tuple[str, int]]()
+    left: list[tuple[str, Any]] = [("", each) for each in events]
+    while left:
+        place, part = left.pop()
+        if isinstance(part, Personal):
+            found.add(f"{place}={_constant(part.mask)},{part.subject}")
+        elif isinstance(part, type) and part not in seen:
+            seen.add(part)
+            left += [(f"{part.__name__}.{each.name}", each.annotation) for each in fields_of(part) or ()]
+        elif (place, id(part)) not in aliases:
+            aliased = [getattr(part, name, None) for name in ("__supertype__", "__value__")]
+            if any(aliased):  # it may be recursive
+                aliases.add((place, id(part)))
+            left += [(place, each) for each in (*get_args(part), get_origin(part), *aliased) if each is not None]
+    return sorted(found)
 
 
 def _constant(value: Any) -> str:

@@ -6,6 +6,9 @@ import secrets
 from uuid import UUID
 
 from moldau.core.protocol.event_records import ID_BYTES_MAX, RECEIPT_PREFIX
+from moldau.eventstore.events.personal import FORGOTTEN_TYPE
+
+_RESERVED = (RECEIPT_PREFIX, f"{FORGOTTEN_TYPE}.")
 
 
 def text_of(name: object, role: str) -> str:
@@ -20,8 +23,8 @@ def writable_stream(name: object) -> str:
     stream = text_of(name, "stream")
     if not stream:
         raise ValueError("append: the stream name is empty")
-    if stream.startswith(RECEIPT_PREFIX):
-        raise ValueError(f"append: stream names that start with {RECEIPT_PREFIX!r} are reserved")
+    if stream.startswith(_RESERVED):
+        raise ValueError(f"append: stream names that start with {' or '.join(map(repr, _RESERVED))} are reserved")
     return stream
 
 

@@ -1,0 +1,148 @@
+"""`SyncStore` in real processes: forks, gunicorn, Ctrl-C and exit."""
+
+from __future__ import annotations
+
+import os
+import signal
+import socket
+import subprocess
+import sys
+import urllib.request
+import uuid
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.support.brokers.in_process import InProcessBroker
+
+pytestmark = pytest.mark.slow
+
+ROOT = Path(__file__).parents[2]
+
+PRELUDE = """
+import os, re, sys, threading
+from moldau.eventstore import SyncStore
+from tests.support.apps.accounts import *
+
+keys = os.environ.get("KEYS")
+store = SyncStore(os.environ["TOPIC"], EVENTS, bootstrap_servers=os.environ["SERVERS"], keys=keys)
+"""
+
+FORKS = """
+store.append("a", [Opened("Ann")])
+busy = sys.argv[1] == "busy"
+if busy:
+    events = store.subscribe()
+    next(events)
+for _ in range(3):
+    if os.fork() == 0:
+        if busy:
+            try:
+                next(events)
+            except RuntimeError as error:
+                assert "fork" in str(error)
+            else:
+                sys.exit("the parent's iterator was used")
+        else:
+            assert not [each for each in os.scandir("/proc/self/fd") if re.search("socket|keys", os.readlink(each))]
+        for _ in range(10):
+            store.handle(ACCOUNTS, "a", Deposit(1))
+        sys.exit(0)  # with exit handlers and finalizers
+    store.handle(ACCOUNTS, "a", Deposit(1))
+assert [os.wait()[1] for _ in range(3)] == [0, 0, 0]
+store.handle(ACCOUNTS, "a", Deposit(1))
+if busy:
+    assert [next(events).version for _ in range(34)] == list(range(2, 36))
+print(store.load(ACCOUNTS, "a")[0].balance)
+"""
+
+APPLICATION = """
+store.append("a", [Opened("Ann")])
+
+def app(environ, start_response):
+    committed = store.atomically(lambda tx: tx.handle(ACCOUNTS, "a", Deposit(1)))
+    start_response("200 OK", [])
+    return [str(committed.value).encode()]
+"""
+
+
+@contextmanager
+def python(broker: InProcessBroker, *arguments: str, fds: tuple[int, ...] = ()) -> Iterator[subprocess.Popen[str]]:
+    names = {"TOPIC": uuid.uuid4().hex, "SERVERS": f"127.0.0.1:{broker.port}", "PYTHONPATH": str(ROOT)}
+    with subprocess.Popen(
+        [sys.executable, "-W", "ignore::DeprecationWarning", *arguments],
+        env={**os.environ, **names},
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        pass_fds=fds,
+    ) as process:
+        try:
+            yield process
+        finally:
+            process.terminate()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="missing: /proc")
+@pytest.mark.parametrize("parent", ["idle", "busy"])
+def test_parent_and_children_use_one_store(
+    store_broker: InProcessBroker, parent: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("KEYS", f"sqlite:///{tmp_path}/keys.db")
+    with python(store_broker, "-c", PRELUDE + FORKS, parent) as process:
+        assert process.communicate(timeout=90) == ("34\n", "")
+
+
+def test_gunicorn_with_preload(store_broker: InProcessBroker, tmp_path: Path) -> None:
+    def request(_: int) -> int:
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=60) as response:
+            return int(response.read())
+
+    (tmp_path / "service.py").write_text(PRELUDE + APPLICATION)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        url, fd = f"http://127.0.0.1:{listener.getsockname()[1]}/", listener.fileno()
+        options = ["--preload", "--workers=2", "--threads=3", f"--bind=fd://{fd}", f"--chdir={tmp_path}"]
+        with python(store_broker, "-m", "gunicorn", *options, "service:app", fds=(fd,)) as process:
+            with ThreadPoolExecutor(6) as pool:
+                assert sorted(pool.map(request, range(30))) == list(range(2, 32))
+            process.terminate()
+            _, log = process.communicate(timeout=60)
+    assert (process.returncode, "Traceback" in log) == (0, False), log
+
+
+def test_ctrl_c_interrupts_a_call_and_the_store_goes_on(store_broker: InProcessBroker) -> None:
+    program = """
+store.append("a", [Opened("Ann")])
+try:
+    for _ in store.subscribe():
+        print("waiting", flush=True)
+except KeyboardInterrupt:
+    print(store.handle(ACCOUNTS, "a", Deposit(1)).version)
+"""
+    with python(store_broker, "-c", PRELUDE + program) as process:
+        assert process.stdout is not None
+        assert process.stdout.readline() == "waiting\n"
+        process.send_signal(signal.SIGINT)
+        assert process.communicate(timeout=60) == ("2\n", "")
+
+
+def test_the_store_outlives_the_main_thread_and_does_not_delay_the_exit(store_broker: InProcessBroker) -> None:
+    program = """
+import asyncio
+
+def late():
+    threading.main_thread().join()
+    store.append("a", [Opened("Ann")])
+    store.start(lambda _: asyncio.Event().wait())
+    threading.Thread(target=lambda: list(store.subscribe()), daemon=True).start()
+    print(store.load(ACCOUNTS, "a")[1])
+
+threading.Thread(target=late).start()
+"""
+    with python(store_broker, "-c", PRELUDE + program) as process:
+        assert process.communicate(timeout=60) == ("1\n", "")
+        assert process.returncode == 0
