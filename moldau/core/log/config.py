@@ -249,10 +249,10 @@ class LogConfig:
     )
     append_keys_max: int = option(
         "moldau.append.keys.max",
-        1_000_000,
+        LONG_MAX,
         at_least=1,
-        doc="The maximum number of keys in a partition with moldau.append.condition=key-version. Each key takes about "
-        "250 bytes of memory.",
+        doc="The maximum number of keys in a partition with moldau.append.condition=key-version. By default there is "
+        "no limit.",
     )
 
     @property

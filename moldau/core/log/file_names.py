@@ -27,7 +27,8 @@ SEGMENT_SUFFIXES = (LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, TRANSACTION_IND
 
 EPOCHS_FILE = "leader-epoch-checkpoint"
 PARTITION_FILE = "partition.metadata"
-VERSIONS_FILE = "moldau-versions"
+VERSIONS_FILE = "moldau-versions"  # the index of earlier releases; it is deleted, never read
+STREAM_RUN_PREFIX = "moldau-streams-"
 ORIGINAL_SUFFIX = ".original"  # a damaged segment as it was before recovery truncated it
 DAMAGE_FILE = "moldau-damaged"
 META_FILE = "meta.properties"
@@ -54,6 +55,7 @@ _DAMAGED = re.compile(r".+-(\d{1,10})\.([0-9a-f]{32})-damaged")
 _DELETED = re.compile(r".+-\d+\.[0-9a-f]{32}-delete")
 _MOVING = re.compile(r"([a-zA-Z0-9._-]+)-(\d{1,10})\.[0-9a-f]{32}(-future|-moved)")
 _PARTITION = re.compile(r"([a-zA-Z0-9._-]+)-(\d{1,10})")
+_STREAM_RUN = re.compile(STREAM_RUN_PREFIX + r"([0-9]{1,19})-([0-9]{1,19})")
 _SEGMENT_FILE = re.compile(r"(\d{20})(\.log|\.index|\.timeindex|\.snapshot|\.txnindex)")
 
 
@@ -122,6 +124,17 @@ def parse_segment_file(name: str) -> tuple[int, str] | None:
     """The base offset and suffix of a segment file's name, or None for other names."""
     match = _SEGMENT_FILE.fullmatch(name)
     return None if match is None else (int(match[1]), match[2])
+
+
+def stream_run_file(begin: int, end: int) -> str:
+    """The name of the stream index's run for the offsets from `begin` to before `end`."""
+    return f"{STREAM_RUN_PREFIX}{begin}-{end}"
+
+
+def parse_stream_run_file(name: str) -> tuple[int, int] | None:
+    """The offsets in a `stream_run_file` name, or None for other names."""
+    match = _STREAM_RUN.fullmatch(name)
+    return None if match is None else (int(match[1]), int(match[2]))
 
 
 def segment_paths(directory: str, base_offset: int) -> list[str]:

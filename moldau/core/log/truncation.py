@@ -31,7 +31,7 @@ def truncate_files(files: Files, log: PartitionLog, offset: int) -> None:
         if parsed is not None and parsed[1] == SNAPSHOT_SUFFIX and parsed[0] > offset:
             files.unlink(f"{log.directory}/{name}")
     versions = f"{log.directory}/{VERSIONS_FILE}"
-    if files.exists(versions):  # it refers to truncated offsets, which will be reused
+    if files.exists(versions):  # an earlier release would trust it; runs are checked when they are opened
         files.unlink(versions)
         files.sync_directory(log.directory)
     log.leader_epochs.truncate_to(offset)

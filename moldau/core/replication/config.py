@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from moldau.core.base.options import INT_MAX, MIB, option
+from moldau.core.log.conditional_append.index_memory import MEMORY_BYTES
 
 RACK_AWARE = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
 
@@ -66,6 +67,13 @@ class ReplicationConfig:
         "",
         choices=("", RACK_AWARE),
         doc=f"With {RACK_AWARE} consumers read from a replica in their own rack (client.rack).",
+    )
+    append_index_memory_bytes: int = option(
+        "moldau.append.index.memory.bytes",
+        MEMORY_BYTES,
+        at_least=4 * MIB,
+        doc="The memory for the stream indexes of all replicas with moldau.append.condition=key-version. Half of it "
+        "holds entries that are not on disk yet, and half caches what lookups read.",
     )
     socket_timeout_ms: int = option(
         "replica.socket.timeout.ms",

@@ -43,7 +43,7 @@ class PeerBrokers:
         self._controller = controller
         self._listener = listener
         self._clock = clock
-        self._config = config
+        self.config = config
         self._reader = FetchingBroker(node_id, broker_epoch, clock.monotonic_ms)
         self._fetchers: dict[tuple[int, bool], ReplicaFetcher] = {}
         self._brokers: Mapping[int, BrokerImage] = {}
@@ -87,7 +87,7 @@ class PeerBrokers:
         """The preferred read replica (KIP-392) for a consumer in `rack` at `offset`; -1 for this broker."""
         in_sync, brokers = partition.in_sync, self._brokers
         here = brokers.get(self._reader.node_id)
-        if not self._config.replica_selector or in_sync is None or here is None or here.rack == rack:
+        if not self.config.replica_selector or in_sync is None or here is None or here.rack == rack:
             return UNKNOWN
         near = [
             (progress.end_offset, id)
@@ -117,7 +117,7 @@ class PeerBrokers:
         if stream is None:
             send = partial(self.send, follower.leader, SYNCED if follower.synced_only else PAGE_CACHE)
             stream = self._fetchers[place] = ReplicaFetcher(
-                follower.leader, send, self._reader, self._config, self._own_throttle_of
+                follower.leader, send, self._reader, self.config, self._own_throttle_of
             )
         stream.add(follower)
 

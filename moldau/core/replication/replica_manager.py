@@ -8,6 +8,7 @@ from functools import partial
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.executors import DoneCallback, Work
+from moldau.core.log.conditional_append.index_memory import IndexMemory
 from moldau.core.log.config import LogConfig
 from moldau.core.log.file_names import METADATA_TOPIC
 from moldau.core.log.log_dirs.log_directory import LogDirectory
@@ -56,6 +57,7 @@ class ReplicaManager:
         "directories",
         "failures",
         "followed",
+        "index_memory",
         "node_id",
         "now_ms",
         "on_became_leader",
@@ -86,6 +88,7 @@ class ReplicaManager:
             None  # for topics that validate records; set at startup, or never
         )
         self.turns: LoopTimeBudget | None = None  # for loading key versions; set at startup, or never
+        self.index_memory = IndexMemory()
         self.failures: dict[int, int] = {}  # batches for partitions that are not here, by error code
         self.refused = RejectedBatches()
         self.repairs = ReplicaRepairs(node_id, directories, self.get, self.followed.get, self._replace_damaged)
@@ -148,6 +151,7 @@ class ReplicaManager:
         """Update the replicas to match a newly committed image."""
         if self.peers is not None:
             self.peers.apply_image(image)
+            self.index_memory.resize(self.peers.config.append_index_memory_bytes)
         self._starting = before is None
         self._image = image
         old = before.topics_by_id if before is not None else {}
@@ -187,6 +191,7 @@ class ReplicaManager:
                         _maintain_isr(partition, partition.in_sync, laggards=laggards)
         if self._standbys:
             self._read_versions()
+        self.index_memory.tick(now_ms)
         if self._removed_replicas:
             self._delete_removed_replicas(now_ms)
         self.refused.forget(now_ms)
@@ -228,6 +233,8 @@ class ReplicaManager:
             self._stop_following(follower)
         for partition in self.all():
             partition.close(code)
+        self._standbys.clear()
+        self.index_memory.close()
 
     def _reconfigure(self, image: MetadataImage, before: MetadataImage) -> None:
         """Apply changed configs to the open logs."""
@@ -355,7 +362,9 @@ class ReplicaManager:
         )
         if partition_log.config.conditional and key not in self._standbys:
             in_background = partial(self._in_background, topic.name, index)
-            self._standbys[key] = StandbyVersions(partition_log, len(topic.partitions), in_background)
+            self._standbys[key] = StandbyVersions(
+                partition_log, len(topic.partitions), in_background, self.index_memory
+            )
         self._report_directory(topic, index, state)
         if state.leader != NO_LEADER:
             peers.follow(follower)
@@ -420,6 +429,7 @@ class ReplicaManager:
                 at_once=self._starting,
                 has_time=self._starting or self.turns is None or self.turns.has_time(),
                 standby=self._standbys.pop((topic.id, index), None),
+                memory=self.index_memory,
             )
         if home is not None and not home.offline:
             self._report_directory(topic, index, state)

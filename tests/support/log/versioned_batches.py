@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
+from moldau.core.log.conditional_append.version_index import VersionIndex
 from moldau.core.protocol.batch import NO_PRODUCER, ProducerSequence, Record, build_batch
 
 TIMESTAMP = 1_700_000_000_000
@@ -56,6 +57,22 @@ def aborted(log: Iterable[Stored]) -> set[Stored]:
             found |= set() if batch.commit else set(ended)
         elif batch.producer_id >= 0:
             open_batches.setdefault(batch.producer_id, []).append(batch)
+    return found
+
+
+def heads(index: VersionIndex, keys: Iterable[str]) -> dict[bytes, tuple[int, int]]:
+    """What `index` knows of `keys`, in the form of `index_of`."""
+    return {key.encode(): (head.last, head.offset) for key in keys if (head := index.head(key.encode()))}
+
+
+def records_of(log: Sequence[Stored], key: str) -> list[tuple[int, int, Stored]]:
+    """Version, offset and batch of the key's records since its last version 1, deleted ones included."""
+    gone = aborted(log)
+    found: list[tuple[int, int, Stored]] = []
+    for batch in log:
+        for number, (name, version) in enumerate(() if batch in gone else batch.claims):
+            if name == key:
+                found = [*(found if version > 1 else ()), (version, batch.offset + number, batch)]
     return found
 
 

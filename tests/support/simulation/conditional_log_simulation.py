@@ -1,8 +1,9 @@
 """Random lives of a conditional log on a disk that fails, forgets and tears; and wrong variants of it to be caught.
 
 A life is driven by its seed: writers that know the newest version or an old one, transactions, batches sent again,
-writes that fail, records deleted, processes killed, power lost. After every step the index has to be that function of
-the log which `log/versioned_batches.py` models, and no version may be there twice or missing.
+writes that fail, records deleted or truncated, index files damaged, processes killed, power lost. After every step
+the index has to be that function of the log which `log/versioned_batches.py` models, and no version may be there
+twice or missing.
 """
 
 from __future__ import annotations
@@ -10,18 +11,22 @@ from __future__ import annotations
 import errno
 import random
 from collections.abc import Sequence
+from unittest.mock import patch
 
 from moldau.core.base.errors import Refusal
-from moldau.core.log.conditional_append import index_store
 from moldau.core.log.conditional_append.claims import VersionClaim
-from moldau.core.log.conditional_append.version_index import VersionIndex
+from moldau.core.log.conditional_append.index_memory import IndexMemory
+from moldau.core.log.conditional_append.stream_location import StreamLocation, VersionRange
+from moldau.core.log.conditional_append.version_index import FrozenEntries, VersionIndex
 from moldau.core.log.config import KEY_VERSION, DirectoryConfig, LogConfig
+from moldau.core.log.file_names import STREAM_RUN_PREFIX
 from moldau.core.log.producer_state.state_manager import DuplicateBatch
 from moldau.core.log.producer_state.transactions import build_marker
 from moldau.core.protocol.batch import NO_PRODUCER, ProducerSequence
+from moldau.core.replication.append import standby_versions
 from moldau.core.replication.append.conditional_log import ConditionalLog
 from tests.support.log.log_rig import LogRig
-from tests.support.log.versioned_batches import TIMESTAMP, Stored, aborted, index_of, versioned_batch
+from tests.support.log.versioned_batches import TIMESTAMP, Stored, aborted, heads, index_of, records_of, versioned_batch
 
 CONFIG = LogConfig(append_condition=KEY_VERSION, segment_bytes=4000, index_interval_bytes=500)
 DIRECTORY = DirectoryConfig(checkpoint_bytes=3000, checkpoint_batch_bytes=0, recovery_checkpoint_bytes=6000)
@@ -45,23 +50,33 @@ class Life:
         self.model: list[Stored] = []
         self.sent: dict[str, Stored] = {}  # with ids: what was taken, and where
         self.sequences = dict.fromkeys(PRODUCERS, 0)
-        self.appends = 0
+        self.appends = self.epoch = self.now_ms = 0
+        self.memory = IndexMemory()
         self.open()
 
     def open(self) -> None:
         log = self.rig.log(config=CONFIG)
         self.log = log
-        self.conditional = ConditionalLog(log, 1, lambda work, done: self.rig.chores.submit(work, done))
-        if self.variant is not VersionIndex:
-            index = self.variant()
-            keeper = index_store.VersionIndexStore(log, index, lambda work, done: self.rig.chores.submit(work, done))
-            keeper.load()
-            self.conditional.index, self.conditional._keeper = index, keeper
+        self.epoch += 1
+        with patch.object(standby_versions, "VersionIndex", self.variant):
+            self.conditional = ConditionalLog(log, 1, self.rig.chores.submit, memory=self.memory)
+        if isinstance(self.conditional.locate(b"", limit=0), Refusal):
+            self.rig.settle()
 
     def run(self, steps: int) -> None:
         """Raises Caught."""
         kinds = [self.append] * 10 + [self.append_transactional] * 4 + [self.end] * 3 + [self.send_again] * 3
-        kinds += [self.turn] * 6 + [self.fail, self.kill, self.crash, self.delete]
+        kinds += [self.turn] * 6 + [
+            self.fail,
+            self.kill,
+            self.crash,
+            self.delete,
+            self.tick,
+            self.tick,
+            self.fail_index,
+            self.truncate,
+            self.damage,
+        ]
         for _ in range(steps):
             self.dice.choice(kinds)()
             self.check()
@@ -71,8 +86,11 @@ class Life:
         self.conditional.catch_up()
         self.model = [batch for batch in self.model if batch.end <= log.end_offset]
         expected = index_of(self.model, log.start_offset)
-        if index.entries() != expected:
-            raise Caught(f"the index is {index.entries()}, not {expected}")
+        if heads(index, KEYS) != expected:
+            raise Caught(f"the index is {heads(index, KEYS)}, not {expected}")
+        if not log.start_offset and len(index) != len(expected):
+            raise Caught(f"{len(index)} keys are counted, not {len(expected)}")
+        self.check_query(self.dice.choice(KEYS))
         versions: dict[str, int] = {}
         gone = aborted(self.model)
         for batch in self.model:
@@ -83,11 +101,36 @@ class Life:
                     raise Caught(f"{key} began twice")
                 versions[key] = version
 
+    def check_query(self, key: str) -> None:
+        dice, start = self.dice, self.log.start_offset
+        records = records_of(self.model, key)
+        last = {batch: (version, offset) for version, offset, batch in records if offset >= start}
+        kept = [each for each in records if each[2] in last]  # a partly deleted batch counts as a whole
+        version, offset = next(reversed(last.values()), (0, -1))
+        after, upto = dice.randint(0, version), dice.choice([None, dice.randint(0, version + 1)])
+        limit, backwards = dice.choice([0, 1, 3, 100]), dice.random() < 0.5
+        id = dice.choice([batch.id or "" for batch in self.model] or [""])
+        wanted = [batch for at, _, batch in kept if after < at <= (version if upto is None else upto)]
+        first = {batch: at for at, _, batch in reversed(kept)}
+        wanted = (wanted[::-1] if backwards else wanted)[:limit]
+        ranges = [VersionRange(first[batch], *last[batch]) for batch in dict.fromkeys(wanted)]
+        found = next((place for batch, place in reversed(last.items()) if id and batch.id == id), None)
+        result = self.conditional.locate(
+            key.encode(), after=after, upto=upto, limit=limit, backwards=backwards, id=id.encode()
+        )
+        ended = {batch.producer_id: batch.offset for batch in self.model if batch.commit is not None}
+        held = any(batch.producer_id >= 0 and batch.offset > ended.get(batch.producer_id, -1) for batch in last)
+        if not isinstance(result, StreamLocation) or (
+            (result.version, result.last_offset, list(result.ranges), result.found) != (version, offset, ranges, found)
+            or (result.held != held and (held or not start))  # a transaction may still hold a deleted key
+        ):
+            raise Caught(f"{key} {after, upto, limit, backwards, id}: {result}, not {version, held, ranges, found}")
+
     # -- what happens
 
     def claims(self) -> Claims:
         """Some records, by a writer that knows the newest versions, or does not."""
-        known = {key.decode(): version for key, (version, _) in self.conditional.index.entries().items()}
+        known = {key.decode(): version for key, (version, _) in heads(self.conditional.index, KEYS).items()}
         claims = []
         for _ in range(self.dice.randint(1, 3)):
             key = self.dice.choice(KEYS)
@@ -102,7 +145,7 @@ class Life:
         self.appends += 1
         id = f"append-{self.appends}" if self.dice.random() < 0.7 else None
         claims = self.claims()
-        outcome = self.conditional.append(versioned_batch(claims, id), 1)
+        outcome = self.conditional.append(versioned_batch(claims, id), self.epoch)
         self.took(outcome, claims, id)
 
     def took(self, outcome: int | DuplicateBatch | Refusal, claims: Claims, id: str | None, producer: int = -1) -> None:
@@ -119,14 +162,14 @@ class Life:
         sender = ProducerSequence(producer, 0, self.sequences[producer])
         self.sequences[producer] += len(claims)  # also when it is refused: gaps are taken
         batch = versioned_batch(claims, producer=sender, transactional=True)
-        outcome = self.conditional.append(batch, 1, transactional=True)
+        outcome = self.conditional.append(batch, self.epoch, transactional=True)
         self.took(outcome, claims, None, producer)
 
     def end(self) -> None:
         producer = self.dice.choice(PRODUCERS)
         commit = self.dice.random() < 0.5
         marker = build_marker((producer, 0), 1, TIMESTAMP, commit=commit)
-        outcome = self.conditional.append(marker, 1, internal=True)
+        outcome = self.conditional.append(marker, self.epoch, internal=True)
         if isinstance(outcome, int):
             self.model.append(Stored(outcome, (), producer, commit))
 
@@ -136,10 +179,10 @@ class Life:
             return
         id, sent = self.dice.choice(list(self.sent.items())[-4:])
         offset, claims, stands = sent.offset, sent.claims, sent in self.model
-        newest = self.conditional.index.entries()
+        newest = heads(self.conditional.index, KEYS)
         last = {key: offset + number for number, (key, _) in enumerate(claims)}
         is_newest = all(newest.get(key.encode(), (0, -1))[1] == at for key, at in last.items())
-        outcome = self.conditional.append(versioned_batch(claims, id), 1)
+        outcome = self.conditional.append(versioned_batch(claims, id), self.epoch)
         if isinstance(outcome, int):
             if stands and offset >= self.log.start_offset:
                 raise Caught(f"{id} is there twice")
@@ -173,7 +216,35 @@ class Life:
         if self.log.end_offset < acknowledged:
             raise Caught(f"the log ends at {self.log.end_offset}; {acknowledged} was acknowledged")
 
+    def tick(self) -> None:
+        self.now_ms += 1000
+        self.memory.tick(self.now_ms)
+
+    def fail_index(self) -> None:
+        """Writing a run fails at some step."""
+        self.rig.files.fail(self.dice.choice(["pwrite", "rename", "open_write"]), OSError(errno.ENOSPC, "full"))
+        self.rig.chores.run(3)
+        self.rig.files.heal()
+
+    def truncate(self) -> None:
+        """Another leader had fewer records, and this broker leads again."""
+        self.rig.settle()
+        cuts = [batch.offset for batch in self.model[-6:] if batch.offset >= self.log.start_offset]
+        if cuts:
+            self.log.truncate_to(self.dice.choice(cuts))
+            self.open()
+
+    def damage(self) -> None:
+        """An index file is lost or torn while the broker is down."""
+        disk, directory = self.rig.disk, self.log.directory
+        names = disk.list(directory) if disk.exists(directory) else []
+        if runs := [name for name in names if name.startswith(STREAM_RUN_PREFIX)]:
+            path = f"{directory}/{self.dice.choice(runs)}"
+            disk.write_file(path, disk.read_file(path)[: -self.dice.randint(1, 200)])
+            self.kill()
+
     def reopen(self) -> None:
+        self.memory = IndexMemory()
         self.open()
 
     def delete(self) -> None:
@@ -235,16 +306,31 @@ class OpenTransactionsDoNotHold(VersionIndex):
             self._holders = holders
 
 
-class SavesWhatIsNotWritten(VersionIndex):
-    """Saves entries of an open transaction, and does not replay it."""
+class ForgetsOpenTransactions(VersionIndex):
+    """Does not replay a transaction that was open when a run was written."""
 
     __slots__ = ()
 
-    def settled(self, keys):  # type: ignore[no-untyped-def]
-        return [(key, self._entries[key]) for key in keys if key in self._entries]
-
-    def replay_from(self, written_offset: int) -> int:
-        return written_offset
+    def freeze(self) -> FrozenEntries:
+        return super().freeze()._replace(transactions={})
 
 
-WRONG = (Blind, NotTakenBack, WithoutIds, AbortsCount, OpenTransactionsDoNotHold, SavesWhatIsNotWritten)
+class StoresWhatIsNotWritten(VersionIndex):
+    """Takes every batch for settled."""
+
+    __slots__ = ()
+
+    def take(self, claims: Sequence[VersionClaim], base_offset: int, producer_id: int = NO_PRODUCER.id) -> None:
+        super().take(claims, base_offset, producer_id)
+        self.settle(base_offset + 1)
+
+
+WRONG = (
+    Blind,
+    NotTakenBack,
+    WithoutIds,
+    AbortsCount,
+    OpenTransactionsDoNotHold,
+    ForgetsOpenTransactions,
+    StoresWhatIsNotWritten,
+)

@@ -1,1 +1,1 @@
-"""Conditional append: tracks each key's version and checks the versions that records claim."""
+"""Conditional append and the stream index: checks the versions that records claim, and finds one key's records."""

@@ -54,16 +54,17 @@ class BatchWithClaims(bytes):
         return claimed
 
 
-def claims_of(batch: bytes) -> list[VersionClaim] | Refusal:
+def claims_of(batch: bytes, *, stored: bool = False) -> list[VersionClaim] | Refusal:
+    """The claims of a batch. The checks of a `stored` one are not read: earlier releases accepted any value."""
     if type(batch) is BatchWithClaims:
         return batch.claims
     header = HEADER.unpack_from(batch)
     codec = header[ATTRIBUTES] & CODEC_MASK
     data = batch[HEADER_SIZE:]
-    return read_claims(decompress(codec, data, MAX_DECOMPRESSED) if codec else data, header[RECORD_COUNT])
+    return read_claims(decompress(codec, data, MAX_DECOMPRESSED) if codec else data, header[RECORD_COUNT], stored)
 
 
-def read_claims(data: bytes, count: int) -> list[VersionClaim] | Refusal:
+def read_claims(data: bytes, count: int, stored: bool = False) -> list[VersionClaim] | Refusal:
     """The claims of `count` decompressed records. Raises CorruptData, IndexError.
 
     This runs for every append, so one-byte varints are read inline.
@@ -83,7 +84,7 @@ def read_claims(data: bytes, count: int) -> list[VersionClaim] | Refusal:
         size, position = read_zigzag(data, position)
         key = data[position : position + size] if size >= 0 else None
         size, position = read_zigzag(data, position + size if size > 0 else position)
-        found, position = _read_headers(data, position + size if size > 0 else position)
+        found, position = _read_headers(data, position + size if size > 0 else position, stored)
         if position != stop:
             raise CorruptData("a record does not match its declared length")
         if key is None:
@@ -99,7 +100,7 @@ def read_claims(data: bytes, count: int) -> list[VersionClaim] | Refusal:
     return claims
 
 
-def _read_headers(data: bytes, position: int) -> tuple[tuple[int, bytes, Checks] | str, int]:
+def _read_headers(data: bytes, position: int, stored: bool) -> tuple[tuple[int, bytes, Checks] | str, int]:
     """(version, id, checks) or an error message, and the end position of the headers."""
     count, position = read_zigzag(data, position)
     if count < 0:
@@ -134,7 +135,7 @@ def _read_headers(data: bytes, position: int) -> tuple[tuple[int, bytes, Checks]
                 problem = problem or BAD_ID
             else:
                 id = data[position : position + size]
-        elif name == EXPECT_HEADER:
+        elif name == EXPECT_HEADER and not stored:
             digits, colon, key = data[position : position + max(size, 0)].partition(b":")
             if colon and digits.isdigit() and len(digits) <= VERSION_DIGITS_MAX:
                 checks.append((key, int(digits)))

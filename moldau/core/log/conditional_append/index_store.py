@@ -1,42 +1,47 @@
-"""Loads and incrementally saves the version index of a partition.
+"""Loads the stream index of a partition, and keeps it on disk as a few sorted runs.
 
-A round appends the keys that changed since the last one, a chunk at a time. A start replays only the log after the last
-round, a few megabytes even after a crash. Occasionally a round writes all keys to a new file, so that the file stays
-within a few times the size of the index.
+A full memtable is flushed to a new run. A run is merged with all newer ones once it is no larger than they are
+together, so their number grows with the logarithm of the entries. A start opens the runs and replays the log after the
+last one. Input runs are deleted only after the merged run is durable; whatever a crash loses is replayed.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from functools import partial
 
-from moldau.core.base.errors import Refusal
-from moldau.core.base.executors import DoneCallback, Work
-from moldau.core.base.files import Files
+from moldau.core.base.errors import CorruptData, Refusal
+from moldau.core.base.executors import DoneCallback, Work, do_nothing
+from moldau.core.base.files import OpenFile, release_all, unlink_all
 from moldau.core.base.options import KIB, MIB
 from moldau.core.log.cleaner.transaction_metadata import COMMIT, marker_type
 from moldau.core.log.conditional_append.claims import claims_of
-from moldau.core.log.conditional_append.index_file import IndexChunk, encode_chunk, read_chunks
+from moldau.core.log.conditional_append.entries import Memtable
+from moldau.core.log.conditional_append.index_memory import IndexMemory
+from moldau.core.log.conditional_append.run_directory import anchor_at, index_files, open_runs
+from moldau.core.log.conditional_append.run_file import DamagedIndex, Run, RunScope
+from moldau.core.log.conditional_append.run_writer import RunWriter, Task
 from moldau.core.log.conditional_append.version_index import NO_PRODUCER, VersionIndex
-from moldau.core.log.file_names import TEMPORARY_SUFFIX, VERSIONS_FILE
+from moldau.core.log.file_fencing import FilesGone
+from moldau.core.log.file_names import TEMPORARY_SUFFIX
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.recovery.checkpoint_files import write_at
-from moldau.core.log.segments.batch_scan import BASE_OFFSET, LAST_OFFSET_DELTA
+from moldau.core.log.segments.batch_scan import ATTRIBUTES, BASE_OFFSET, LAST_OFFSET_DELTA, PRODUCER_ID
 from moldau.core.protocol.batch import CONTROL, HEADER, HEADER_SIZE, TRANSACTIONAL
 
 logger = logging.getLogger(__name__)
 
-ROUND_BYTES = 8 * MIB  # of the log, since the last round
-ROUND_KEYS = 16_384
-CHUNK_KEYS = 2_048  # about a millisecond
-SPARE_ENTRIES = 65_536  # of a file, beyond twice the index
+# A memtable is flushed at any of these, which bounds the replay after a start.
+FLUSH_ENTRIES = 32_768
+FLUSH_RECORDS = 32_768
+FLUSH_BYTES = 8 * MIB
 
-SLICE_BYTES = 64 * KIB  # of the log, replayed at once
+SLICE_BYTES = 32 * KIB  # of the log, replayed at once
 RECORD_BYTES = 64  # minimum size counted per record: compression does not make it faster
-WINDOW_BYTES = MIB  # of the file, read at once
+RETRY_MS = 1_000  # after a run could not be written
 
-UNREAD = -1  # the file has not been read yet
+UNREAD = -1  # the runs have not been opened yet
 
 InBackground = Callable[[Work, DoneCallback], None]
 
@@ -49,7 +54,7 @@ def apply_batch(index: VersionIndex, batch: bytes) -> None:
         kind = marker_type(batch[HEADER_SIZE:])
         index.end(producer_id, base_offset + delta, commit=kind == COMMIT)
         return
-    claims = claims_of(batch)
+    claims = claims_of(batch, stored=True)
     if isinstance(claims, Refusal):  # written by a broker that does not know of versions
         logger.warning("the batch at offset %d has no versions: %s", base_offset, claims.message)
         return
@@ -57,185 +62,311 @@ def apply_batch(index: VersionIndex, batch: bytes) -> None:
 
 
 class VersionIndexStore:
-    """Persists one index. `in_background` runs file operations in order."""
+    """Persists one index, and closes the log's previous store. `in_background` runs file operations in order.
 
-    __slots__ = (
-        "_anew",
-        "_busy",
-        "_directory",
-        "_in_background",
-        "_index",
-        "_keys",
-        "_left",
-        "_log",
-        "_position",
-        "_replay_from",
-        "_round_from",
-        "_saved_bytes",
-        "_stored",
-        "_whole",
-        "follows",
-        "offset",
-        "replayed",
-    )
+    Once it is `closed` the index must not be used. If it is also `damaged`, the owner should load a new one.
+    """
 
-    def __init__(self, log: PartitionLog, index: VersionIndex, in_background: InBackground) -> None:
+    def __init__(
+        self, log: PartitionLog, index: VersionIndex, in_background: InBackground, memory: IndexMemory | None = None
+    ) -> None:
         self._log = log
         self._index = index
         self._in_background = in_background
-        self._directory = log.directory  # where the file is
-        self._position = 0  # in the file
-        self._stored = 0  # entries in it
-        self._replay_from = 0
-        self.offset = UNREAD  # the offset up to which the index is loaded
-        self.follows = False  # another broker leads, and the index may lack the newest records
-        self.replayed = 0  # records, by `load`
-        self._saved_bytes = log.appended_bytes
-        self._busy = False
-        self._keys: list[bytes] = []  # of this round
-        self._left = 0  # how many of them are not saved yet
-        self._round_from = 0
-        self._whole = self._anew = False  # this round writes a new file, or the next one has to
+        self.memory = memory or IndexMemory()
+        self.offset = UNREAD  # the offset up to which the log was replayed
+        self.replayed = 0  # records
+        self.closed = self.damaged = False
+        self.on_tick: Callable[[], None] = do_nothing
+        self.runs: list[Run] = []  # oldest first
+        self._frozen: tuple[Memtable, RunScope] | None = None
+        self._flushing = False
+        self._merging: set[Run] = set()
+        self._end = 0  # of the runs and the frozen memtable
+        self._resumed: Mapping[int, int] = {}  # the transactions that were open at the end of the loaded runs
+        self._flushed_bytes = log.appended_bytes
+        self._frozen_at = self._recounted_at = 0  # the log start offset at the last flush, and the last exact count
+        self._counted = 0  # entries, in `memory`
+        self._now_ms = 0
+        self._retry_ms: int | None = None
+        if (previous := self.memory.owners.get(log)) is not None:
+            previous.close()
+        self.memory.owners[log] = self
+
+    # -- loading
 
     def load(self) -> int:
         """Load the index and return the number of replayed records. Blocks. Raises CorruptData, OSError."""
-        for _ in self.load_slices():
+        for _ in self.replay_slices():
             pass
         return self.replayed
 
-    def load_slices(self) -> Iterator[None]:
-        """Load the index, yielding every few milliseconds. Nothing may be appended meanwhile. Raises like `load`."""
-        yield from self.read_slices()
-        yield from self.replay_slices()
+    def _open_runs(self) -> None:
+        """Open the runs that match the log, and delete the others. Raises like `load`."""
+        log = self._log
+        names = index_files(log)
+        for run in open_runs(log, names, self.memory):
+            self.runs.append(run)
+        self._publish()
+        used = {run.path for run in self.runs}
+        self._delete([path for name in names if (path := f"{log.directory}/{name}") not in used])
+        if self.runs:
+            self._end, self._resumed = self.runs[-1].scope.end, self.runs[-1].scope.transactions
+        self.offset = min([self._end, *self._resumed.values()])
 
-    def read_slices(self) -> Iterator[None]:
-        """Load the saved entries. Raises like `load`."""
-        log, index = self._log, self._index
-        path = f"{log.directory}/{VERSIONS_FILE}"
-        if log.files.exists(path):
-            handle = log.files.open_read(path)
-            try:
-                size, window = log.files.size(handle), WINDOW_BYTES
-                while self._position < size:
-                    begin = self._position
-                    for chunk in read_chunks(log.files.pread(handle, window, begin), log.end_offset):
-                        index.load(chunk.entries)
-                        self._position, self._replay_from = begin + chunk.end, chunk.replay_from
-                        self._stored += len(chunk.entries)
-                        yield
-                    if self._position == begin:  # no more valid chunks, or one larger than the window
-                        if window >= size - begin:
-                            break
-                        window = size - begin
-            finally:
-                log.files.close(handle)
-            if self._position < size:
-                _truncate(log.files, path, self._position)
-        self.offset = self._replay_from
+    @property
+    def covered_offset(self) -> int:
+        """A truncation below this offset invalidates the index."""
+        return max(self.offset, self._end)
 
     def replay_slices(self, upto: int | None = None) -> Iterator[None]:
-        """Replay the later records: all of them, or those below the written offset `upto`."""
+        """Replay all later records, or those below the committed offset `upto`. Raises like `load`.
+
+        It yields every few milliseconds. The caller should pause while the store is `congested`.
+        """
         log, index = self._log, self._index
-        index.start_offset = log.start_offset
-        self.offset = max(self.offset, log.start_offset)
+        if self.offset == UNREAD:
+            self._open_runs()
         left = SLICE_BYTES
-        while self.offset < (log.end_offset if upto is None else upto):
+        while True:
+            index.start_offset = log.start_offset
+            if self.offset < log.start_offset:
+                self.offset = log.start_offset
+                index.skip_to(self.offset)
+            if self.offset >= (log.end_offset if upto is None else upto):
+                return
             written = log.written_offset if upto is None else upto
             for batch in log.batches(self.offset, written):
                 header = HEADER.unpack_from(batch)
-                apply_batch(index, batch)
                 following = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] + 1
-                self.replayed += following - self.offset
+                if following > self._end or self._is_resumed(header):
+                    apply_batch(index, batch)
+                    self.replayed += following - self.offset
                 self.offset = following
-                index.settle(following)
                 left -= max(len(batch), RECORD_BYTES * (header[LAST_OFFSET_DELTA] + 1))
                 if left <= 0:
                     left = SLICE_BYTES
+                    self._settle_replayed(upto)
                     yield
+            self._settle_replayed(upto)
             if upto is None and log.written_offset < log.end_offset:
                 yield  # the previous leader's last records are not written yet
-            elif self.offset < written:
+            elif self.offset < written and log.start_offset <= self.offset:
                 return  # compaction took the newest records
 
-    def file_deleted(self) -> None:
-        """A truncation deleted the file, so the next round must write all keys."""
-        self._left = 0
-        self._index.changed.update(dict.fromkeys(self._keys))
-        self._anew = True
+    def _is_resumed(self, header: tuple[int, ...]) -> bool:
+        """Whether a batch below the end of the runs is missing from them, because its transaction was open."""
+        first = self._resumed.get(header[PRODUCER_ID])
+        return first is not None and header[BASE_OFFSET] >= first and bool(header[ATTRIBUTES] & TRANSACTIONAL)
 
-    def save_some(self) -> None:
-        """Save a chunk of the changes if a round is due. It is cheap; call it for each append."""
-        if self._busy:
+    def _settle_replayed(self, upto: int | None) -> None:
+        # A new leader's high watermark may be far behind. Storing uncommitted entries only risks a rebuild.
+        certain = upto is not None or self.memory.scarce
+        self._index.settle(self.offset if certain else min(self.offset, self._log.committed_offset))
+        self.maintain()
+
+    @property
+    def congested(self) -> bool:
+        """Whether a replay should wait for the flush."""
+        return self._frozen is not None and (self.memory.full or self._index.final >= 2 * FLUSH_ENTRIES)
+
+    @property
+    def postponed(self) -> bool:
+        """Whether writing has failed, and waits for a later tick."""
+        return self._retry_ms is not None
+
+    # -- flushing and merging
+
+    def maintain(self) -> None:
+        """Count the memory, and start a flush if one is due. It is cheap; call it for each append."""
+        index, memory = self._index, self.memory
+        count = index.table.count if self._frozen is None else index.table.count + self._frozen[0].count
+        memory.entries += count - self._counted
+        self._counted = count
+        if self._frozen is None and (
+            index.final >= FLUSH_ENTRIES
+            or index.settled_offset - self._end >= FLUSH_RECORDS
+            or self._log.appended_bytes - self._flushed_bytes >= FLUSH_BYTES
+            # Some memtable is always at least as large as the average.
+            or (2 * memory.entries >= memory.entries_max and 2 * index.final * len(memory.owners) >= memory.entries)
+        ):
+            self._freeze()
+
+    def tick(self, now_ms: int) -> None:
+        """Retry failed work, and follow deletions and moves of the log."""
+        log = self._log
+        self._now_ms = now_ms
+        if log.offline:
+            self.close()
             return
+        self.on_tick()
+        if self.closed or self.offset == UNREAD or (self._retry_ms is not None and now_ms < self._retry_ms):
+            return
+        self._retry_ms = None
+        self.maintain()
+        if self._at_key_limit and self._frozen is None and self._frozen_at < log.start_offset:
+            self._freeze()
+        self._start_tasks()
+
+    @property
+    def _at_key_limit(self) -> bool:
+        return len(self._index) >= self._log.config.append_keys_max
+
+    def _freeze(self) -> None:
         log, index = self._log, self._index
-        if not self._left:
-            little = log.appended_bytes - self._saved_bytes < ROUND_BYTES and len(index.changed) < ROUND_KEYS
-            if little and self._directory == log.directory:  # the file is not moved with its partition
+        end = index.settled_offset
+        truncated = log.truncation is not None or log.min_truncation_offset < end
+        if end <= self._end or truncated or self._retry_ms is not None:
+            return
+        try:
+            anchor = anchor_at(log, end)
+        except (OSError, CorruptData) as error:
+            self._postpone(error)
+            return
+        table, _, transactions = index.freeze()
+        self._frozen = (table, RunScope(log.topic_id, self._end, end, log.start_offset, anchor, transactions))
+        self._end, self._flushed_bytes, self._frozen_at = end, log.appended_bytes, log.start_offset
+        self._start_tasks()
+
+    def _start_tasks(self) -> None:
+        if self._retry_ms is None and not self.closed and self._frozen is not None and not self._flushing:
+            self._flush(*self._frozen)
+        if self._retry_ms is None and not self.closed and (runs := self._runs_to_merge()):
+            self._merge(runs)
+
+    def _runs_to_merge(self) -> list[Run]:
+        runs = self.runs
+        if runs and not self._merging and self._needs_rewrite():
+            return runs[:]
+        first, newer = len(runs), 0
+        for number, run in reversed(list(enumerate(runs))):
+            if run in self._merging:
+                break
+            if run.count <= newer and number < len(runs) - 1:
+                first = number
+            newer += run.count
+        return runs[first:]
+
+    def _needs_rewrite(self) -> bool:
+        """Whether the log has moved, or has deleted half of the indexed offsets, or keys must be counted again."""
+        log, floor = self._log, self.runs[0].scope.floor
+        if any(run.path.rpartition("/")[0] != log.directory for run in self.runs):
+            return True  # a move leaves the runs behind; they stay readable while they are open
+        if self._at_key_limit and self._recounted_at < log.start_offset and self._deleted_are_stored:
+            return True
+        return log.start_offset > floor and 2 * (log.start_offset - floor) > self._end - floor
+
+    @property
+    def _deleted_are_stored(self) -> bool:
+        """Whether no memtable has final entries of deleted records."""
+        return self._frozen is None and (self._frozen_at >= self._log.start_offset or not self._index.final)
+
+    def _flush(self, table: Memtable, scope: RunScope) -> None:
+        self._flushing = True
+        writer = RunWriter(self._log.worker_files, self._log.directory, scope)
+        self._advance(writer, writer.flush(table), self._flushed)
+
+    def _flushed(self, run: Run | None) -> None:
+        self._flushing = False
+        if run is not None:
+            self.runs.append(run)
+            self._frozen = None
+            self._publish()
+            self.maintain()
+
+    def _merge(self, runs: list[Run]) -> None:
+        log = self._log
+        scope = runs[-1].scope._replace(begin=runs[0].scope.begin, floor=log.start_offset)
+        writer = RunWriter(log.worker_files, log.directory, scope)
+        self._merging.update(runs)
+        for run in runs:
+            run.file.retain()  # a thread may be reading it when the store is closed
+        exact = runs == self.runs and self._deleted_are_stored
+        self._advance(writer, writer.merge(runs), partial(self._merged, runs, exact))
+
+    def _merged(self, runs: list[Run], exact: bool, merged: Run | None) -> None:
+        self._merging.difference_update(runs)
+        release_all(run.file for run in runs)
+        if merged is None:
+            return
+        if exact:
+            self._recounted_at = merged.scope.floor
+        first = self.runs.index(runs[0])
+        self.runs[first : first + len(runs)] = [merged]
+        self._publish()
+        for run in runs:
+            run.drop_pages()
+            self._close_later(run.file)
+        self._delete([run.path for run in runs if run.path != merged.path])
+
+    def _advance(
+        self,
+        writer: RunWriter,
+        task: Task,
+        done: Callable[[Run | None], None],
+        result: object = None,
+        failure: BaseException | None = None,
+    ) -> None:
+        """Run a task up to its next file operation. In the end `done` gets the new run, or None."""
+        run = None
+        try:
+            if not self.closed and (work := _next_work(task, result, failure)) is not None:
+                self._in_background(work, partial(self._advance, writer, task, done))
                 return
-            self._begin_round()
-        self._save_chunk()
+            if not self.closed and writer.file is not None:
+                run = Run(self._log.files, writer.file, writer.path, self.memory)
+        except DamagedIndex as error:
+            self.discard_damaged(error)
+        except OSError as error:
+            self._postpone(error)
+        if run is None and writer.file is not None:
+            writer.file.release()
+            self._delete([writer.path + TEMPORARY_SUFFIX])
+        done(run)
+        self._start_tasks()
 
-    def _begin_round(self) -> None:
-        log, index = self._log, self._index
-        self._saved_bytes = log.appended_bytes
-        self._round_from = index.replay_from(self.offset if self.follows else log.written_offset)
-        moved = self._directory != log.directory
-        self._whole = moved or self._anew or self._stored > 2 * len(index) + SPARE_ENTRIES
-        self._anew = False
-        if self._whole:
-            self._directory = log.directory
-            self._position = self._stored = 0
-        self._keys = index.take_changed(whole=self._whole)
-        self._left = len(self._keys)
+    def _postpone(self, error: Exception) -> None:
+        self._retry_ms = self._now_ms + RETRY_MS
+        if not self._log.offline and not isinstance(error, FilesGone):
+            logger.warning("%s: saving the stream index is postponed: %s", self._log.directory, error)
 
-    def _save_chunk(self) -> None:
-        log, index = self._log, self._index
-        start = len(self._keys) - self._left
-        keys = self._keys[start : start + CHUNK_KEYS]
-        entries = index.to_save(keys)
-        self._left -= len(keys)
-        replay_from = self._replay_from if self._left else self._round_from
-        content = encode_chunk(IndexChunk(log.written_offset, replay_from, entries))
-        path = f"{self._directory}/{VERSIONS_FILE}"
-        target = path + TEMPORARY_SUFFIX if self._whole else path
-        name = path if self._whole and not self._left else None
-        self._busy = True
-        self._stored += len(entries)
-        work = partial(_write, log, target, self._position, content, name)
-        self._in_background(work, partial(self._saved, replay_from, len(content)))
+    def _publish(self) -> None:
+        self._index.older = [*(self._frozen[:1] if self._frozen else ()), *reversed(self.runs)]
 
-    def _saved(self, replay_from: int, size: int, _: object, failure: BaseException | None) -> None:
-        self._busy = False
-        if failure is None:
-            self._position += size
-            self._replay_from = replay_from
-            if not self._left:
-                self._keys = []
-            elif not self._log.offline:
-                self._save_chunk()
+    def _delete(self, paths: list[str]) -> None:
+        """Delete files in the background. The next load deletes those that remain."""
+        paths = [path for path in paths if path.rpartition("/")[0] == self._log.directory]
+        if paths and not self.closed:
+            self._in_background(partial(unlink_all, self._log.worker_files, paths), do_nothing)
+
+    def _close_later(self, file: OpenFile) -> None:
+        """Closing a deleted file frees its blocks, which takes too long for the loop."""
+        self._in_background(file.release, lambda *_: file.release() if file.references else None)
+
+    # -- ending
+
+    def discard_damaged(self, error: DamagedIndex) -> None:
+        """Delete a run that cannot be read, and close. The next store replays its part of the log."""
+        logger.warning("a part of the stream index is rebuilt from the log: %s", error)
+        with suppress(OSError):
+            self._log.worker_files.unlink(error.path)
+        self.damaged = True
+        self.close()
+
+    def close(self) -> None:
+        if self.closed:
             return
-        if not self._log.deleted:
-            logger.warning("%s: saving the key versions is postponed: %s", self._log.directory, failure)
-        self._left = 0
-        self._index.changed.update(dict.fromkeys(self._keys))
-        self._anew = self._whole  # an unfinished new file starts over
+        self.closed = True
+        del self.memory.owners[self._log]
+        self.memory.entries -= self._counted
+        for run in self.runs:
+            run.drop_pages()
+            run.file.release()
+        self.runs, self._frozen, self._index.older = [], None, []
 
 
-def _truncate(files: Files, path: str, size: int) -> None:
-    """Drop the chunks that refer to lost records, whose offsets may be reused."""
-    handle = files.open_write(path)
+def _next_work(task: Task, result: object, failure: BaseException | None) -> Work | None:
     try:
-        files.truncate(handle, size)
-        files.sync_data(handle)
-    finally:
-        files.close(handle)
-
-
-def _write(log: PartitionLog, path: str, position: int, content: bytes, name: str | None) -> None:
-    """Write a chunk, and rename the file to `name` once it is complete. Runs on a thread."""
-    files: Files = log.files
-    if log.deleted:  # a directory with its old name is another log's
-        raise FileNotFoundError(path)
-    write_at(files, path, position, content)
-    if name is not None:
-        files.rename(path, name)
+        return task.send(result) if failure is None else task.throw(failure)
+    except StopIteration:
+        return None

@@ -21,8 +21,8 @@ class StreamLocation(NamedTuple):
 
     `version` is 0 and `last_offset` is -1 if no record of the key remains. `ranges` has one item for each batch with
     requested versions, in the requested order. The outer ones may have more versions than requested, and the oldest
-    may have records below the log start offset. `found` is the version and offset of the last record of the key in the
-    newest batch in which the key had the requested id.
+    may have records below the log start offset. `found` is the version and offset of the key's last record with the
+    requested id.
     """
 
     version: int

@@ -1,121 +1,207 @@
-"""The current version of each key in a partition, against which conditional appends are checked. No I/O.
+"""The stream index of a partition: each key's version, the batches with its records, and the ids of its appends.
 
 The index is derived from the log between its start and end offsets, without aborted transactions, so every start and
-every replica builds the same one. A record is accepted if its version follows its key's. A batch is accepted or
+every replica gives the same results. A record is accepted if its version follows its key's. A batch is accepted or
 rejected as a whole.
 
-An entry holds the key's version, the offset of its latest record, and a digest of the key's record ids in that batch (0
-if any had none). The digest identifies a retry of the same batch.
+New entries go into a memtable, from which an abort or a failed write removes them again. They are *final* once their
+batch is settled, and the commit marker too if they have one. `freeze` hands the final ones over for storing. This
+module does no I/O itself, but a lookup in a stored source may raise DamagedIndex.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterator, Sequence
 from hashlib import blake2b
-from struct import Struct
 from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.options import LONG_MAX
 from moldau.core.log.conditional_append.claims import VersionClaim
+from moldau.core.log.conditional_append.entries import (
+    ENTRY,
+    NAME_BYTES,
+    NEGATIVE,
+    SIGN,
+    EntrySource,
+    Memtable,
+    range_of,
+)
 from moldau.core.log.conditional_append.stream_location import StreamLocation, VersionRange
 from moldau.core.protocol.event_records import partition_of_stream
 
-ENTRY = Struct(">qqQ")  # version, offset, digest
 NO_PRODUCER = -1
 
 CONFLICT = "MOLDAU_VERSION_CONFLICT"
 NOT_ITS_PARTITION = "MOLDAU_NOT_ITS_PARTITION"
 
-VersionEntry = bytes
+# The first byte of what is hashed, so that names of different kinds never match.
+_KEY, _ID, _RESTART = b"k", b"i", b"r"
+
+_Lookup = tuple[bytes, bytes | None]  # a key's name and its newest entry
 
 
-KEYS_MAX = 1_000_000
+class _Transaction:
+    """The entries of a transaction, and the names of the keys that it holds."""
 
+    __slots__ = ("aborted", "entries", "first_offset", "held", "new_keys", "producer_id")
 
-class _OpenTransaction:
-    """An open transaction: its first offset, and the previous entries of its keys."""
-
-    __slots__ = ("before", "first_offset")
-
-    def __init__(self, first_offset: int) -> None:
+    def __init__(self, producer_id: int, first_offset: int) -> None:
+        self.producer_id = producer_id
         self.first_offset = first_offset
-        self.before: dict[bytes, VersionEntry | None] = {}
+        self.entries: list[bytes] = []
+        self.held: list[bytes] = []
+        self.new_keys = 0
+        self.aborted = False
 
 
-class _UndoEntry(NamedTuple):
-    """The changes of one batch, for a rollback."""
+# A batch that is not settled: base offset, next offset, entries (none for a marker), new keys, and its transaction.
+_Step = tuple[int, int, list[bytes], int, _Transaction | None]
 
-    offset: int
-    producer_id: int
-    replaced: Sequence[tuple[bytes, VersionEntry | None]]
-    held: Sequence[bytes] = ()  # keys that its transaction wrote to for the first time
-    ended: _OpenTransaction | None = None  # for a marker: the transaction
+
+class FrozenEntries(NamedTuple):
+    """The entries that were final at offset `end`, and the first offsets of the transactions that were open there."""
+
+    table: Memtable
+    end: int
+    transactions: dict[int, int]
 
 
 class VersionIndex:
     """The index of one of a topic's `partitions`, with at most `keys_max` keys.
 
-    A key whose latest record is below `start_offset` counts as deleted.
+    A key whose latest record is below `start_offset` counts as deleted. `older` has the frozen and stored entries,
+    newest first.
     """
 
     __slots__ = (
-        "_entries",
-        "_history",
+        "_checked",
         "_holders",
+        "_key_prefix",
         "_open",
         "_partition",
         "_partitions",
-        "_purged_at",
         "_steps",
-        "changed",
+        "final",
         "keys_max",
+        "older",
+        "settled_offset",
         "start_offset",
+        "table",
     )
 
-    def __init__(self, partition: int = 0, partitions: int = 1, keys_max: int = KEYS_MAX) -> None:
+    def __init__(self, partition: int = 0, partitions: int = 1, keys_max: int = LONG_MAX, salt: bytes = b"") -> None:
         self._partition = partition
         self._partitions = partitions
+        self._key_prefix = _KEY + salt
         self.keys_max = keys_max
         self.start_offset = 0
-        self.changed: dict[bytes, None] = {}  # keys whose entries are not saved yet
-        self._entries: dict[bytes, VersionEntry] = {}
-        self._open: dict[int, _OpenTransaction] = {}
-        self._holders: dict[bytes, int] = {}  # keys that an open transaction wrote to, and its producer
-        self._steps: deque[_UndoEntry] = deque()
-        self._purged_at = 0
-        self._history: dict[bytes, list[tuple[VersionRange, set[bytes]]]] = {}
+        self.settled_offset = 0
+        self.table = Memtable()
+        self.final = 0  # entries of `table`
+        self.older: list[EntrySource] = []
+        self._open: dict[int, _Transaction] = {}
+        self._holders: dict[bytes, int] = {}  # names of keys that an open transaction wrote to, and its producer
+        self._steps: deque[_Step] = deque()
+        self._checked: dict[bytes, _Lookup] = {}  # saves `take` the lookups of `check_claims`; any change clears it
 
     def __len__(self) -> int:
-        return len(self._entries)
+        """The number of keys. After records were deleted it is an estimate, until all runs are merged."""
+        return self.table.keys + sum(source.keys for source in self.older)
+
+    # -- reading
+
+    def head(self, key: bytes) -> VersionRange | None:
+        """The latest batch of `key`, including open transactions."""
+        entry = self._look_up(key)[1]
+        return None if entry is None or not self._version_in(entry) else range_of(entry)
 
     def version(self, key: bytes) -> int:
         """The current version of `key`, including open transactions; 0 if it has none."""
-        entry = self._entries.get(key)
+        return self._version_in(self._look_up(key)[1])
+
+    def transaction_entries(self, producer_id: int) -> int:
+        """The number of entries of the producer's open transaction."""
+        transaction = self._open.get(producer_id)
+        return 0 if transaction is None else len(transaction.entries)
+
+    def locate(
+        self, key: bytes, after: int, upto: int | None, limit: int, backwards: bool, id: bytes
+    ) -> StreamLocation:
+        """See `ConditionalLog.locate`."""
+        name, entry = self._look_up(key)
+        held = name in self._holders
+        if entry is None or not self._version_in(entry):
+            return StreamLocation(0, held, -1)
+        head = range_of(entry)
+        restart = self._newest(_hash(_RESTART + name))
+        floor = self.start_offset if restart is None else max(self.start_offset, range_of(restart).offset)
+        found = None
+        if id and (entry := self._newest(_hash(_ID + name + id))) and (match := range_of(entry)).offset >= floor:
+            found = (match.last, match.offset)
+        upto = head.last if upto is None else min(upto, head.last)
+        after = max(after, upto - limit if backwards else 0, 0)
+        ranges: list[VersionRange] = []
+        for each in self._ranges(name, floor, after) if after < upto and limit > 0 else ():
+            if not ranges:  # the oldest versions may be deleted
+                upto = min(upto, max(after, each.first - 1) + limit)
+            if each.first <= upto:
+                ranges.append(each)
+            if each.last >= upto or len(ranges) >= limit:
+                break
+        return StreamLocation(head.last, held, head.offset, ranges[::-1] if backwards else ranges, found)
+
+    def _ranges(self, name: bytes, floor: int, after: int) -> Iterator[VersionRange]:
+        sources: list[EntrySource] = []
+        for source in (self.table, *self.older):
+            if (entry := source.newest(name)) is not None:
+                newest = range_of(entry)
+                if newest.offset < floor or newest.last <= after:
+                    break
+                sources.append(source)
+        for source in reversed(sources):
+            yield from source.ranges(name, floor, after)
+
+    def _look_up(self, key: bytes) -> _Lookup:
+        name = blake2b(self._key_prefix + key, digest_size=NAME_BYTES).digest()
+        return name, self._newest(name)
+
+    def _newest(self, name: bytes) -> bytes | None:
+        entry = self.table.newest(name)
+        if entry is None:
+            for source in self.older:
+                if (entry := source.newest(name)) is not None:
+                    break
+        return entry
+
+    def _version_in(self, entry: bytes | None) -> int:
         if entry is None:
             return 0
-        version, offset, _ = ENTRY.unpack(entry)
+        _, offset, version, _ = ENTRY.unpack(entry)
         return version if offset >= self.start_offset else 0
 
-    def entries(self) -> dict[bytes, tuple[int, int]]:
-        found = {key: ENTRY.unpack(entry)[:2] for key, entry in self._entries.items()}
-        return {key: (version, offset) for key, (version, offset) in found.items() if offset >= self.start_offset}
+    # -- deciding
 
     def check_claims(self, claims: Sequence[VersionClaim], producer_id: int = NO_PRODUCER) -> Refusal | int | None:
         """Check a batch. Returns None to append it, its base offset if it is a duplicate, or a rejection.
 
-        `producer_id` is given only for a transactional batch.
+        `producer_id` is given only for a transactional batch. That is never a duplicate here: the rest of its
+        transaction may differ from the one that wrote the same records.
         """
         seen: dict[bytes, int] = {}
-        for number, (key, version, _, _) in enumerate(claims):
+        checked = self._checked = {}
+        has_checks, new_keys = False, 0
+        for number, (key, version, _, checks) in enumerate(claims):
             last = seen.get(key)
             if last is None:
-                holder = self._holders.get(key, producer_id)
-                last = self.version(key)
-                if holder != producer_id:
+                name, entry = checked[key] = self._look_up(key)
+                last = self._version_in(entry)
+                if self._holders.get(name, producer_id) != producer_id:
                     return _rejection(number, f"{CONFLICT} expected={version - 1} actual={last} pending=1")
                 if last == 0:
-                    refusal = self._new_key_refusal(number, key)
+                    new_keys += entry is None
+                    refusal = self._new_key_refusal(number, key, new_keys)
                     if refusal is not None:
                         return refusal
             if version != last + 1:
@@ -124,193 +210,197 @@ class VersionIndex:
                     return known
                 return _rejection(number, f"{CONFLICT} expected={version - 1} actual={last}")
             seen[key] = version
+            if checks:
+                has_checks = True
+        return self._failed_check(claims, producer_id) if has_checks else None
+
+    def _failed_check(self, claims: Sequence[VersionClaim], producer_id: int) -> Refusal | None:
         checks = ((number, *check) for number, claim in enumerate(claims) for check in claim.checks)
         for place, (number, key, expected) in enumerate(checks):
             own = partition_of_stream(key, self._partitions)
             if own != self._partition:
                 return _rejection(number, f"{NOT_ITS_PARTITION} expected={own} actual={self._partition} check={place}")
-            actual = self.version(key)
-            pending = " pending=1" if self._holders.get(key, producer_id) != producer_id else ""
+            name, entry = self._look_up(key)
+            actual = self._version_in(entry)
+            pending = " pending=1" if self._holders.get(name, producer_id) != producer_id else ""
             if pending or actual != expected:
                 return _rejection(number, f"{CONFLICT} expected={expected} actual={actual}{pending} check={place}")
         return None
 
-    def locate(
-        self, key: bytes, after: int, upto: int | None, limit: int, backwards: bool, id: bytes
-    ) -> StreamLocation:
-        version = self.version(key)
-        if not version:
-            return StreamLocation(0, False, -1)
-        last = ENTRY.unpack(self._entries[key])[1]
-        known = [each for each in self._history.get(key, ()) if self.start_offset <= each[0].offset <= last]
-        found = next(((each.last, each.offset) for each, ids in reversed(known) if id and id in ids), None)
-        high = version if upto is None else min(upto, version)
-        low = max(after, known[0][0].first - 1 if known else 0)
-        low, high = (max(low, high - limit), high) if backwards else (low, min(high, low + limit))
-        ranges = [each for each, _ in known if low < high and each.last > low and each.first <= high]
-        return StreamLocation(version, key in self._holders, last, ranges[::-1] if backwards else ranges, found)
-
-    def _new_key_refusal(self, number: int, key: bytes) -> Refusal | None:
+    def _new_key_refusal(self, number: int, key: bytes, new_keys: int) -> Refusal | None:
         own = partition_of_stream(key, self._partitions)
         if own != self._partition:
             where = f"expected={own} actual={self._partition}"
             return _rejection(number, f"{NOT_ITS_PARTITION} {where}: produce with partitioner=murmur2_random")
-        if len(self._entries) >= self.keys_max and key not in self._entries:
-            self._purge()
-            if len(self._entries) >= self.keys_max:
-                text = f"This partition has {self.keys_max} keys, the limit set by moldau.append.keys.max"
-                return Refusal(ErrorCode.POLICY_VIOLATION, text, ((number, text),))
+        if new_keys and self.keys_max < LONG_MAX and len(self) + new_keys > self.keys_max:
+            text = f"This partition has {self.keys_max} keys, the limit set by moldau.append.keys.max"
+            return Refusal(ErrorCode.POLICY_VIOLATION, text, ((number, text),))
         return None
-
-    def _purge(self) -> None:
-        """Remove the keys whose records were deleted."""
-        start = self.start_offset
-        if self._purged_at < start:
-            self._purged_at = start
-            self._entries = {key: entry for key, entry in self._entries.items() if ENTRY.unpack(entry)[1] >= start}
 
     def _same_batch(self, claims: Sequence[VersionClaim]) -> int | None:
         """The base offset of a batch with exactly these claims, if it is still the latest for all its keys."""
-        base: int | None = None
-        for key, (number, version, digest) in _newest(claims).items():
-            entry = self._entries.get(key)
-            if entry is None or digest == 0:
-                return None
-            offset = ENTRY.unpack(entry)[1]
-            if base is None:
-                base = offset - number
-            if entry != ENTRY.pack(version, base + number, digest):
-                return None
-        return base if base is not None and base >= self.start_offset else None
+        head = self.head(claims[-1].key)
+        if head is None or head.last != claims[-1].version or not all(claim.id for claim in claims):
+            return None
+        base = head.offset - len(claims) + 1
+        if base < self.start_offset:
+            return None
+        entries, _ = self._entries_of(claims, base, {})
+        return base if all(self._newest(entry[:NAME_BYTES]) == entry for entry in entries) else None
+
+    def _entries_of(
+        self, claims: Sequence[VersionClaim], base_offset: int, known: dict[bytes, _Lookup]
+    ) -> tuple[list[bytes], list[tuple[bytes, bytes, int]]]:
+        """The entries of a batch, and (key, name, first version) of each of its keys."""
+        spans: dict[bytes, dict[bytes, list[int]]] = {}  # by key and id: offset, last version, first version
+        for offset, (key, version, id, _) in enumerate(claims, base_offset):
+            ids = spans.get(key)
+            if ids is None:
+                spans[key] = {id: [offset, version, version]}
+            elif (span := ids.get(id)) is None:
+                ids[id] = [offset, version, version]
+            else:
+                span[:2] = offset, version
+        entries: list[bytes] = []
+        keys: list[tuple[bytes, bytes, int]] = []
+        for key, ids in spans.items():
+            name = known[key][0] if key in known else _hash(self._key_prefix + key)
+            oldest, newest = 0, [-1, 0]
+            for id, span in ids.items():
+                offset, last, first = span
+                oldest = oldest or first
+                if offset > newest[0]:
+                    newest = span
+                if id:
+                    entries.append(ENTRY.pack(_hash(_ID + name + id), offset, last, -_count(first, last, claims)))
+            entries.append(ENTRY.pack(name, newest[0], newest[1], _count(oldest, newest[1], claims)))
+            keys.append((key, name, oldest))
+        return entries, keys
+
+    # -- following the log
 
     def take(self, claims: Sequence[VersionClaim], base_offset: int, producer_id: int = NO_PRODUCER) -> None:
         """Apply a batch that was appended at `base_offset`."""
-        entries = self._entries
-        replaced: list[tuple[bytes, VersionEntry | None]] = []
-        held: list[bytes] = []
-        transaction: _OpenTransaction | None = None
+        checked, self._checked = self._checked, {}
+        entries, keys = self._entries_of(claims, base_offset, checked)
+        new_keys = 0
+        for key, name, first in keys:
+            if first == 1 or not self.older:  # otherwise the key exists, and a replay need not read the disk
+                before = checked[key][1] if key in checked else self._newest(name)
+                if before is None:
+                    new_keys += 1
+                elif first == 1 and self._version_in(before):
+                    # The leader had deleted the earlier records, but this log still has them.
+                    entries.append(ENTRY.pack(_hash(_RESTART + name), range_of(before).offset + 1, 1, -1))
+        self.table.add(entries)
+        self.table.keys += new_keys
+        transaction = None
         if producer_id != NO_PRODUCER:
             transaction = self._open.get(producer_id)
             if transaction is None:
-                transaction = self._open[producer_id] = _OpenTransaction(base_offset)
-        for key, (number, version, digest) in _newest(claims).items():
-            before = entries.get(key)
-            replaced.append((key, before))
-            history, own = self._history.setdefault(key, []), [claim for claim in claims if claim.key == key]
-            while history and (before is None or history[-1][0].offset > ENTRY.unpack(before)[1]):
-                history.pop()
-            history.append((VersionRange(own[0].version, version, base_offset + number), {claim.id for claim in own}))
-            entries[key] = ENTRY.pack(version, base_offset + number, digest)
-            if transaction is None:
-                self.changed[key] = None
-            elif key not in transaction.before:
-                transaction.before[key] = before
-                self._holders[key] = producer_id
-                held.append(key)
-        self._steps.append(_UndoEntry(base_offset, producer_id, replaced, held))
+                transaction = self._open[producer_id] = _Transaction(producer_id, base_offset)
+            transaction.entries += entries
+            transaction.new_keys += new_keys
+            self._hold(transaction, entries)
+        if entries:
+            self._steps.append((base_offset, base_offset + len(claims), entries, new_keys, transaction))
 
     def end(self, producer_id: int, offset: int, *, commit: bool) -> None:
         """Apply the marker at `offset`, which ends the producer's transaction."""
         transaction = self._open.pop(producer_id, None)
         if transaction is None:
             return
-        replaced: list[tuple[bytes, VersionEntry | None]] = []
-        for key, before in transaction.before.items():
-            del self._holders[key]
-            if commit:
-                self.changed[key] = None
-            else:
-                replaced.append((key, self._entries.get(key)))
-                self._put(key, before)
-        self._steps.append(_UndoEntry(offset, producer_id, replaced, ended=transaction))
+        self._checked = {}
+        self._release(transaction)
+        if not commit:
+            transaction.aborted = True
+            self.table.remove(transaction.entries)
+            self.table.keys -= transaction.new_keys
+        self._steps.append((offset, offset + 1, [], 0, transaction))
 
-    def settle(self, written_offset: int) -> None:
-        """Drop the undo data below `written_offset`, which can no longer be rolled back."""
+    def skip_to(self, offset: int) -> None:
+        """The records below `offset` were deleted before they were replayed, and with them perhaps some markers."""
+        for producer_id in list(self._open):
+            self.end(producer_id, offset - 1, commit=False)
+
+    def _hold(self, transaction: _Transaction, entries: list[bytes]) -> None:
+        for entry in entries:
+            if entry[SIGN] < NEGATIVE and (name := entry[:NAME_BYTES]) not in self._holders:
+                self._holders[name] = transaction.producer_id
+                transaction.held.append(name)
+
+    def _release(self, transaction: _Transaction) -> None:
+        for name in transaction.held:
+            del self._holders[name]
+        transaction.held.clear()
+
+    def settle(self, offset: int) -> None:
+        """Declare that the batches below `offset` will not be rolled back."""
         steps = self._steps
-        while steps and steps[0].offset < written_offset:
-            steps.popleft()
+        while steps and steps[0][0] < offset:
+            _, self.settled_offset, entries, _, transaction = steps.popleft()
+            if transaction is None:
+                self.final += len(entries)
+            elif not entries and not transaction.aborted:
+                self.final += len(transaction.entries)
 
     def roll_back(self, end_offset: int) -> None:
         """Roll back to `end_offset` after a failed write."""
-        steps = self._steps
-        while steps and steps[-1].offset >= end_offset:
-            step = steps.pop()
-            if step.ended is not None:
-                self._open[step.producer_id] = step.ended
-                self._holders.update(dict.fromkeys(step.ended.before, step.producer_id))
-            for key, before in step.replaced:
-                self._put(key, before)
-            if step.producer_id != NO_PRODUCER and step.ended is None:
-                transaction = self._open[step.producer_id]
-                for key in step.held:
-                    del transaction.before[key], self._holders[key]
-                if transaction.first_offset == step.offset:
-                    del self._open[step.producer_id]
+        steps, table = self._steps, self.table
+        self._checked = {}
+        while steps and steps[-1][0] >= end_offset:
+            offset, _, entries, new_keys, transaction = steps.pop()
+            table.remove(entries)
+            table.keys -= new_keys
+            if transaction is None:
+                continue
+            if transaction.aborted:  # the step is its marker
+                transaction.aborted = False
+                table.add(transaction.entries)
+                table.keys += transaction.new_keys
+            del transaction.entries[len(transaction.entries) - len(entries) :]
+            transaction.new_keys -= new_keys
+            self._release(transaction)
+            if transaction.first_offset == offset:
+                del self._open[transaction.producer_id]
+            else:
+                self._open[transaction.producer_id] = transaction
+                self._hold(transaction, transaction.entries)
 
-    def _put(self, key: bytes, entry: VersionEntry | None) -> None:
-        if entry is None:
-            self._entries.pop(key, None)
-        else:
-            self._entries[key] = entry
-
-    # -- saving
-
-    def replay_from(self, written_offset: int) -> int:
-        """The offset from which the log must be replayed on top of the current `settled` entries."""
-        firsts = [transaction.first_offset for transaction in self._open.values()]
-        firsts += [step.ended.first_offset for step in self._steps if step.ended is not None]
-        return min([written_offset, *firsts])
-
-    def settled(self, keys: Iterable[bytes]) -> list[tuple[bytes, VersionEntry]]:
-        """The entries of `keys`, excluding unwritten batches and open transactions."""
-        before: dict[bytes, VersionEntry | None] = {}
-        for transaction in self._open.values():
-            before.update(transaction.before)
-        for step in reversed(self._steps):  # the oldest wins
-            if step.ended is not None:
-                before.update(step.ended.before)
-            elif step.producer_id == NO_PRODUCER:
-                before.update(step.replaced)
-        entries = self._entries
-        found = ((key, before[key] if key in before else entries.get(key)) for key in keys)
-        return [(key, entry) for key, entry in found if entry is not None]
-
-    def take_changed(self, *, whole: bool = False) -> list[bytes]:
-        """Return the changed keys, or all keys for a `whole` file, and reset the changes."""
-        keys, self.changed = list(self._entries if whole else self.changed), {}
-        return keys
-
-    def to_save(self, keys: Iterable[bytes]) -> list[tuple[bytes, VersionEntry]]:
-        """The `settled` entries of `keys`. Keys with newer entries are marked as changed again."""
-        found = self.settled(keys)
-        for step in self._steps:
-            changed = step.replaced if step.ended is None else step.ended.before.items()
-            self.changed.update(dict.fromkeys(key for key, _ in changed))
-        return found
-
-    def load(self, entries: Iterable[tuple[bytes, VersionEntry]]) -> None:
-        """Load saved entries, before the rest of the log is replayed."""
-        self._entries.update(entries)
+    def freeze(self) -> FrozenEntries:
+        """Start a new memtable. The old one keeps only the final entries, and becomes the first of `older`."""
+        frozen, table = self.table, Memtable()
+        transactions = list(self._open.values())
+        moved: list[bytes] = []
+        for _, _, entries, new_keys, transaction in self._steps:
+            if transaction is None:
+                moved += entries
+                table.keys += new_keys
+            elif not entries:
+                transactions.append(transaction)
+        for transaction in transactions:
+            if not transaction.aborted:
+                moved += transaction.entries
+                table.keys += transaction.new_keys
+        moved.sort()
+        frozen.remove(moved)
+        frozen.keys -= table.keys
+        table.add(moved)
+        self.table, self.final = table, 0
+        self.older.insert(0, frozen)
+        end = self.settled_offset
+        return FrozenEntries(
+            frozen, end, {each.producer_id: each.first_offset for each in transactions if each.first_offset < end}
+        )
 
 
-def _newest(claims: Sequence[VersionClaim]) -> dict[bytes, tuple[int, int, int]]:
-    """By key: the index of its last record in the batch, that record's version, and the digest of its ids."""
-    if len(claims) == 1:
-        key, version, id, _ = claims[0]
-        return {key: (0, version, _digest([id]))}
-    ids: dict[bytes, list[bytes]] = {}
-    for key, _, id, _ in claims:
-        ids.setdefault(key, []).append(id)
-    newest = {key: (number, version) for number, (key, version, _, _) in enumerate(claims)}
-    # One digest per key: one per record would be quadratic in the size of an append.
-    return {key: (number, version, _digest(ids[key])) for key, (number, version) in newest.items()}
+def _hash(content: bytes) -> bytes:
+    return blake2b(content, digest_size=NAME_BYTES).digest()
 
 
-def _digest(ids: list[bytes]) -> int:
-    if not all(ids):
-        return 0
-    joined = ids[0] if len(ids) == 1 else b"".join(bytes([len(id)]) + id for id in ids)
-    return int.from_bytes(blake2b(joined, digest_size=8).digest(), "big") or 1
+def _count(first: int, last: int, claims: Sequence[VersionClaim]) -> int:
+    """The number of versions from `first` to `last`. Another broker may have stored versions in any order."""
+    return last - first + 1 if 0 <= last - first < len(claims) else 1
 
 
 def _rejection(number: int, text: str) -> Refusal:

@@ -28,9 +28,9 @@ from moldau.core.log.file_names import (
     SNAPSHOT_SUFFIX,
     TIME_INDEX_SUFFIX,
     TRANSACTION_INDEX_SUFFIX,
-    VERSIONS_FILE,
     deleted_directory,
     parse_segment_file,
+    parse_stream_run_file,
     segment_file,
 )
 from moldau.core.log.log_dirs.backup_snapshot import DirectorySnapshot, LogSnapshot
@@ -43,7 +43,7 @@ _OURS = re.compile(rf"{_NAME}-0\.[0-9a-f]{{32}}-delete")
 _METADATA_SNAPSHOT = ".checkpoint"  # follows the 20-digit offset and the epoch
 _INDEXES = {INDEX_SUFFIX: (OffsetIndex, 0), TIME_INDEX_SUFFIX: (TimeIndex, 1)}  # with the field that holds the offset
 _BESIDE_PARTITIONS = (META_FILE, BOOTSTRAP_FILE, CLEANER_OFFSETS_FILE)
-_BESIDE_SEGMENTS = (EPOCHS_FILE, PARTITION_FILE, VERSIONS_FILE, VOTES_FILE)
+_BESIDE_SEGMENTS = (EPOCHS_FILE, PARTITION_FILE, VOTES_FILE)
 
 
 class BackupFile(NamedTuple):
@@ -106,6 +106,8 @@ class StagingArea:
                 parsed = parse_segment_file(name)
                 if parsed is not None and parsed[1] == SNAPSHOT_SUFFIX and parsed[0] <= partition.end_offset:
                     self._take(partition.name, name)
+                elif (run := parse_stream_run_file(name)) is not None and run[1] <= partition.end_offset:
+                    self._take(partition.name, name)  # if a merge has just deleted it, a start replays its records
         if partition.name == METADATA_DIRECTORY:
             self._take_snapshots(partition.name, partition.end_offset)
 

@@ -4,7 +4,7 @@ It replaces the log as `Partition.appends`, so other topics pay nothing. The che
 watermark, so two writers that expect the same version cannot both succeed. The response still waits for the commit.
 
 A new leader has most of the `VersionIndex` from its time as follower. It loads the rest in slices, and rejects appends
-until then.
+until then. It does the same after it has found a damaged index file.
 """
 
 from __future__ import annotations
@@ -17,8 +17,10 @@ from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
 from moldau.core.base.executors import do_nothing
 from moldau.core.base.files import Buffer
 from moldau.core.log.cleaner.transaction_metadata import COMMIT, marker_type
-from moldau.core.log.conditional_append.claims import claims_of
-from moldau.core.log.conditional_append.index_store import InBackground
+from moldau.core.log.conditional_append.claims import VersionClaim, claims_of
+from moldau.core.log.conditional_append.index_memory import IndexMemory
+from moldau.core.log.conditional_append.index_store import InBackground, VersionIndexStore
+from moldau.core.log.conditional_append.run_file import DamagedIndex
 from moldau.core.log.conditional_append.stream_location import StreamLocation
 from moldau.core.log.conditional_append.version_index import NO_PRODUCER
 from moldau.core.log.partition_log import PartitionLog
@@ -31,12 +33,20 @@ log = logging.getLogger("moldau.replication")
 
 # Clients refresh their metadata and retry.
 _LOADING = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER, "The versions of its keys are being loaded")
+_MEMORY_FULL = Refusal(
+    ErrorCode.KAFKA_STORAGE_ERROR, "The stream index waits for the disk (moldau.append.index.memory.bytes)"
+)
+_TRANSACTION_TOO_LARGE = Refusal(
+    ErrorCode.POLICY_VIOLATION,
+    "The transaction is too large for the stream index: split it, or raise moldau.append.index.memory.bytes",
+)
+TRANSACTION_SHARE = 4  # one transaction may fill this fraction of the memtables, so that it cannot block all writers
 
 
 class ConditionalLog:
     """Has the `append` of `PartitionLog`, for batches that have passed the validation queue."""
 
-    __slots__ = ("_end_offset", "_in_background", "_keeper", "_log", "_refusal", "index")
+    __slots__ = ("_end_offset", "_in_background", "_keeper", "_log", "_paused", "_refusal", "_standby", "index")
 
     def __init__(
         self,
@@ -47,23 +57,34 @@ class ConditionalLog:
         at_once: bool = True,
         has_time: bool = True,
         standby: StandbyVersions | None = None,
+        memory: IndexMemory | None = None,
     ) -> None:
-        """`at_once`: load everything now, at startup. `has_time`: a slice fits into this loop iteration.
+        """`at_once`: load now, at startup, unless much must be rebuilt.
 
+        `has_time`: a slice fits into this loop iteration.
         `standby`: the index that this broker built as a follower.
         """
         self._log = partition_log
         self._in_background = in_background
         if standby is None or standby.log is not partition_log:
-            standby = StandbyVersions(partition_log, partitions, in_background)
-        self.index, self._keeper, slices = standby.take_over()
+            standby = StandbyVersions(partition_log, partitions, in_background, memory)
+        self._standby = standby
+        # A new topic accepts records at once.
+        self._begin_loading(at_once=at_once, has_time=has_time or not partition_log.end_offset)
+
+    def _begin_loading(self, *, at_once: bool = False, has_time: bool = False) -> None:
+        partition_log = self._log
+        self.index, self._keeper = self._standby.take_over()
+        self._keeper.on_tick = self._on_tick
         self._refusal: Refusal | None = _LOADING
+        self._paused: Iterator[None] | None = None  # the slices, while the index cannot be written
         self._end_offset = partition_log.end_offset
-        has_time = has_time or not partition_log.end_offset  # a new topic accepts records at once
-        while has_time and self._load(slices) and at_once and partition_log.written_offset == partition_log.end_offset:
-            pass
-        if self._refusal is _LOADING:
-            in_background(do_nothing, partial(self._load_next_slice, slices))
+        keeper, slices = self._keeper, self._keeper.replay_slices()
+        while has_time and self._load(slices) and at_once:
+            if partition_log.written_offset < partition_log.end_offset or keeper.congested:
+                break
+        if self._refusal is _LOADING and keeper is self._keeper:
+            self._in_background(do_nothing, partial(self._load_next_slice, keeper, slices))
 
     def _load(self, slices: Iterator[None]) -> bool:
         """Load a slice; True if more remain."""
@@ -76,24 +97,54 @@ class ConditionalLog:
                 log.info("%s: %d records replayed for the versions of keys", partition_log.directory, replayed)
             self._end_offset = partition_log.end_offset
             self._refusal = None
+        except DamagedIndex as error:
+            self._rebuild(error)
+            return False
         except (CorruptData, OSError) as error:
+            self._keeper.close()
             # An incomplete index would accept a version twice.
             text = f"The versions of its keys are not known, since the log cannot be read: {error}"
             log.error("%s rejects all records: %s", partition_log.directory, text)
             self._refusal = Refusal(ErrorCode.KAFKA_STORAGE_ERROR, text)
         return self._refusal is _LOADING
 
-    def _load_next_slice(self, slices: Iterator[None], _: object, _failure: BaseException | None) -> None:
+    def _load_next_slice(self, keeper: VersionIndexStore, slices: Iterator[None], *_: object) -> None:
         """Load the next slice, in a later loop iteration."""
-        if not self._log.offline and self._load(slices):
-            self._in_background(do_nothing, partial(self._load_next_slice, slices))
+        if keeper.closed or self._log.offline:
+            return
+        if keeper.congested and keeper.postponed:
+            self._paused = slices
+        elif keeper.congested or self._load(slices):
+            self._in_background(do_nothing, partial(self._load_next_slice, keeper, slices))
+
+    def _on_tick(self) -> None:
+        if self._refusal is None:
+            self.catch_up()
+        elif (slices := self._paused) is not None:
+            self._paused = None
+            self._in_background(do_nothing, partial(self._load_next_slice, self._keeper, slices))
+
+    def _rebuild(self, error: DamagedIndex) -> Refusal:
+        self._keeper.discard_damaged(error)
+        self._begin_loading()
+        return _LOADING
+
+    def _unavailable(self) -> Refusal | None:
+        """Why the index cannot be used now."""
+        keeper = self._keeper
+        if not keeper.closed:
+            return self._refusal
+        # A merge found damage. If the log has another store by now, this broker no longer leads it.
+        if keeper.damaged and not self._log.offline and self._log not in keeper.memory.owners:
+            self._begin_loading()
+        return self._refusal or _LOADING
 
     def append(
         self, batch: Buffer, leader_epoch: int, *, internal: bool = False, transactional: bool = False
     ) -> int | DuplicateBatch | Refusal:
         """As `PartitionLog.append`."""
-        if self._refusal is not None:
-            return self._refusal
+        if (refusal := self._unavailable()) is not None:
+            return refusal
         whole = batch if isinstance(batch, bytes) else bytes(batch)
         self.catch_up()
         header = HEADER.unpack_from(whole)
@@ -104,17 +155,31 @@ class ConditionalLog:
             return claims
         producer_id = header[PRODUCER_ID] if header[ATTRIBUTES] & TRANSACTIONAL else NO_PRODUCER
         if not self._is_known(header):  # a producer's retry is left to the log's duplicate check
-            verdict = self.index.check_claims(claims, producer_id)
+            verdict = self._check(claims, producer_id)
             if isinstance(verdict, Refusal):
                 return verdict
             if verdict is not None:
                 return DuplicateBatch(verdict, NO_TIMESTAMP, verdict + len(claims))
         outcome = self._log.append(whole, leader_epoch, internal=internal, transactional=transactional)
         if type(outcome) is int:
-            self.index.take(claims, outcome, producer_id)
+            self.index.take(claims, outcome, producer_id)  # reads no file: the check has looked up its keys
             self._end_offset = self._log.end_offset
-            self._keeper.save_some()
+            self._keeper.maintain()
         return outcome
+
+    def _check(self, claims: list[VersionClaim], producer_id: int) -> Refusal | int | None:
+        memory = self._keeper.memory
+        if memory.full:
+            return _MEMORY_FULL
+        if (
+            producer_id != NO_PRODUCER
+            and TRANSACTION_SHARE * self.index.transaction_entries(producer_id) > memory.entries_max
+        ):
+            return _TRANSACTION_TOO_LARGE
+        try:
+            return self.index.check_claims(claims, producer_id)
+        except DamagedIndex as error:
+            return self._rebuild(error)
 
     def locate(
         self,
@@ -131,10 +196,13 @@ class ConditionalLog:
         The time grows with `limit`, so the caller bounds it. While the index is loading, the result is
         NOT_LEADER_OR_FOLLOWER.
         """
-        if self._refusal is not None:
-            return self._refusal
+        if (refusal := self._unavailable()) is not None:
+            return refusal
         self.catch_up()
-        return self.index.locate(key, after, upto, limit, backwards, id)
+        try:
+            return self.index.locate(key, after, upto, limit, backwards, id)
+        except DamagedIndex as error:
+            return self._rebuild(error)
 
     def catch_up(self) -> None:
         """Update the index after failed writes and deleted records."""
@@ -142,7 +210,7 @@ class ConditionalLog:
         if partition_log.end_offset < self._end_offset:
             index.roll_back(partition_log.end_offset)
             self._end_offset = partition_log.end_offset
-        index.settle(partition_log.written_offset)
+        index.settle(partition_log.committed_offset)
         index.start_offset = partition_log.start_offset
         index.keys_max = partition_log.config.append_keys_max
 
@@ -160,4 +228,5 @@ class ConditionalLog:
         if type(outcome) is int:
             self.index.end(producer_id, outcome, commit=marker_type(marker[HEADER_SIZE:]) == COMMIT)
             self._end_offset = self._log.end_offset
+            self._keeper.maintain()
         return outcome

@@ -8,35 +8,45 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator
-from itertools import chain
-from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.executors import do_nothing
 from moldau.core.base.options import LONG_MAX
-from moldau.core.log.conditional_append.index_store import UNREAD, InBackground, VersionIndexStore
+from moldau.core.log.conditional_append.index_memory import IndexMemory
+from moldau.core.log.conditional_append.index_store import InBackground, VersionIndexStore
+from moldau.core.log.conditional_append.run_file import DamagedIndex
 from moldau.core.log.conditional_append.version_index import VersionIndex
 from moldau.core.log.partition_log import PartitionLog
 
 log = logging.getLogger("moldau.replication")
 
-SLICES_PER_TICK = 10  # each takes a millisecond or two
-
-
-class LoadedVersions(NamedTuple):
-    """The index so far, and the slices that remain to be loaded."""
-
-    entries: VersionIndex
-    keeper: VersionIndexStore
-    slices: Iterator[None]
+SLICES_PER_TICK = 20  # each takes a few milliseconds
 
 
 class StandbyVersions:
     """Call `follow` often."""
 
-    __slots__ = ("_broken", "_busy", "_in_background", "_left", "_partitions", "_slices", "index", "keeper", "log")
+    __slots__ = (
+        "_broken",
+        "_busy",
+        "_in_background",
+        "_left",
+        "_memory",
+        "_partitions",
+        "_slices",
+        "index",
+        "keeper",
+        "log",
+    )
 
-    def __init__(self, partition_log: PartitionLog, partitions: int, in_background: InBackground) -> None:
+    def __init__(
+        self,
+        partition_log: PartitionLog,
+        partitions: int,
+        in_background: InBackground,
+        memory: IndexMemory | None = None,
+    ) -> None:
+        self._memory = memory or IndexMemory()
         self.log = partition_log
         self._partitions = partitions
         self._in_background = in_background
@@ -46,15 +56,14 @@ class StandbyVersions:
         self._begin()
 
     def _begin(self) -> None:
-        self.index = VersionIndex(self.log.partition, self._partitions)
-        self.keeper = VersionIndexStore(self.log, self.index, self._in_background)
-        self.keeper.follows = True
-        self._slices: Iterator[None] | None = self.keeper.read_slices()  # None: all of them were loaded
+        self.index = VersionIndex(self.log.partition, self._partitions, salt=self.log.topic_id)
+        self.keeper = VersionIndexStore(self.log, self.index, self._in_background, self._memory)
+        self._slices: Iterator[None] | None = None  # of a replay that is under way
         self.log.min_truncation_offset = LONG_MAX
 
     def for_new_log(self, partition_log: PartitionLog) -> StandbyVersions:
         self._busy = False
-        return StandbyVersions(partition_log, self._partitions, self._in_background)
+        return StandbyVersions(partition_log, self._partitions, self._in_background, self._memory)
 
     def follow(self, committed: int) -> None:
         partition_log = self.log
@@ -68,13 +77,12 @@ class StandbyVersions:
             self._in_background(do_nothing, self._schedule_next_slice)
 
     def _handle_truncation(self) -> None:
-        least_end, offset = self.log.min_truncation_offset, self.keeper.offset
-        if least_end < offset or (least_end < LONG_MAX and offset == UNREAD):
+        least_end = self.log.min_truncation_offset
+        if least_end < self.keeper.covered_offset or self.keeper.closed:
             self._begin()
         elif least_end < LONG_MAX:
             self.log.min_truncation_offset = LONG_MAX
             self._slices = None  # they may have read truncated records
-            self.keeper.file_deleted()
 
     def _schedule_next_slice(self, _: object, _failure: BaseException | None) -> None:
         """Read the next slice, in a later loop iteration."""
@@ -84,11 +92,15 @@ class StandbyVersions:
         self._busy = False
         if self._slices is None or self.log.offline or self.log.min_truncation_offset < LONG_MAX:
             return
+        if self.keeper.closed or self.keeper.congested or self.log.truncation is not None:
+            return
         try:
             next(self._slices)
         except StopIteration:
             self._slices = None
-            self.keeper.save_some()
+            return
+        except DamagedIndex as error:
+            self.keeper.discard_damaged(error)
             return
         except (CorruptData, OSError) as error:
             log.error("%s: the versions of its keys cannot be read: %s", self.log.directory, error)
@@ -99,10 +111,10 @@ class StandbyVersions:
             self._busy = True
             self._in_background(do_nothing, self._schedule_next_slice)
 
-    def take_over(self) -> LoadedVersions:
-        """Hand the index over when this broker becomes leader."""
+    def take_over(self) -> tuple[VersionIndex, VersionIndexStore]:
+        """Hand the index over when this broker becomes leader, or load it again if it was closed."""
         self._busy = False
         self._handle_truncation()
-        self.keeper.follows = False
+        self._slices = None
         self.keeper.replayed = 0  # count only what writers wait for
-        return LoadedVersions(self.index, self.keeper, chain(self._slices or (), self.keeper.replay_slices()))
+        return self.index, self.keeper

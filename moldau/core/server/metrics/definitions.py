@@ -195,7 +195,7 @@ LOG_START = _gauge("kafka_log_log_logstartoffset", "The log's first offset.", _T
 LOG_END = _gauge("kafka_log_log_logendoffset", "The offset that the next record gets.", _TP)
 LOG_SEGMENTS = _gauge("kafka_log_log_numlogsegments", "Segments of the log.", _TP)
 APPEND_KEYS = _gauge(
-    "moldau_append_keys", "Keys of a partition with moldau.append.condition; moldau.append.keys.max bounds them.", _TP
+    "moldau_append_keys", "Keys of a partition with moldau.append.condition; an estimate after deletions.", _TP
 )
 SERIES_LEFT_OUT = _gauge(
     "moldau_metrics_left_out",

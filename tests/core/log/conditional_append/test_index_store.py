@@ -1,127 +1,251 @@
-"""How much of the log a start replays, and how large the saved index gets."""
+"""The stream index on disk: what a start replays, memory, damage, crashes, deletions and moves."""
 
 from __future__ import annotations
 
+import errno
+from dataclasses import replace
+from itertools import count
+
 import pytest
 
+from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.log.conditional_append import index_store
-from moldau.core.log.conditional_append.index_file import read_chunks
-from moldau.core.log.conditional_append.version_index import VersionIndex
+from moldau.core.log.conditional_append.index_memory import ENTRY_MEMORY, IndexMemory
+from moldau.core.log.conditional_append.stream_location import StreamLocation
 from moldau.core.log.config import KEY_VERSION, LogConfig
-from moldau.core.log.file_names import VERSIONS_FILE
+from moldau.core.log.file_names import STREAM_RUN_PREFIX, VERSIONS_FILE
+from moldau.core.protocol.batch import ProducerSequence, Record, build_batch
 from moldau.core.replication.append.conditional_log import ConditionalLog
+from tests.support.faults.crash_points import CrashTrigger, Stop
 from tests.support.log.log_rig import LogRig
-from tests.support.log.versioned_batches import versioned_batch
+from tests.support.log.versioned_batches import TIMESTAMP, headers, versioned_batch
 
 CONFIG = LogConfig(append_condition=KEY_VERSION)
 
 
-def conditional(rig: LogRig) -> ConditionalLog:
-    return ConditionalLog(rig.log(config=CONFIG), 1, lambda work, done: rig.chores.submit(work, done))
+@pytest.fixture(autouse=True)
+def _small_memtables(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(index_store, "FLUSH_ENTRIES", 8)
+    monkeypatch.setattr(index_store, "SLICE_BYTES", 200)
 
 
-def test_a_start_replays_what_was_written_since_the_last_round(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(index_store, "ROUND_BYTES", 20_000)
-    monkeypatch.setattr(index_store, "SPARE_ENTRIES", 100)
-    rig = LogRig()
-    appends, size, largest = conditional(rig), len(versioned_batch([("key-1", 100)])), 0
-    for version in range(1, 401):
-        for key in range(5):
-            assert isinstance(appends.append(versioned_batch([(f"key-{key}", version)]), 1), int)
+class Leader:
+    """One partition, in which record N is version N // 3 + 1 of the key N % 3, with the id `id-N`."""
+
+    def __init__(self, records: int = 0, memory_bytes: int = 1 << 20) -> None:
+        self.rig = LogRig(defaults=CONFIG)
+        self._memory_bytes = memory_bytes
+        self._clock = count(index_store.RETRY_MS, index_store.RETRY_MS)
+        self.start()
+        self.fill(records)
+
+    def start(self) -> None:
+        self.log, self.memory = self.rig.log(), IndexMemory(self._memory_bytes)
+        self.appends = ConditionalLog(self.log, 1, self.rig.chores.submit, memory=self.memory)
+        self.rig.settle()
+
+    def restart(self) -> int:
+        """Returns the number of replayed records."""
+        self.rig.kill()
+        self.start()
+        return self.appends._keeper.replayed
+
+    def tick(self) -> None:
+        self.memory.tick(next(self._clock))
+        self.rig.settle()
+
+    def append(self, key: str, version: int = 1, id: str | None = None, epoch: int = 1) -> object:
+        outcome = self.appends.append(versioned_batch([(key, version)], id), epoch)
+        self.rig.settle()
+        return outcome
+
+    def fill(self, records: int) -> None:
+        for offset in range(self.log.end_offset, self.log.end_offset + records):
+            assert self.append(str(offset % 3), offset // 3 + 1, f"id-{offset}") == offset
+
+    def check(self) -> None:
+        for offset in range(self.log.start_offset, self.log.end_offset):
+            key, version = str(offset % 3).encode(), offset // 3 + 1
+            found = self.appends.locate(key, after=version - 1, limit=1, id=f"id-{offset}".encode())
+            assert isinstance(found, StreamLocation)
+            assert (found.ranges, found.found) == ([(version, version, offset)], (version, offset))
+            assert self.log.end_offset - 3 <= found.last_offset < self.log.end_offset
+
+    def runs(self) -> list[str]:
+        names = self.rig.disk.list(self.log.directory)
+        return [f"{self.log.directory}/{name}" for name in names if name.startswith(STREAM_RUN_PREFIX)]
+
+
+def code(outcome: object) -> ErrorCode:
+    assert isinstance(outcome, Refusal)
+    return outcome.code
+
+
+def test_a_start_replays_only_the_records_after_the_runs() -> None:
+    leader = Leader(200)
+    assert 1 <= len(leader.runs()) <= 6
+    assert leader.restart() <= 5
+    leader.check()
+    for path in leader.runs():
+        leader.rig.disk.unlink(path)
+    leader.rig.disk.write_file(old := f"{leader.log.directory}/{VERSIONS_FILE}", b"of an earlier release")
+    assert leader.restart() == 200
+    leader.check()
+    assert len(leader.appends.index) == 3
+    assert not leader.rig.disk.exists(old)
+    assert leader.restart() <= 8
+
+
+def test_a_replay_ignores_checks() -> None:
+    leader = Leader()
+    record = Record(0, TIMESTAMP, b"a", b"", [*headers(1), ("moldau.expect", b"anything")])
+    assert code(leader.appends.append(build_batch([record]), 1)) is ErrorCode.INVALID_RECORD
+    assert leader.log.append(build_batch([record]), 1) == 0  # as an earlier release did
+    leader.rig.settle()
+    leader.restart()
+    assert leader.appends.index.version(b"a") == 1
+
+
+@pytest.mark.parametrize("torn", [False, True])
+def test_a_crash_at_any_point_leaves_an_exact_index(torn: bool) -> None:
+    for point in count():
+        leader = Leader(7)
+        CrashTrigger(leader.rig.files, point, torn=torn)
+        try:
+            leader.fill(3)
+        except Stop:
+            leader.rig.files.heal()
+            leader.rig.crash(point)
+            leader.start()
+            leader.check()
+            leader.fill(5)
+            leader.check()
+        else:
+            break
+    assert [path.rpartition("/")[2] for path in leader.runs()] == ["moldau-streams-0-8"]  # a flush and a merge
+    assert point > 15
+
+
+@pytest.mark.parametrize("found_by", ["lookup", "merge"])
+@pytest.mark.parametrize("position", [20, 16 * 36 + 3])  # in a block, and in the page
+def test_a_damaged_run_is_rebuilt(found_by: str, position: int, caplog: pytest.LogCaptureFixture) -> None:
+    leader = Leader(10)
+    (path,) = leader.runs()
+    content = bytearray(leader.rig.disk.read_file(path))
+    content[position] ^= 1
+    leader.rig.disk.write_file(path, bytes(content))
+    leader.restart()
+    if found_by == "merge":
+        leader.appends._keeper._merge(leader.appends._keeper.runs[:])
+        leader.rig.settle()
+    assert code(leader.appends.locate(b"0", limit=9)) is ErrorCode.NOT_LEADER_OR_FOLLOWER
+    leader.rig.settle()
+    leader.check()
+    assert "rebuilt from the log" in caplog.text
+
+
+def test_a_run_of_a_log_that_was_truncated_and_grew_again_never_counts() -> None:
+    leader = Leader(20)
+    leader.log.truncate_to(6)
+    for version in range(1, 21):  # without the index, as Apache Kafka would
+        leader.log.append(versioned_batch([("other", version)]), 2)
+    leader.rig.settle()
+    leader.restart()
+    assert [leader.appends.index.version(key) for key in (b"0", b"other")] == [2, 20]
+
+
+def test_appends_wait_while_the_memory_is_full_and_the_disk_fails() -> None:
+    leader = Leader(1, memory_bytes=2 * 40 * ENTRY_MEMORY)
+    leader.rig.files.fail("open_write", OSError(errno.ENOSPC, "full"), times=1000)
+    leader.fill(19)
+    assert code(leader.append("new")) is ErrorCode.KAFKA_STORAGE_ERROR
+    leader.check()
+    leader.rig.files.heal()
+    leader.tick()
+    leader.fill(20)
+    leader.check()
+
+
+def test_a_rebuild_waits_for_the_disk() -> None:
+    leader = Leader(60)
+    for path in leader.runs():
+        leader.rig.disk.unlink(path)
+    leader.rig.kill()
+    leader.rig.files.fail("open_write", OSError(errno.ENOSPC, "full"), times=1000)
+    leader.start()
+    assert leader.memory.entries < 40
+    assert code(leader.append("new")) is ErrorCode.NOT_LEADER_OR_FOLLOWER
+    leader.rig.files.heal()
+    for _ in range(2):
+        leader.tick()
+    leader.check()
+
+
+def test_many_partitions_share_one_budget(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(index_store, "FLUSH_ENTRIES", 1 << 20)
+    rig, memory = LogRig(defaults=CONFIG), IndexMemory(2 * 100 * ENTRY_MEMORY)
+    logs = [ConditionalLog(rig.log(f"t{number}"), 1, rig.chores.submit, memory=memory) for number in range(10)]
+    for appends in logs:
+        for key in range(30):
+            assert appends.append(versioned_batch([(str(key), 1)]), 1) == key
             rig.settle()
-            largest = max(largest, len(rig.disk.read_file(file)) if rig.disk.exists(file := path(rig)) else 0)
-    expected = appends.index.entries()
-    assert len(expected) == 5
-    assert largest < 10_000  # an entry a record would have taken 60 kB
-    rig.kill()
-    keeper = index_store.VersionIndexStore(log := rig.log(config=CONFIG), appends.index, rig.chores.submit)
-    assert 0 < keeper.load() * size < 25_000
-    assert conditional(rig).index.entries() == expected
-    rig.disk.unlink(path(rig))
-    assert index_store.VersionIndexStore(log, appends.index, rig.chores.submit).load() == 2000
-    assert conditional(rig).index.entries() == expected
-
-
-def test_compressed_records_make_a_slice_no_longer(monkeypatch: pytest.MonkeyPatch) -> None:
-    rig = LogRig()
-    appends = conditional(rig)
-    for number in range(4):
-        claims = [("a", 100 * number + version) for version in range(1, 101)]
-        assert appends.append(versioned_batch(claims, compression="gzip"), 1) == 100 * number
+            assert memory.used_bytes <= 2 * 100 * ENTRY_MEMORY
+        memory.tick(0)
+    assert all(appends.index.version(b"%d" % key) == 1 for appends in logs for key in range(30))
     rig.settle()
-    monkeypatch.setattr(index_store, "SLICE_BYTES", 100 * index_store.RECORD_BYTES)
-    keeper = index_store.VersionIndexStore(rig.log(), VersionIndex(0, 1), rig.chores.submit)
-    assert [keeper.offset for _ in keeper.load_slices()] == [100, 200, 300, 400]
+    rig.directory.delete_log("t0", 0)
+    memory.tick(0)
+    assert len(memory.owners) == 9
+    memory.close()
+    assert memory.used_bytes == 0
+    assert not [path for path in rig.disk.open_handles() if STREAM_RUN_PREFIX in path]
 
 
-def path(rig: LogRig) -> str:
-    return f"{rig.log().directory}/{VERSIONS_FILE}"
+def test_an_open_transaction_is_bounded_and_delays_no_flush() -> None:
+    leader = Leader(memory_bytes=2 * 40 * ENTRY_MEMORY)
+    outcomes = [
+        leader.appends.append(
+            versioned_batch([(f"t{number}", 1)], producer=ProducerSequence(7, 0, number), transactional=True),
+            1,
+            transactional=True,
+        )
+        for number in range(12)
+    ]
+    assert outcomes[:11] == list(range(11))
+    assert code(outcomes[11]) is ErrorCode.POLICY_VIOLATION
+    assert [leader.append(f"k{number}") for number in range(50)] == list(range(11, 61))
+    assert leader.restart() < 11 + 10
+    assert leader.appends.locate(b"t0", limit=1) == (1, True, 0, [(1, 1, 0)], None)
 
 
-@pytest.mark.parametrize("window", [1, 300, 1 << 20])
-def test_a_file_is_read_in_pieces(monkeypatch: pytest.MonkeyPatch, window: int) -> None:
-    monkeypatch.setattr(index_store, "ROUND_KEYS", 1)
-    monkeypatch.setattr(index_store, "CHUNK_KEYS", 3)
-    monkeypatch.setattr(index_store, "WINDOW_BYTES", window)
-    rig = LogRig()
-    appends = conditional(rig)
-    for number in range(20):
-        assert appends.append(versioned_batch([(f"key-{number}", 1)]), 1) == number
-        rig.settle()
-    rig.kill()
-    keeper = index_store.VersionIndexStore(rig.log(config=CONFIG), index := VersionIndex(), rig.chores.submit)
-    assert keeper.load() <= 1
-    assert index.entries() == appends.index.entries()
+@pytest.mark.parametrize("limit", [3, 20])  # in the memtable, and in runs
+def test_deleted_keys_make_room_under_a_limit(limit: int) -> None:
+    leader = Leader()
+    leader.log.reconfigure(replace(CONFIG, append_keys_max=limit))
+    assert [leader.append(f"k{number}") for number in range(limit)] == list(range(limit))
+    assert code(leader.append("new")) is ErrorCode.POLICY_VIOLATION
+    leader.log.advance_start_offset(1)
+    leader.tick()
+    assert leader.append("new") == limit
+    assert code(leader.append("newer")) is ErrorCode.POLICY_VIOLATION
 
 
-def test_a_file_that_cannot_be_written_is_written_later(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(index_store, "ROUND_KEYS", 1)
-    rig = LogRig()
-    appends = conditional(rig)
-    appends.append(versioned_batch([("a", 1)]), 1)
-    rig.settle()
-    rig.files.fail("open_write", OSError(28, "full"))
-    appends.append(versioned_batch([("b", 1)]), 1)
-    rig.chores.run()
-    rig.files.heal()
-    rig.settle()
-    appends.append(versioned_batch([("c", 1)]), 1)
-    rig.settle()
-    expected = appends.index.entries()
-    rig.kill()
-    assert conditional(rig).index.entries() == expected
+def test_deleted_records_free_the_disk() -> None:
+    leader = Leader(100)
+    before = sum(len(leader.rig.disk.read_file(path)) for path in leader.runs())
+    leader.log.advance_start_offset(90)
+    leader.tick()
+    assert sum(len(leader.rig.disk.read_file(path)) for path in leader.runs()) < before / 5
+    assert leader.restart() <= 5
+    leader.check()
 
 
-def test_what_was_saved_of_records_that_are_gone_never_counts(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(index_store, "ROUND_KEYS", 1)
-    rig = LogRig()
-    appends = conditional(rig)
-    for version in (1, 2, 3, 4):
-        appends.append(versioned_batch([("a", version)]), 1)
-        rig.settle()
-    saved = rig.disk.read_file(path(rig))
-    rig.log().truncate_to(1)
-    assert not rig.disk.exists(path(rig))
-    # After a crash the disk may have the file, and not the records that it speaks of.
-    rig.disk.write_file(path(rig), saved)
-    appends = conditional(rig)
-    known = list(read_chunks(rig.disk.read_file(path(rig)), 1 << 60))
-    assert all(chunk.log_end <= 1 for chunk in known)
-    for version in (2, 3):
-        assert isinstance(appends.append(versioned_batch([("b", version - 1), ("a", version)]), 2), int)
-        rig.settle()
-    assert conditional(rig).index.entries() == appends.index.entries()
-
-
-def test_a_log_that_moved_gets_a_file_where_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(index_store, "CHUNK_KEYS", 1)
-    rig = LogRig()
-    appends = conditional(rig)
-    appends.append(versioned_batch([("a", 1), ("b", 1)]), 1)
-    rig.settle()
-    rig.disk.make_directory("/other")
-    monkeypatch.setattr(rig.log(), "directory", "/other")
-    appends.append(versioned_batch([("a", 2)]), 1)
-    rig.settle()
-    chunks = list(read_chunks(rig.disk.read_file(f"/other/{VERSIONS_FILE}"), rig.log().end_offset))
-    assert {key for chunk in chunks for key, _ in chunk.entries} == {b"a", b"b"}
+def test_a_log_that_moved_gets_its_index_without_a_replay(monkeypatch: pytest.MonkeyPatch) -> None:
+    leader = Leader(30)
+    for path in leader.runs():
+        leader.rig.disk.unlink(path)
+    leader.rig.disk.make_directory("/other")
+    monkeypatch.setattr(leader.log, "directory", "/other")
+    leader.tick()
+    assert leader.runs() == ["/other/moldau-streams-0-28"]
+    leader.check()

@@ -4,12 +4,11 @@
 
 from __future__ import annotations
 
-import pytest
-
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.log.conditional_append.claims import VersionClaim
 from moldau.core.log.conditional_append.version_index import VersionIndex
 from moldau.core.protocol.partitioner import partition_of
+from tests.support.log.versioned_batches import heads
 
 
 def claim(key: str, version: int, id: str = "") -> VersionClaim:
@@ -28,7 +27,7 @@ def test_a_version_follows_that_of_its_key() -> None:
     batch = [claim("a", 1), claim("b", 1), claim("a", 2)]
     assert index.check_claims(batch) is None
     index.take(batch, 10)
-    assert index.entries() == {b"a": (2, 12), b"b": (1, 11)}
+    assert heads(index, "ab") == {b"a": (2, 12), b"b": (1, 11)}
     assert text(index.check_claims([claim("b", 2), claim("a", 2)])) == "MOLDAU_VERSION_CONFLICT expected=1 actual=2"
     refusal = index.check_claims([claim("a", 3), claim("a", 3)])
     assert isinstance(refusal, Refusal)
@@ -69,7 +68,7 @@ def test_a_new_key_belongs_to_its_partition() -> None:
     )
 
 
-def test_keys_are_bounded_and_those_that_are_gone_make_room() -> None:
+def test_keys_are_bounded_if_a_limit_is_set() -> None:
     index = VersionIndex(keys_max=2)
     index.take([claim("a", 1), claim("b", 1)], 0)
     refusal = index.check_claims([claim("c", 1)])
@@ -77,9 +76,6 @@ def test_keys_are_bounded_and_those_that_are_gone_make_room() -> None:
     assert refusal.code is ErrorCode.POLICY_VIOLATION
     assert "moldau.append.keys.max" in text(refusal)
     assert index.check_claims([claim("b", 2)]) is None
-    index.start_offset = 1
-    assert index.check_claims([claim("c", 1)]) is None
-    assert len(index) == 1
 
 
 def test_a_key_without_records_begins_again() -> None:
@@ -89,16 +85,50 @@ def test_a_key_without_records_begins_again() -> None:
     index.start_offset = 2
     assert index.check_claims([claim("a", 1)]) is None
     assert index.check_claims([claim("b", 2)]) is None
-    assert index.entries() == {b"b": (1, 2)}
+    assert heads(index, "ab") == {b"b": (1, 2)}
 
 
-def test_the_ids_of_a_key_are_digested_once_per_batch(monkeypatch: pytest.MonkeyPatch) -> None:
-    sizes: list[int] = []
+def test_a_transactional_batch_is_no_duplicate_of_an_earlier_one() -> None:
+    index = VersionIndex()
+    index.take([claim("receipt", 1, "x")], 0)
+    assert text(index.check_claims([claim("receipt", 1, "x")], producer_id=7)).endswith("expected=0 actual=1")
 
-    def digest(ids: list[bytes]) -> int:
-        sizes.append(len(ids))
-        return 1
 
-    monkeypatch.setattr("moldau.core.log.conditional_append.version_index._digest", digest)
-    VersionIndex().take([claim("a", version, "id") for version in range(1, 101)], 0)
-    assert sizes == [100]
+def test_a_batch_may_expect_the_versions_of_other_keys() -> None:
+    def expecting(*checks: tuple[bytes, int]) -> list[VersionClaim]:
+        return [claim("x", 1, "id")._replace(checks=((b"none", 0),)), claim("x", 2, "id")._replace(checks=checks)]
+
+    index = VersionIndex()
+    index.take([claim("a", 1)], 0)
+    index.take([claim("b", 1)], 1, producer_id=7)
+    assert index.check_claims(expecting((b"a", 1), (b"x", 0))) is None
+    refusal = index.check_claims(expecting((b"a", 1), (b"a", 0)))
+    assert isinstance(refusal, Refusal)
+    assert refusal.records == ((1, "MOLDAU_VERSION_CONFLICT expected=0 actual=1 check=2"),)
+    assert text(index.check_claims(expecting((b"b", 1)))).endswith("expected=1 actual=1 pending=1 check=1")
+    assert index.check_claims(expecting((b"b", 1)), producer_id=7) is None
+    index.take(expecting((b"a", 1)), 2)
+    index.take([claim("a", 2)], 4)
+    assert index.check_claims(expecting((b"a", 1))) == 2  # a retry succeeds although the check would fail now
+
+
+def test_an_expected_key_belongs_to_the_partition() -> None:
+    other = next(key for key in (b"b", b"c", b"d", b"e") if partition_of(key, 3) != partition_of(b"a", 3))
+    outcome = VersionIndex(partition_of(b"a", 3), 3).check_claims([claim("a", 1)._replace(checks=((other, 0),))])
+    assert text(outcome).startswith("MOLDAU_NOT_ITS_PARTITION")
+
+
+def test_a_stream_that_started_again_hides_its_earlier_records() -> None:
+    index = VersionIndex()  # of a replica that has not deleted them
+    for offset, (version, id) in enumerate([(1, "old"), (2, ""), (3, ""), (1, "new"), (2, "")]):
+        index.take([claim("a", version, id)], offset)
+    assert index.locate(b"a", 0, None, 9, False, b"old") == (2, False, 4, [(1, 1, 3), (2, 2, 4)], None)
+    assert index.locate(b"a", 0, None, 1, True, b"new") == (2, False, 4, [(2, 2, 4)], (1, 3))
+
+
+def test_a_transaction_whose_marker_was_deleted_unread_holds_nothing() -> None:
+    index = VersionIndex()
+    index.take([claim("a", 1)], 0, producer_id=7)
+    index.start_offset = 5
+    index.skip_to(5)
+    assert index.check_claims([claim("a", 1)]) is None

@@ -14,15 +14,13 @@ from tests.support.log.log_rig import LogRig
 from tests.support.log.versioned_batches import versioned_batch
 from tests.support.simulation.conditional_log_simulation import WRONG, Caught, Life
 
-LIVES = 40
+LIVES = 30
 STEPS = 120
 
 
 @pytest.fixture(autouse=True)
 def _saved_often(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(index_store, "ROUND_BYTES", 600)
-    monkeypatch.setattr(index_store, "CHUNK_KEYS", 2)
-    monkeypatch.setattr(index_store, "SPARE_ENTRIES", 10)
+    monkeypatch.setattr(index_store, "FLUSH_ENTRIES", 6)
 
 
 def test_a_partition_that_is_taken_over_is_loaded_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:

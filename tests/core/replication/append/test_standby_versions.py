@@ -16,7 +16,7 @@ from moldau.core.log.partition_log import PartitionLog
 from moldau.core.replication.append.conditional_log import ConditionalLog
 from moldau.core.replication.append.standby_versions import StandbyVersions
 from tests.support.log.log_rig import LogRig
-from tests.support.log.versioned_batches import versioned_batch
+from tests.support.log.versioned_batches import heads, versioned_batch
 from tests.support.simulation.replica_simulation import Sender, Simulation
 
 CONFIG = LogConfig(append_condition=KEY_VERSION)
@@ -89,9 +89,9 @@ def _fail(*_: object) -> None:
 
 
 def test_a_restart_does_not_read_all_of_it_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(index_store, "ROUND_KEYS", 1)
+    monkeypatch.setattr(index_store, "FLUSH_ENTRIES", 1)
     copied = Copied()
-    for committed in (0, 9):
+    for committed in (0, *[9] * 9):
         copied.follow(committed)
     copied.rig.kill()
     keeper = index_store.VersionIndexStore(copied.rig.log(), VersionIndex(), copied.rig.chores.submit)
@@ -120,11 +120,12 @@ def entries(log: PartitionLog) -> dict[bytes, tuple[int, int]]:
     index = VersionIndex()
     for batch in log.batches(log.start_offset, log.written_offset):
         index_store.apply_batch(index, batch)
-    return index.entries()
+    return heads(index, "abc")
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_leaders_and_followers_agree_whatever_happens(seed: int) -> None:
+def test_leaders_and_followers_agree_whatever_happens(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(index_store, "FLUSH_ENTRIES", 5)
     writers = Writers(seed)
     writers.run(1200, fault_rate=0.01)
     for _ in range(60):
@@ -140,6 +141,6 @@ def test_leaders_and_followers_agree_whatever_happens(seed: int) -> None:
         partition = node.partition
         if partition is not None:
             assert isinstance(partition.appends, ConditionalLog)
-            found.append(partition.appends.index.entries())
-        found += [standby.index.entries() for standby in node.replicas._standbys.values()]
+            found.append(heads(partition.appends.index, "abc"))
+        found += [heads(standby.index, "abc") for standby in node.replicas._standbys.values()]
     assert found == [expected] * 3

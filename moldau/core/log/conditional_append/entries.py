@@ -1,0 +1,109 @@
+"""The entries of the stream index, and the memtable that holds the newest ones. No I/O.
+
+    name (16 bytes) | offset (int64) | last version (int64) | count (int32)
+
+A name is a hash. Each batch adds one entry for each of its keys: `count` versions up to `last version`, whose record is
+at `offset`. Auxiliary entries have the same fields with a negative count:
+
+    id        named after a key and an id: the key's records with that id
+    restart   named after a key that started again at version 1: its records below `offset` do not count
+
+Entries sort as bytes: by name, then by offset. The versions of a key rise with the offset since its last restart.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Iterator
+from struct import Struct
+from typing import Protocol
+
+from moldau.core.log.conditional_append.stream_location import VersionRange
+
+ENTRY = Struct(">16sqqi")
+ENTRY_BYTES = ENTRY.size
+NAME_BYTES = 16
+OFFSET = slice(16, 24)
+VERSION = slice(24, 32)
+SIGN = 32  # the first byte of the count
+NEGATIVE = 0x80
+
+SearchKey = tuple[bytes, bool, bytes]
+
+
+class EntrySource(Protocol):
+    """A memtable or a run. Reading a run raises DamagedIndex."""
+
+    keys: int  # the number of keys that older sources do not have
+
+    def newest(self, name: bytes) -> bytes | None:
+        """The entry of `name` with the highest offset."""
+
+    def ranges(self, name: bytes, floor: int, after: int) -> Iterator[VersionRange]:
+        """The entries of a key from offset `floor` on that have versions above `after`, oldest first."""
+
+
+def range_of(entry: bytes) -> VersionRange:
+    _, offset, last, count = ENTRY.unpack(entry)
+    return VersionRange(last - abs(count) + 1, last, offset)
+
+
+def search_for(name: bytes, floor: int, after: int) -> tuple[SearchKey, Callable[[bytes], SearchKey]]:
+    """The target and the key function for a binary search for the first entry of `EntrySource.ranges`."""
+    lowest = floor.to_bytes(8, "big")
+    target = (name, True, (after + 1).to_bytes(8, "big"))
+    return target, lambda entry: (entry[:NAME_BYTES], entry[OFFSET] >= lowest, entry[VERSION])
+
+
+def entries_from(data: bytes | bytearray, target: SearchKey, key: Callable[[bytes], SearchKey]) -> Iterator[bytes]:
+    """The sorted entries in `data`, from the first that is not below `target`."""
+    positions = range(0, len(data), ENTRY_BYTES)
+    first = bisect_left(positions, target, key=lambda at: key(bytes(data[at : at + ENTRY_BYTES])))
+    return (bytes(data[at : at + ENTRY_BYTES]) for at in positions[first:])
+
+
+def find_last(data: bytes | bytearray, prefix: bytes) -> int:
+    """The position of the last entry in `data` that starts with `prefix`, or -1."""
+    at = data.rfind(prefix)
+    while at > 0 and at % ENTRY_BYTES:
+        at = data.rfind(prefix, 0, at + len(prefix) - 1)
+    return at
+
+
+class Memtable:
+    """Entries in memory. Those of one name share a bytearray, which the garbage collector need not visit."""
+
+    __slots__ = ("by_name", "count", "keys")
+
+    def __init__(self) -> None:
+        self.by_name: dict[bytes, bytearray] = {}
+        self.count = 0
+        self.keys = 0
+
+    def add(self, entries: list[bytes]) -> None:
+        """Add entries that are newer than all others of their names."""
+        by_name = self.by_name
+        for entry in entries:
+            name = entry[:NAME_BYTES]
+            if name in by_name:
+                by_name[name] += entry
+            else:
+                by_name[name] = bytearray(entry)
+        self.count += len(entries)
+
+    def remove(self, entries: list[bytes]) -> None:
+        for entry in reversed(entries):
+            name = entry[:NAME_BYTES]
+            data = self.by_name[name]
+            at = find_last(data, entry)
+            del data[at : at + ENTRY_BYTES]
+            if not data:
+                del self.by_name[name]
+        self.count -= len(entries)
+
+    def newest(self, name: bytes) -> bytes | None:
+        data = self.by_name.get(name)
+        return None if data is None else bytes(data[-ENTRY_BYTES:])
+
+    def ranges(self, name: bytes, floor: int, after: int) -> Iterator[VersionRange]:
+        return map(range_of, entries_from(self.by_name.get(name, b""), *search_for(name, floor, after)))

@@ -1,0 +1,73 @@
+"""The memory budget that the stream indexes of a broker share: half for memtables, half for the pages of runs."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from typing import Protocol
+
+from moldau.core.base.options import MIB
+
+MEMORY_BYTES = 128 * MIB
+ENTRY_MEMORY = 256  # an entry with its own name in a memtable
+PAGE_MEMORY = 13_000  # a parsed page of a full section
+
+
+class IndexOwner(Protocol):
+    """The index of one partition."""
+
+    def tick(self, now_ms: int) -> None: ...
+
+    def close(self) -> None: ...
+
+
+class PageOwner(Protocol):
+    """A run."""
+
+    def evict(self, section: int) -> None: ...
+
+
+class IndexMemory:
+    """`entries` counts the entries of all memtables. They are flushed early above half of `entries_max`."""
+
+    __slots__ = ("_pages", "_pages_max", "entries", "entries_max", "owners")
+
+    def __init__(self, limit_bytes: int = MEMORY_BYTES) -> None:
+        self.entries = 0
+        self.owners: dict[object, IndexOwner] = {}  # by log
+        self._pages: OrderedDict[tuple[PageOwner, int], None] = OrderedDict()
+        self.resize(limit_bytes)
+
+    def resize(self, limit_bytes: int) -> None:
+        self.entries_max = limit_bytes // 2 // ENTRY_MEMORY
+        self._pages_max = max(1, limit_bytes // 2 // PAGE_MEMORY)
+
+    @property
+    def scarce(self) -> bool:
+        return 2 * self.entries >= self.entries_max
+
+    @property
+    def full(self) -> bool:
+        return self.entries >= self.entries_max
+
+    @property
+    def used_bytes(self) -> int:
+        """An estimate."""
+        return self.entries * ENTRY_MEMORY + len(self._pages) * PAGE_MEMORY
+
+    def add_page(self, run: PageOwner, section: int) -> None:
+        """Count a page, and evict the oldest. Hashes spread lookups evenly, so tracking their use would not help."""
+        while len(self._pages) >= self._pages_max:
+            (owner, oldest), _ = self._pages.popitem(last=False)
+            owner.evict(oldest)
+        self._pages[run, section] = None
+
+    def remove_page(self, run: PageOwner, section: int) -> None:
+        del self._pages[run, section]
+
+    def tick(self, now_ms: int) -> None:
+        for owner in list(self.owners.values()):
+            owner.tick(now_ms)
+
+    def close(self) -> None:
+        for owner in list(self.owners.values()):
+            owner.close()

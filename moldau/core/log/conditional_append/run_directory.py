@@ -1,0 +1,69 @@
+"""Finds the runs in a partition's directory that match its log.
+
+Nothing else tracks them. A run counts only if it continues the previous one and its anchor is still in the log, so runs
+are safe against truncation, power loss, a restored backup, and a broker that changed the log without knowing of them.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+
+from google_crc32c import value as crc32c
+
+from moldau.core.base.files import OpenFile
+from moldau.core.log.conditional_append.index_memory import IndexMemory
+from moldau.core.log.conditional_append.run_file import DamagedIndex, Run, RunScope
+from moldau.core.log.file_names import STREAM_RUN_PREFIX, VERSIONS_FILE, parse_stream_run_file
+from moldau.core.log.partition_log import PartitionLog
+from moldau.core.protocol.batch import HEADER_SIZE
+
+logger = logging.getLogger(__name__)
+
+
+def index_files(log: PartitionLog) -> list[str]:
+    """The names of all runs, unfinished runs and index files of earlier releases. Raises OSError."""
+    names = log.files.list(log.directory) if log.files.exists(log.directory) else []
+    return [name for name in names if name.startswith((STREAM_RUN_PREFIX, VERSIONS_FILE))]
+
+
+def open_runs(log: PartitionLog, names: list[str], memory: IndexMemory) -> Iterator[Run]:
+    """Open consecutive valid runs from offset 0 on, preferring merged ones. Raises OSError, CorruptData."""
+    spans = [(span, name) for name in names if (span := parse_stream_run_file(name)) is not None]
+    position = 0
+    for (begin, end), name in sorted(spans, key=lambda each: (each[0][0], -each[0][1])):
+        if begin == position < end and (run := _open(log, f"{log.directory}/{name}", (begin, end), memory)):
+            position = end
+            yield run
+
+
+def anchor_at(log: PartitionLog, end: int) -> int:
+    """The checksum of the header of the written batch before `end`; 0 if it is deleted. Raises OSError, CorruptData."""
+    if end <= log.start_offset:
+        return 0
+    segment, position = log.position_of(end - 1)
+    return int(crc32c(log.files.pread(log.opened(segment).handle, HEADER_SIZE, position)))
+
+
+def _open(log: PartitionLog, path: str, span: tuple[int, int], memory: IndexMemory) -> Run | None:
+    try:
+        file = OpenFile(log.files, log.files.open_read(path))
+    except FileNotFoundError:
+        return None
+    try:
+        run = Run(log.files, file, path, memory)
+        if (run.scope.begin, run.scope.end) == span and _matches(log, run.scope):
+            file.retain()
+            return run
+        logger.info("%s does not match the log, and is rebuilt from it", path)
+    except DamagedIndex as error:
+        logger.warning("a part of the stream index is rebuilt from the log: %s", error)
+    finally:
+        file.release()
+    return None
+
+
+def _matches(log: PartitionLog, scope: RunScope) -> bool:
+    if scope.topic_id != log.topic_id or scope.floor > log.start_offset or scope.end > log.written_offset:
+        return False
+    return scope.end <= log.start_offset or scope.anchor == anchor_at(log, scope.end)

@@ -1,0 +1,238 @@
+"""The file format of a run: the sorted, immutable entries that became final between two offsets of a partition.
+
+    file      section* | footer | footer size (uint32) | crc32c of the footer (uint32)
+    section   up to 32 blocks of up to 128 entries | page
+    page      of each block: first entry, crc32c (uint32) | of each entry: the last two bytes of its name
+    footer    "MSI1" | topic id | begin, end, floor, entries, keys (int64) | anchor, open transactions (uint32)
+              | of each open transaction: producer id, first offset (int64)
+              | of each section: first entry, crc32c of its page (uint32)
+
+Only the last section and its last block may be short. The footer stays in memory and pages are cached. A lookup reads
+one block, and only if the page has the name's last two bytes for that block: for 0.4% of the absent names.
+
+A run is synced under a temporary name and then renamed, so a crash leaves all of it or nothing. Every byte is checked
+when it is read.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator, Mapping
+from struct import Struct, error
+from typing import NamedTuple
+
+from google_crc32c import value as crc32c
+
+from moldau.core.base.errors import CorruptData
+from moldau.core.base.files import Files, OpenFile
+from moldau.core.log.conditional_append.entries import (
+    ENTRY_BYTES,
+    NAME_BYTES,
+    entries_from,
+    find_last,
+    range_of,
+    search_for,
+)
+from moldau.core.log.conditional_append.index_memory import IndexMemory
+from moldau.core.log.conditional_append.stream_location import VersionRange
+
+MAGIC = b"MSI1"
+BLOCK_ENTRIES = 128
+BLOCK_BYTES = BLOCK_ENTRIES * ENTRY_BYTES
+SECTION_BLOCKS = 32
+SECTION_ENTRIES = SECTION_BLOCKS * BLOCK_ENTRIES
+SECTION_BYTES = SECTION_ENTRIES * ENTRY_BYTES
+
+_HEAD = Struct(">4s16sqqqqqII")
+_TRANSACTION = Struct(">qq")
+_FENCE = Struct(f">{ENTRY_BYTES}sI")
+_TRAILER = Struct(">II")
+_FINGERPRINT = slice(NAME_BYTES - 2, NAME_BYTES)
+_BLOCK_FINGERPRINTS = 2 * BLOCK_ENTRIES
+_SECTION_STRIDE = SECTION_BYTES + SECTION_BLOCKS * _FENCE.size + 2 * SECTION_ENTRIES
+_split_block = Struct(f"{ENTRY_BYTES}s" * BLOCK_ENTRIES).unpack
+
+
+class DamagedIndex(CorruptData):
+    """The run at `path` cannot be read. The log is not affected."""
+
+    def __init__(self, path: str, reason: object) -> None:
+        super().__init__(f"{path}: {reason}")
+        self.path = path
+
+
+class RunScope(NamedTuple):
+    """The part of a log that a run describes: offsets from `begin` to before `end`.
+
+    `floor` was the log start offset; entries below it may be missing. `anchor` is a checksum of the header of the batch
+    before `end`. That header has the leader epoch, so it identifies the whole log up to there. `transactions` has the
+    first offset of each transaction that was open at `end`, by producer id; their entries belong to a later run.
+    """
+
+    topic_id: bytes
+    begin: int
+    end: int
+    floor: int
+    anchor: int
+    transactions: Mapping[int, int]
+
+
+class RunEncoder:
+    """Turns sorted entries into the bytes of a file, piece by piece."""
+
+    def __init__(self, scope: RunScope) -> None:
+        self._scope = scope
+        self._rest = b""
+        self._count = 0
+        self._fences: list[bytes] = []
+
+    def add(self, entries: bytes) -> bytes:
+        """The sections that `entries` complete."""
+        data = self._rest + entries
+        whole = len(data) - len(data) % SECTION_BYTES
+        self._rest = data[whole:]
+        return b"".join(self._section(data[at : at + SECTION_BYTES]) for at in range(0, whole, SECTION_BYTES))
+
+    def finish(self, keys: int) -> bytes:
+        """The rest of the file."""
+        last = self._section(self._rest) if self._rest else b""
+        topic_id, begin, end, floor, anchor, transactions = self._scope
+        head = _HEAD.pack(MAGIC, topic_id, begin, end, floor, self._count, keys, anchor, len(transactions))
+        footer = b"".join([head, *(_TRANSACTION.pack(*each) for each in sorted(transactions.items())), *self._fences])
+        return last + footer + _TRAILER.pack(len(footer), crc32c(footer))
+
+    def _section(self, data: bytes) -> bytes:
+        blocks = (data[at : at + BLOCK_BYTES] for at in range(0, len(data), BLOCK_BYTES))
+        fingerprints = memoryview(data).cast("H")[_FINGERPRINT.start // 2 :: ENTRY_BYTES // 2].tobytes()
+        page = b"".join(_FENCE.pack(block[:ENTRY_BYTES], crc32c(block)) for block in blocks) + fingerprints
+        self._fences.append(_FENCE.pack(data[:ENTRY_BYTES], crc32c(page)))
+        self._count += len(data) // ENTRY_BYTES
+        return data + page
+
+
+class _Page(NamedTuple):
+    fences: tuple[bytes, ...]
+    checksums: tuple[int, ...]
+    fingerprints: bytes
+
+
+class Run:
+    """An open run, an `EntrySource`. The caller owns `file`. All methods raise DamagedIndex, and so does opening."""
+
+    __slots__ = ("_checksums", "_fences", "_files", "_memory", "_pages", "count", "file", "keys", "path", "scope")
+
+    def __init__(self, files: Files, file: OpenFile, path: str, memory: IndexMemory) -> None:
+        self._files = files
+        self.file = file
+        self.path = path
+        self._memory = memory
+        try:
+            footer = self._read_footer()
+            magic, topic_id, begin, end, floor, count, keys, anchor, open_count = _HEAD.unpack_from(footer)
+            fences_at = _HEAD.size + open_count * _TRANSACTION.size
+            transactions = dict(_TRANSACTION.iter_unpack(footer[_HEAD.size : fences_at]))
+            fences = list(_FENCE.iter_unpack(footer[fences_at:]))
+        except (OSError, error) as problem:
+            raise DamagedIndex(path, problem) from problem
+        if magic != MAGIC or len(fences) != -(-count // SECTION_ENTRIES):
+            raise DamagedIndex(path, "unknown format")
+        self.scope = RunScope(topic_id, begin, end, floor, anchor, transactions)
+        self.count: int = count
+        self.keys: int = keys
+        self._fences: list[bytes] = [fence for fence, _ in fences]
+        self._checksums: list[int] = [checksum for _, checksum in fences]
+        self._pages: dict[int, _Page] = {}
+
+    def _read_footer(self) -> bytes:
+        end = self._files.size(self.file.handle) - _TRAILER.size
+        size, checksum = _TRAILER.unpack(self._read(_TRAILER.size, max(end, 0)))
+        if size > end:
+            raise DamagedIndex(self.path, "the file is incomplete")
+        return self._checked(self._read(size, end - size), checksum)
+
+    @property
+    def sections(self) -> int:
+        return len(self._fences)
+
+    def newest(self, name: bytes) -> bytes | None:
+        above = name + b"\xff"
+        section = bisect_right(self._fences, above) - 1
+        if section < 0:
+            return None
+        page = self._pages.get(section) or self._load_page(section)
+        block = bisect_right(page[0], above) - 1
+        at = block * _BLOCK_FINGERPRINTS
+        if page[2].find(name[_FINGERPRINT], at, at + _BLOCK_FINGERPRINTS) < 0:
+            return None
+        data = self._read_block(section, page, block)
+        at = find_last(data, name)
+        return None if at < 0 else data[at : at + ENTRY_BYTES]
+
+    def ranges(self, name: bytes, floor: int, after: int) -> Iterator[VersionRange]:
+        target, key = search_for(name, floor, after)
+        for section in range(max(bisect_left(self._fences, target, key=key) - 1, 0), self.sections):
+            page = self._pages.get(section) or self._load_page(section)
+            for block in range(max(bisect_left(page.fences, target, key=key) - 1, 0), len(page.fences)):
+                for entry in entries_from(self._read_block(section, page, block), target, key):
+                    if not entry.startswith(name):
+                        return
+                    yield range_of(entry)
+
+    def read_section(self, section: int) -> bytes:
+        """The unchecked bytes of a section, for `split_section`. May run on a thread."""
+        return self._read(self._entry_bytes(section) + self._page_bytes(section), section * _SECTION_STRIDE)
+
+    def split_section(self, section: int, content: bytes) -> list[bytes]:
+        size = self._entry_bytes(section)
+        entries: list[bytes] = []
+        for number, checksum in enumerate(self._parse_page(section, content[size:]).checksums):
+            block = self._checked(content[number * BLOCK_BYTES : min((number + 1) * BLOCK_BYTES, size)], checksum)
+            if len(block) == BLOCK_BYTES:
+                entries += _split_block(block)
+            else:
+                entries += (block[at : at + ENTRY_BYTES] for at in range(0, len(block), ENTRY_BYTES))
+        return entries
+
+    def evict(self, section: int) -> None:
+        del self._pages[section]
+
+    def drop_pages(self) -> None:
+        for section in self._pages:
+            self._memory.remove_page(self, section)
+        self._pages.clear()
+
+    def _entry_bytes(self, section: int) -> int:
+        return min(SECTION_ENTRIES, self.count - section * SECTION_ENTRIES) * ENTRY_BYTES
+
+    def _page_bytes(self, section: int) -> int:
+        size = self._entry_bytes(section)
+        return -(-size // BLOCK_BYTES) * _FENCE.size + 2 * (size // ENTRY_BYTES)
+
+    def _load_page(self, section: int) -> _Page:
+        content = self._read(self._page_bytes(section), section * _SECTION_STRIDE + self._entry_bytes(section))
+        page = self._parse_page(section, content)
+        self._memory.add_page(self, section)
+        self._pages[section] = page
+        return page
+
+    def _parse_page(self, section: int, content: bytes) -> _Page:
+        self._checked(content, self._checksums[section])
+        size = -(-self._entry_bytes(section) // BLOCK_BYTES) * _FENCE.size
+        fences, checksums = zip(*_FENCE.iter_unpack(content[:size]), strict=True)
+        return _Page(fences, checksums, content[size:])
+
+    def _read_block(self, section: int, page: _Page, block: int) -> bytes:
+        at = block * BLOCK_BYTES
+        size = min(BLOCK_BYTES, self._entry_bytes(section) - at)
+        return self._checked(self._read(size, section * _SECTION_STRIDE + at), page.checksums[block])
+
+    def _read(self, size: int, position: int) -> bytes:
+        try:
+            return self._files.pread(self.file.handle, size, position)
+        except OSError as problem:
+            raise DamagedIndex(self.path, problem) from problem
+
+    def _checked(self, content: bytes, checksum: int) -> bytes:
+        if crc32c(content) != checksum:
+            raise DamagedIndex(self.path, "a checksum does not match")
+        return content

@@ -1,0 +1,121 @@
+"""Writes a run from a memtable or from other runs, without blocking the loop.
+
+A task is a generator. It computes for a millisecond or two on the loop, then yields a file operation for a thread, and
+receives its result or its exception.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Generator, Sequence
+from functools import partial
+from itertools import islice
+from typing import Any
+
+from moldau.core.base.executors import Work, do_nothing
+from moldau.core.base.files import Files, OpenFile, write_all
+from moldau.core.base.options import MIB
+from moldau.core.log.conditional_append.entries import (
+    ENTRY_BYTES,
+    NAME_BYTES,
+    NEGATIVE,
+    OFFSET,
+    SIGN,
+    Memtable,
+)
+from moldau.core.log.conditional_append.run_file import Run, RunEncoder, RunScope
+from moldau.core.log.file_names import TEMPORARY_SUFFIX, stream_run_file
+
+SLICE_ENTRIES = 8_192
+SYNC_BYTES = 8 * MIB  # one sync of a large file would delay the syncs of the logs
+
+Task = Generator[Work, Any, None]
+
+
+class RunWriter:
+    """One new run. The caller owns `file` once it is set."""
+
+    def __init__(self, files: Files, directory: str, scope: RunScope) -> None:
+        self.path = f"{directory}/{stream_run_file(scope.begin, scope.end)}"
+        self.file: OpenFile | None = None
+        self._files = files
+        self._directory = directory
+        self._scope = scope
+        self._encoder = RunEncoder(scope)
+        self._position = self._synced = 0
+
+    def flush(self, table: Memtable) -> Task:
+        """Write a memtable that no longer changes. Sorting by buckets keeps each slice short."""
+        buckets: list[list[bytes]] = [[] for _ in range(256)]
+        names = iter(table.by_name)
+        while some := list(islice(names, 2 * SLICE_ENTRIES)):
+            for name in some:
+                buckets[name[0]].append(name)
+            yield do_nothing
+        data = bytearray()
+        for bucket in buckets:
+            data += b"".join(map(table.by_name.__getitem__, sorted(bucket)))
+            if len(data) >= SLICE_ENTRIES * ENTRY_BYTES:
+                yield partial(self._write, self._encoder.add(bytes(data)))
+                data.clear()
+        yield partial(self._complete, self._encoder.add(bytes(data)) + self._encoder.finish(table.keys))
+
+    def merge(self, runs: Sequence[Run]) -> Task:
+        """Write the entries of consecutive runs, without those below the floor. Raises DamagedIndex."""
+        floor = self._scope.floor.to_bytes(8, "big")
+        # Only deletions make the counts inexact, and only a run without older ones can correct them.
+        recount = self._scope.begin == 0 and self._scope.floor > 0
+        keys = 0 if recount else sum(run.keys for run in runs)
+        last_key: set[bytes] = set()
+        buffers: dict[Run, list[bytes]] = {run: [] for run in runs}
+        unread = {run: 0 for run in runs if run.sections}  # the next section
+        content = b""
+        while unread:
+            wanted = [(run, section) for run, section in unread.items() if not buffers[run]]
+            sections = yield partial(self._write_and_read, content, wanted)
+            for (run, section), data in zip(wanted, sections, strict=True):
+                buffers[run] = run.split_section(section, data)
+                unread[run] += 1
+                if unread[run] == run.sections:
+                    del unread[run]
+            entries = _take_upto(buffers, min((buffers[run][-1] for run in unread), default=None))
+            if self._scope.floor:
+                entries = [entry for entry in entries if entry[OFFSET] >= floor]
+            if recount and (names := [entry[:NAME_BYTES] for entry in entries if entry[SIGN] < NEGATIVE]):
+                keys += len(set(names) - last_key)
+                last_key = {names[-1]}
+            content = self._encoder.add(b"".join(entries))
+        yield partial(self._complete, content + self._encoder.finish(keys))
+
+    # These run on a thread.
+
+    def _write_and_read(self, content: bytes, wanted: list[tuple[Run, int]]) -> list[bytes]:
+        self._write(content)
+        return [run.read_section(section) for run, section in wanted]
+
+    def _write(self, content: bytes) -> OpenFile:
+        files = self._files
+        if self.file is None:
+            self.file = OpenFile(files, files.open_write(self.path + TEMPORARY_SUFFIX))
+            files.truncate(self.file.handle, 0)
+        self._position = write_all(files, self.file.handle, content, self._position)
+        if self._position - self._synced >= SYNC_BYTES:
+            self._synced = self._position
+            files.sync_data(self.file.handle)
+        return self.file
+
+    def _complete(self, content: bytes) -> None:
+        self._files.sync_data(self._write(content).handle)
+        self._files.rename(self.path + TEMPORARY_SUFFIX, self.path)
+        self._files.sync_directory(self._directory)
+
+
+def _take_upto(buffers: dict[Run, list[bytes]], bound: bytes | None) -> list[bytes]:
+    """Remove and sort the entries up to `bound`, or all of them. No unread section has a smaller one."""
+    entries: list[bytes] = []
+    for buffer in buffers.values():
+        count = len(buffer) if bound is None else bisect_right(buffer, bound)
+        entries += buffer[:count]
+        del buffer[:count]
+    entries.sort()
+    return entries
