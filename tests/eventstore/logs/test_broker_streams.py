@@ -33,13 +33,13 @@ from moldau.eventstore import StoreError
 from moldau.eventstore.logs import broker_streams
 from moldau.eventstore.logs.broker_streams import BrokerStreams
 from moldau.eventstore.logs.log import EncodedEvent, IdMatch, StreamQuery
+from moldau.eventstore.logs.outages import with_retries
 from moldau.eventstore.logs.topic_log import TopicLog
 from tests.support.apps.event_store_connections import connection_to
 from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.earlier_releases import source_of
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.moldau_broker import MoldauBroker
-from tests.support.wire.topic_admin import make_topic
 
 EVENT = EncodedEvent("t", b"{}")
 
@@ -75,9 +75,7 @@ async def client(connection: Connection, name: str = "", read_timeout_s: float =
     streams = BrokerStreams(log, topic, dataclasses.replace(connection, timeout_s=read_timeout_s), "")
     try:
         await log.open()
-        await log.end(0)
-        while not topic.leaders:
-            await topic.open()
+        await with_retries(topic.open, connection.timeout_s)
         yield Client(log, topic, streams)
     finally:
         streams.close()
@@ -257,5 +255,4 @@ def test_reads_have_everything_acknowledged_when_the_leader_freezes(tmp_path: Pa
                 assert await each.versions("a") == [1, 2, 3, 4, 5, 6, 7]
 
     with Cluster(tmp_path) as cluster:
-        make_topic(cluster.bootstrap, "t", 1, {"moldau.append.condition": "key-version", "retention.ms": "-1"})
         asyncio.run(case(cluster))
