@@ -15,6 +15,7 @@ from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import emit_object, emit_rows, message
 from moldau.cli.common.signals import interrupted_by_signals
+from moldau.cli.services.eventstore_forget import forget
 from moldau.cli.services.eventstore_project import project
 from moldau.client.config import Connection
 
@@ -32,6 +33,7 @@ def eventstore() -> None:
     """Create, read and append to event stores, and run projections."""
 
 
+eventstore.add_command(forget)
 eventstore.add_command(project)
 
 

@@ -131,8 +131,7 @@ class FieldEncryption:
                 except JsonMismatch as error:
                     raise StoreError(f"{place_of(stored)}: {error}") from None
         subjects = {each.subject for _, _, values in found.values() for each in values if each.value != each.mask}
-        rows = await self._keyring.rows(subjects) if subjects else {}
-        forgotten = {subject for subject, row in rows.items() if row.secret is None}
+        forgotten = await self._keyring.forgotten_among(subjects) if subjects else set()
         for at, (name, tree, values) in found.items() if forgotten else ():
             if any(each.subject in forgotten for each in values):
                 events[at] = events[at]._replace(type=name, data=_masked(tree, values, forgotten))

@@ -112,6 +112,13 @@ class Keyring:
             self._rows.move_to_end(subject)
         return {subject: self._rows[subject] for subject in subjects}
 
+    async def forgotten_among(self, subjects: Collection[str]) -> set[str]:
+        """Raises KeyMissing for another database than the topic's, which would not know."""
+        rows = await self.rows(subjects)
+        if len(rows) < len(subjects):
+            await self._bind(claim=False)
+        return {subject for subject, row in rows.items() if row.secret is None}
+
     def key_in(self, row: KeyRow | None, subject: str, id: str) -> Key | None:
         """The key with this id, or None if the subject is forgotten. Raises KeyMissing."""
         if row is not None and row.secret is None:
@@ -140,26 +147,29 @@ class Keyring:
             self._recorded.add(subject)
         return key
 
-    async def forget(self, subject: str, *, key_lost: bool = False) -> None:
-        """Raises KeyMissing if the subject's key is not in this database, unless it is declared lost."""
+    async def forget(self, subject: str, *, key_lost: bool = False) -> bool:
+        """Returns whether the subject ever had a key. Raises KeyMissing if that is elsewhere, unless `key_lost`."""
         await self._bind(replace=key_lost)
-        if not key_lost and not await self._ledger.is_announced(subject):
-            id = await self._ledger.key_id(subject)
+        id = await self._ledger.key_id(subject)
+        if id is not None and not key_lost and not await self._ledger.is_announced(subject):
             row = (await self._call(self._database.rows, [subject])).get(subject)
-            if id is not None and (row is None or (row.id != id and row.secret is not None)):
+            if row is None or (row.id != id and row.secret is not None):
                 raise self._missing(subject)
         await self._ledger.record_forgotten(subject)
         await self._call(self._database.destroy, [subject])
         await self.refresh(force=True)
         await self._ledger.announce(subject)
         await self._call(self._database.scrub, timeout_s=SCRUB_TIMEOUT_S)
+        return id is not None
 
-    async def _bind(self, *, replace: bool = False) -> None:
+    async def _bind(self, *, claim: bool = True, replace: bool = False) -> None:
         """Raises KeyMissing unless this is the topic's key database. The first one that is written to becomes it."""
         if self._bound:
             return
         recorded, status = await self._ledger.database_id(), await self._call(self._database.status)
         id = None if status is None else status.id
+        if recorded is None and not claim:
+            return
         if recorded is None or replace:
             id = await self._call(self._database.add_topic)
             recorded = await self._ledger.claim_database(id, replace=replace)

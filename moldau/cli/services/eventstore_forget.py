@@ -1,0 +1,60 @@
+"""`moldau eventstore forget`: destroy the keys of subjects."""
+
+from __future__ import annotations
+
+import asyncio
+
+import click
+
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.options import connection_options
+from moldau.cli.common.output import message
+from moldau.cli.common.signals import interrupted_by_signals
+from moldau.client.config import Connection
+
+
+@click.command()
+@click.argument("topic")
+@click.argument("subjects", metavar="SUBJECT...", nargs=-1, required=True)
+@click.option("--keys", required=True, envvar="MOLDAU_KEYS", help="The SQLAlchemy URL of the key database.")
+@click.option("--key-lost", is_flag=True, help="Record a subject as forgotten although its key is not in the database.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
+@connection_options
+def forget(connection: Connection, topic: str, subjects: tuple[str, ...], keys: str, key_lost: bool, yes: bool) -> None:
+    """Make the personal fields of subjects unreadable, for good.
+
+    A SUBJECT is a stream's name, unless the event types name a subject field. If the command is interrupted, repeat it.
+
+    \b
+    Example:
+      moldau eventstore forget accounts acc-1 --keys sqlite:///keys.db
+    """
+    from moldau.eventstore.logs.topic_log import TopicLog
+    from moldau.eventstore.privacy.setup import require_extra
+
+    require_extra()
+    from moldau.eventstore.privacy.keyring import Keyring
+
+    if not all(subjects):
+        raise CliError("a SUBJECT is empty", code=Exit.USAGE)
+    try:
+        keyring = Keyring(keys, topic)
+    except ValueError as error:
+        raise CliError(str(error), code=Exit.USAGE) from None
+    if not yes:
+        click.confirm(f"Forget {', '.join(subjects)} in {topic}? This cannot be undone", abort=True, err=True)
+
+    async def work() -> None:
+        log = TopicLog(connection, topic, partitions=0)
+        try:
+            await log.open()
+            await keyring.open(log)
+            for subject in subjects:
+                had_key = await keyring.forget(subject, key_lost=key_lost)
+                message(f"{subject} is forgotten" + ("" if had_key else " (it never had a key: check its spelling)"))
+        finally:
+            await keyring.close()
+            await log.close()
+
+    with interrupted_by_signals():
+        asyncio.run(work())
