@@ -8,7 +8,7 @@ import click
 
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import connection_options
-from moldau.cli.common.output import message
+from moldau.cli.common.output import confirm, message
 from moldau.cli.common.signals import interrupted_by_signals
 from moldau.client.config import Connection
 
@@ -41,8 +41,7 @@ def forget(connection: Connection, topic: str, subjects: tuple[str, ...], keys: 
         keyring = Keyring(keys, topic)
     except ValueError as error:
         raise CliError(str(error), code=Exit.USAGE) from None
-    if not yes:
-        click.confirm(f"Forget {', '.join(subjects)} in {topic}? This cannot be undone", abort=True, err=True)
+    confirm(f"Forget {', '.join(subjects)} in {topic} for good?", yes=yes)
 
     async def work() -> None:
         log = TopicLog(connection, topic, partitions=0)
