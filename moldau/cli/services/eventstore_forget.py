@@ -33,10 +33,10 @@ def forget(connection: Connection, topic: str, subjects: tuple[str, ...], keys: 
     from moldau.eventstore.privacy.setup import require_extra
 
     require_extra()
-    from moldau.eventstore.privacy.keyring import Keyring
+    from moldau.eventstore.privacy.keyring import SUBJECT_RULE, Keyring, is_subject
 
-    if not all(subjects):
-        raise CliError("a SUBJECT is empty", code=Exit.USAGE)
+    if not all(map(is_subject, subjects)):
+        raise CliError(SUBJECT_RULE, code=Exit.USAGE)
     try:
         keyring = Keyring(keys, topic)
     except ValueError as error:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import re
+from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
 import msgspec
@@ -33,6 +34,8 @@ class TypedJson(Generic[T]):
 
     def __init__(self, kind: type[T] | Any, *, discreet: bool = True, pydantic: bool = False) -> None:
         self._discreet = discreet
+        self._dump: Callable[[Any], bytes]
+        self._load: Callable[[bytes], Any]
         if pydantic or is_pydantic(kind):
             adapter = _PydanticJson(kind)
             self._dump, self._load = adapter.dump, adapter.load

@@ -71,7 +71,7 @@ def encrypt_event(stream: str, type: str, tree: Any, values: Sequence[PersonalVa
         plain = _encode([each.value for each in own])
         entry.values = _encrypt(key.secret, plain + b" " * (-len(plain) % _PADDING), entry.context(stream, type))
         entries.append(entry)
-    replace(tree, ((each.path, PLACEHOLDER) for each in values))
+    replace(tree, ((each.path, PLACEHOLDER) for each in values if each.subject in keys))
     return _encode({ENVELOPE: entries, **tree})
 
 

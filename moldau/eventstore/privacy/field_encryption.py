@@ -17,7 +17,7 @@ from moldau.eventstore.events.typed_json import JsonMismatch, parse_exactly
 from moldau.eventstore.logs.log import EncodedEvent, EventLog, StoredEvent
 from moldau.eventstore.privacy import envelope
 from moldau.eventstore.privacy.envelope import Entry, Key
-from moldau.eventstore.privacy.keyring import Keyring
+from moldau.eventstore.privacy.keyring import SUBJECT_RULE, Keyring, is_subject
 
 
 class FieldEncryption:
@@ -41,8 +41,6 @@ class FieldEncryption:
         await self._keyring.refresh()
 
     async def forget(self, subject: str) -> None:
-        if not subject:
-            raise ValueError("forget: the subject is empty")
         await self._keyring.forget(subject)
 
     async def protect(self, stream: str, event: Any, encoded: EncodedEvent) -> EncodedEvent:
@@ -54,21 +52,25 @@ class FieldEncryption:
             tree, values = _located(event, encoded.data, stream)
         except JsonMismatch as error:
             raise InvalidEvent(f"{name} was not appended: {error}") from None
-        values = [each for each in values if each.value != each.mask]  # a mask reveals nothing, and needs no key
         if not values:
             return encoded
+        if not isinstance(tree, dict):
+            raise InvalidEvent(f"{name} was not appended: an event with personal fields cannot be `array_like`")
         self._check_masks(name, encoded, values)
         keys = {}
         for subject in dict.fromkeys(each.subject for each in values):
+            if not is_subject(subject):
+                raise InvalidEvent(f"{name} was not appended: {SUBJECT_RULE}")
             key = await self._keyring.key_for_writing(subject)
-            if key is None:
+            if key is not None:
+                keys[subject] = key  # also for a value that equals its mask: a plain False would betray each True
+            elif any(each.subject == subject and each.value != each.mask for each in values):
                 raise SubjectForgotten(
                     f"{name} was not appended: it has a personal value of {subject!r}, which was forgotten. "
                     "Use a new subject for a person who returns"
                 )
-            keys[subject] = key
-        if not isinstance(tree, dict):
-            raise InvalidEvent(f"{name} was not appended: an event with personal fields cannot be `array_like`")
+        if not keys:
+            return encoded
         return encoded._replace(data=envelope.encrypt_event(stream, encoded.type, tree, values, keys))
 
     def _check_masks(self, name: str, encoded: EncodedEvent, values: Sequence[PersonalValue]) -> None:
@@ -125,12 +127,13 @@ class FieldEncryption:
             except UnknownEvent:
                 continue  # a receipt, or the reader's own decoding will raise it
             if type(event) in codec.personal_types:
-                current = codec.encode_unchecked(event)
                 try:
+                    current = codec.encode_unchecked(event)
                     found[at] = (current.type, *_located(event, current.data, stored.stream, stored=True))
                 except JsonMismatch as error:
                     raise StoreError(f"{place_of(stored)}: {error}") from None
         subjects = {each.subject for _, _, values in found.values() for each in values if each.value != each.mask}
+        subjects = set(filter(is_subject, subjects))
         forgotten = await self._keyring.forgotten_among(subjects) if subjects else set()
         for at, (name, tree, values) in found.items() if forgotten else ():
             if any(each.subject in forgotten for each in values):

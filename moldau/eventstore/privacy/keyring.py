@@ -30,6 +30,14 @@ TIMEOUT_S = 15.0
 SCRUB_TIMEOUT_S = 600.0
 CACHED_KEYS = 50_000
 
+_SUBJECT_BYTES_MAX = 1000
+SUBJECT_RULE = f"a subject must have 1 to {_SUBJECT_BYTES_MAX} bytes and no NUL character"
+
+
+def is_subject(text: str) -> bool:
+    """Whether every key database can store it. One that cannot would block the ledger's later entries."""
+    return 0 < len(text.encode()) <= _SUBJECT_BYTES_MAX and "\0" not in text
+
 
 class Keyring:
     """Methods raise KeysUnavailable if the database fails."""
@@ -149,6 +157,8 @@ class Keyring:
 
     async def forget(self, subject: str, *, key_lost: bool = False) -> bool:
         """Returns whether the subject ever had a key. Raises KeyMissing if that is elsewhere, unless `key_lost`."""
+        if not is_subject(subject):
+            raise ValueError(f"forget: {SUBJECT_RULE}")
         await self._bind(replace=key_lost)
         id = await self._ledger.key_id(subject)
         if id is not None and not key_lost and not await self._ledger.is_announced(subject):
@@ -182,8 +192,8 @@ class Keyring:
 
     async def _catch_up(self, status: Status | None) -> Status | None:
         """Destroy the keys that the ledger says are forgotten. Returns the status after that."""
-        if status is None:
-            return None
+        if status is None or status.id != await self._ledger.database_id():
+            return status  # its keys may belong to a topic of the same name on another cluster
         identity = self._ledger.log.identity
         applied, had_keys = status.applied if status.ledger == identity else 0, False
         while True:

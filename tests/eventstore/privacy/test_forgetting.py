@@ -231,11 +231,11 @@ def test_sealed_data_needs_all_its_subjects(keys: Path, monkeypatch: pytest.Monk
             assert privacy is not None
             both, none = await privacy.seal({"a", "b"}, b"PLANTED") or b"", await privacy.seal((), b"open") or b""
             assert b"PLANTED" not in both
-            assert await privacy.unseal(both) == (b"PLANTED", {"a", "b"})
+            assert await privacy.unseal(both) == (b"PLANTED", frozenset("ab"))
             await store.forget("b")
             assert await privacy.unseal(both) is None
             assert await privacy.seal({"a", "b"}, b"PLANTED") is None
-            assert await privacy.unseal(none) == (b"open", set())
+            assert await privacy.unseal(none) == (b"open", frozenset())
         assert keys.stat().st_mode & 0o077 == 0
 
     asyncio.run(main())
@@ -250,6 +250,21 @@ def test_topics_share_a_database_but_no_subjects(keys: Path) -> None:
             await one.forget("1")
         async with other:
             assert await owner(other, "1") == "Bob"
+
+    asyncio.run(main())
+
+
+def test_the_database_of_another_cluster_loses_no_key(keys: Path) -> None:
+    async def main() -> None:
+        production, staging = MemoryLog(), MemoryLog()
+        async with opened(production, keys) as store:
+            await store.handle(owners, "a", "Ann")
+        async with opened(staging, keys.with_name("staging.db")) as store:
+            await store.forget("a")
+            with pytest.raises(ValueError, match="no NUL"):
+                await store.forget("a\0")
+        async with opened(staging, keys):
+            assert list(secrets_in(keys)) == ["a"]
 
     asyncio.run(main())
 

@@ -275,6 +275,15 @@ def test_a_ciphertext_is_bound_to_its_stream_and_field() -> None:
     check([Human], case)
 
 
+def test_a_value_that_equals_its_mask_looks_like_any_other() -> None:
+    async def case(store: Store) -> None:
+        await store.append("s", [Human("?"), Human("Ann")])
+        masked, named = await raw(store)
+        assert len(masked.data) == len(named.data)
+
+    check([Human], case)
+
+
 def test_the_stored_formats_stay_readable() -> None:
     keys = {"s": envelope.Key("k1", bytes(range(32)))}
     data = (
