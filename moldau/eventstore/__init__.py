@@ -29,6 +29,10 @@ from moldau.eventstore.projections.view_connection import AsyncViewConnection
 from moldau.eventstore.records import Appended, Batch, Committed, Recorded
 from moldau.eventstore.states.snapshots import Snapshots
 from moldau.eventstore.store import Store
+from moldau.eventstore.subscriptions.parking import Parked
+from moldau.eventstore.subscriptions.process import Process, Rejection, Sent
+from moldau.eventstore.subscriptions.process_manager import ProcessManager
+from moldau.eventstore.subscriptions.subscription import Subscription
 from moldau.eventstore.sync_store import Background, SyncStore, SyncTransaction
 from moldau.eventstore.writing.transaction import Transaction
 
@@ -46,15 +50,21 @@ __all__ = [
     "KeyMissing",
     "KeysUnavailable",
     "MemoryLog",
+    "Parked",
     "Personal",
     "Position",
+    "Process",
+    "ProcessManager",
     "Progress",
     "Projection",
     "Recorded",
+    "Rejection",
+    "Sent",
     "Snapshots",
     "Store",
     "StoreError",
     "SubjectForgotten",
+    "Subscription",
     "Superseded",
     "SyncStore",
     "SyncTransaction",

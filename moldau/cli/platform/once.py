@@ -1,7 +1,7 @@
 """`moldau up --once`: runs each stage to the end of its input, in the order in which records flow.
 
-services with `once = true`  ->  source connectors  ->  stream programs  ->  sink connectors and projections
-                             ->  services with `once = "last"`
+services with `once = true`  ->  source connectors  ->  stream programs  ->  sink connectors
+                             ->  subscriptions  ->  projections  ->  services with `once = "last"`
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ async def run_once(supervisor: PlatformSupervisor) -> None:
     for part in workers:
         if part.checked.sinks:
             await _run_stage(supervisor, part, StartRequest(part.checked.sinks))
-    for part in supervisor.of_kind(PartKind.PROJECTIONS):
+    for part in (*supervisor.of_kind(PartKind.SUBSCRIPTIONS), *supervisor.of_kind(PartKind.PROJECTIONS)):
         await _run_stage(supervisor, part, StartRequest())
     for part in supervisor.of_kind(PartKind.SERVICES):
         if part.spec.values["once"] == "last":

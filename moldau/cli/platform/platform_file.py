@@ -26,10 +26,11 @@ from moldau.core.base.options import option, parse, table
 
 _RESOURCES = ("topics", "users", "acls", "quotas")
 _KEYS = ("bootstrap", "state", "up", "client", *PartKind, "connectors", *_RESOURCES)
-_NAMED = (PartKind.STREAMS, PartKind.PROJECTIONS, PartKind.SERVICES)
+_NAMED = (PartKind.STREAMS, PartKind.PROJECTIONS, PartKind.SUBSCRIPTIONS, PartKind.SERVICES)
 _REQUIRED = {
     PartKind.STREAMS: {"app": "jobs:app"},
     PartKind.PROJECTIONS: {"projection": "views:balances", "store": "events:store", "database": "sqlite:///views.db"},
+    PartKind.SUBSCRIPTIONS: {"subscription": "mail:emails", "store": "events:store"},
 }
 _SERVICE_KEYS = ("command", "env", "once")
 _PART_NAME = re.compile(r"\w[\w.-]{0,99}")  # it becomes a file name and a part of URLs

@@ -31,12 +31,12 @@ if TYPE_CHECKING:
     from moldau.client.pipeline.monitor import PipelineMonitor
 
 OWN_NAME = "up"
-PROCESSORS = (PartKind.CONNECT, PartKind.STREAMS, PartKind.PROJECTIONS, PartKind.CONSOLE)
+PROCESSORS = (PartKind.CONNECT, PartKind.STREAMS, PartKind.PROJECTIONS, PartKind.SUBSCRIPTIONS, PartKind.CONSOLE)
 STAGES = ((PartKind.BROKER,), (PartKind.REGISTRY,), PROCESSORS, (PartKind.SERVICES,))
 NODE_KINDS = {PartKind.STREAMS: NodeKind.PROGRAM, PartKind.PROJECTIONS: NodeKind.PROJECTION}
 
 # These run the user's code on the user's data. If one fails, the rest keeps running, so that the console can show why.
-_MAY_FAIL = (PartKind.STREAMS, PartKind.PROJECTIONS, PartKind.SERVICES)
+_MAY_FAIL = (PartKind.STREAMS, PartKind.PROJECTIONS, PartKind.SUBSCRIPTIONS, PartKind.SERVICES)
 _POLL_S = 0.05
 _DRAIN_POLL_S = 0.15
 
@@ -166,6 +166,8 @@ class PlatformSupervisor:
         """The ids of a part's nodes in the pipeline graph."""
         if part.spec.kind in NODE_KINDS:
             return [node_id(NODE_KINDS[part.spec.kind], part.spec.own_name)]
+        if part.checked.group:
+            return [node_id(NodeKind.GROUP, part.checked.group)]
         sources = [node_id(NodeKind.SOURCE, name) for name in part.checked.sources]
         return sources + [node_id(NodeKind.SINK, name) for name in part.checked.sinks]
 

@@ -17,6 +17,7 @@ from moldau.cli.common.output import emit_object, emit_rows, message
 from moldau.cli.common.signals import interrupted_by_signals
 from moldau.cli.services.eventstore_forget import forget
 from moldau.cli.services.eventstore_project import project
+from moldau.cli.services.eventstore_subscriptions import SUBSCRIPTION_COMMANDS
 from moldau.client.config import Connection
 
 if TYPE_CHECKING:
@@ -35,6 +36,8 @@ def eventstore() -> None:
 
 eventstore.add_command(forget)
 eventstore.add_command(project)
+for _command in SUBSCRIPTION_COMMANDS:
+    eventstore.add_command(_command)
 
 
 def _run(work: Coroutine[Any, Any, T]) -> T:

@@ -24,6 +24,7 @@ class PartKind(StrEnum):
     CONNECT = "connect"
     STREAMS = "streams"
     PROJECTIONS = "projections"
+    SUBSCRIPTIONS = "subscriptions"
     CONSOLE = "console"
     SERVICES = "services"
 
@@ -63,6 +64,7 @@ class CheckResult(msgspec.Struct, frozen=True):
     brokers: int = 0  # of the cluster, if the broker's section describes all of them
     data_dirs: list[str] = []  # a broker's
     application: str = ""  # a stream program's name, which is also its consumer group
+    group: str = ""  # a subscription's consumer group
     files: list[str] = []  # the user's, on which it depends
 
 

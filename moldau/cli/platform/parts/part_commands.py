@@ -233,6 +233,28 @@ def _projection(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     return CheckResult(), _runner(project, [*flags, *names], spec, settings)
 
 
+def _subscription(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
+    from moldau.cli.services.eventstore_subscriptions import find_subscription, subscribe
+    from moldau.cli.services.user_objects import find_object
+    from moldau.eventstore import Store
+    from moldau.eventstore.subscriptions.parking import group_id
+
+    names = [spec.values["subscription"], spec.values["store"]]
+    wiring = {"http": [spec.listener], **_login_flag(spec)}
+    flags, settings = _flags(spec, subscribe, wiring, taken=["subscription", "store"], arguments=names)
+    _check_client_settings(spec, settings)
+    with _blaming(f"{spec.name}.store"):
+        store = find_object(names[1], Store)
+    with _blaming(f"{spec.name}.subscription"):
+        subscription = find_subscription(names[0])
+        subscription.check_types(store)
+    with _blaming(f"{spec.name}.target"):
+        for target in split_list(spec.values.get("target", "")):
+            find_object(target, Store)
+    found = CheckResult(group=group_id(store.topic, subscription.name))
+    return found, _runner(subscribe, [*flags, *names], spec, settings)
+
+
 def _service(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     program, *arguments = spec.command
     own = {"python": [sys.executable], "moldau": [sys.executable, "-m", "moldau"]}
@@ -262,6 +284,7 @@ _PREPARERS = {
     PartKind.CONNECT: _connect,
     PartKind.STREAMS: _streams,
     PartKind.PROJECTIONS: _projection,
+    PartKind.SUBSCRIPTIONS: _subscription,
     PartKind.CONSOLE: _console,
     PartKind.SERVICES: _service,
 }

@@ -19,6 +19,9 @@ from moldau.cli.platform.parts.part_commands import prepare
 _IMPORTS_POLL_S = 1.0
 
 
+_WITH_USER_CODE = (PartKind.CONNECT, PartKind.STREAMS, PartKind.PROJECTIONS, PartKind.SUBSCRIPTIONS)
+
+
 def main() -> int:
     gc.disable()  # the imports create no garbage, and collecting would cost a tenth of the startup time
     descriptors = [int(each) for each in sys.argv[2:]]
@@ -33,7 +36,12 @@ def main() -> int:
         control.sendall(encode(replace(checked, files=[*checked.files, *_imported_files()])))
         if checked.problems or not (line := requests.readline()):
             return 0
-        if spec.watch and spec.kind in (PartKind.CONNECT, PartKind.STREAMS, PartKind.PROJECTIONS):
+        if spec.watch and spec.kind in (
+            PartKind.CONNECT,
+            PartKind.STREAMS,
+            PartKind.PROJECTIONS,
+            PartKind.SUBSCRIPTIONS,
+        ):
             threading.Thread(target=_report_imports, args=(control, checked), name="imports", daemon=True).start()
         return run(msgspec.json.decode(line, type=StartRequest))
 

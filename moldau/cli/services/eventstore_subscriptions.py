@@ -1,0 +1,212 @@
+"""`moldau eventstore subscribe`, and the commands that list subscriptions and deal with their parked events."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from collections.abc import Callable, Sequence
+from contextlib import AsyncExitStack, ExitStack
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.options import connection_options, output_option
+from moldau.cli.common.output import emit_rows, message
+from moldau.cli.services.listener_options import listener_options
+from moldau.cli.services.user_objects import find_object
+from moldau.client.config import Connection, split_address
+
+if TYPE_CHECKING:
+    from moldau.eventstore import Parked, ProcessManager, Store, Subscription
+    from moldau.eventstore.subscriptions.parking import Request
+    from moldau.eventstore.subscriptions.status import SubscriptionStatus
+    from moldau.worker.listener import ListenerSecurity
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+def find_subscription(name: str) -> Subscription | ProcessManager[Any]:
+    """Raises CliError."""
+    from moldau.eventstore import ProcessManager, Subscription
+
+    found = find_object(name, object)
+    if not isinstance(found, Subscription | ProcessManager):
+        raise CliError(f"{name} is of type {type(found).__name__}, not Subscription or ProcessManager", code=Exit.USAGE)
+    return found
+
+
+@click.command()
+@click.argument("subscription", metavar="MODULE:SUBSCRIPTION")
+@click.argument("store", metavar="MODULE:STORE")
+@click.option("--target", metavar="MODULE:STORE", multiple=True, help="Another store that a process manager sends to.")
+@click.option("--once", is_flag=True, help="Exit at the current end; with code 1 if an event was parked.")
+@click.option("--skip-deleted", is_flag=True, help="Continue if events were deleted, or the topic was recreated.")
+@click.option("--http", metavar="HOST:PORT", help="Serve the subscription's status and metrics at this address.")
+@listener_options
+@connection_options
+def subscribe(
+    connection: Connection,
+    security: ListenerSecurity,
+    subscription: str,
+    store: str,
+    target: tuple[str, ...],
+    http: str | None,
+    **modes: bool,
+) -> None:
+    """Run a subscription or a process manager.
+
+    MODULE is imported from the current directory. The connection options replace the stores' own connections. Processes
+    that run the same subscription share the store's partitions; with one partition, only one of them works at a time.
+
+    \b
+    Example:
+      moldau eventstore subscribe shop.mail:emails shop.events:store
+    """
+    from moldau.eventstore import ProcessManager, Store
+    from moldau.eventstore.subscriptions.status import SubscriptionStatus
+    from moldau.worker.listener import open_listener
+    from moldau.worker.tracing import tracer_from_environment
+
+    if not http and (security.certificate or security.login or security.names):
+        raise CliError("--certificate, --login and --name need --http HOST:PORT", code=Exit.USAGE)
+    it = find_subscription(subscription)
+    if target and not isinstance(it, ProcessManager):
+        raise CliError(f"--target is for process managers, and {subscription} is a subscription", code=Exit.USAGE)
+    stores = list(dict.fromkeys(find_object(each, Store) for each in (store, *target)))
+    try:
+        it.check_types(stores[0])
+    except ValueError as error:
+        raise CliError(str(error), code=Exit.USAGE) from None
+    status = SubscriptionStatus(it.name, stores[0].topic)
+    with ExitStack() as stack:
+        if (tracer := tracer_from_environment("moldau-eventstore")) is not None:
+            stack.callback(tracer.close)
+        for each in stores:
+            each.connect(connection)
+            each.tracer = tracer
+        if http:
+            exposure = "read the subscription's status and errors"
+            listener = open_listener(*split_address(http), status.routes(), connection, security, exposure=exposure)
+            stack.callback(listener.close)
+            listener.start()
+            message(f"{it.name} reports its status at {listener.url}/status")
+        try:
+            asyncio.run(_run(it, stores, status, once=modes["once"], skip_deleted=modes["skip_deleted"]))
+        except asyncio.CancelledError:
+            raise KeyboardInterrupt from None
+    if status.newly_parked:
+        hint = f"moldau eventstore parked {stores[0].topic} {it.name} lists them"
+        raise CliError(f"{it.name} has reached the end; parked events: {status.newly_parked:,}", hint=hint)
+    message(f"{it.name} is up to date")
+
+
+async def _run(
+    it: Subscription | ProcessManager[Any],
+    stores: Sequence[Store],
+    status: SubscriptionStatus,
+    *,
+    once: bool,
+    skip_deleted: bool,
+) -> None:
+    from moldau.cli.common.readiness import notify_ready
+    from moldau.eventstore import ProcessManager
+
+    # Cancelling lets handlers finish and commits. KeyboardInterrupt would be raised in the middle of one.
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        if (task := asyncio.current_task()) is not None and signal.getsignal(number) is not signal.SIG_IGN:
+            asyncio.get_running_loop().add_signal_handler(number, task.cancel)
+    async with AsyncExitStack() as stack:
+        store, *targets = [await stack.enter_async_context(each) for each in stores]
+        notify_ready()
+        if isinstance(it, ProcessManager):
+            await it.run(store, targets=targets, once=once, skip_deleted=skip_deleted, status=status)
+        else:
+            await it.run(store, once=once, skip_deleted=skip_deleted, status=status)
+
+
+@click.command()
+@click.argument("topic")
+@output_option
+@connection_options
+def subscriptions(connection: Connection, topic: str, output: str) -> None:
+    """List the subscriptions and process managers of a store, with their lag."""
+    from moldau.eventstore.subscriptions.overview import subscriptions_of
+
+    rows = [each._asdict() for each in subscriptions_of(connection, topic)]
+    emit_rows(output, ("name", "kind", "members", "lag", "parked"), rows)
+
+
+@click.command()
+@click.argument("topic")
+@click.argument("name")
+@output_option
+@connection_options
+def parked(connection: Connection, topic: str, name: str, output: str) -> None:
+    """List the parked events of the subscription or process manager NAME."""
+    from moldau.eventstore.subscriptions.overview import parked_events
+
+    rows = [_row(each) for each in parked_events(connection, topic, name)]
+    emit_rows(output, ("stream", "version", "type", "time", "attempts", "requested", "error"), rows)
+
+
+def _row(entry: Parked) -> dict[str, Any]:
+    import msgspec
+
+    row = msgspec.structs.asdict(entry)
+    when = datetime.fromtimestamp(row.pop("time_ms") / 1000, UTC).isoformat(timespec="seconds")
+    return {**row, "time": when.replace("+00:00", "Z")}
+
+
+def _selection(command: F) -> F:
+    for decorate in (
+        click.option("--version", type=click.IntRange(1), help="Only this version of STREAM."),
+        click.argument("stream", required=False),
+        click.argument("name"),
+        click.argument("topic"),
+    ):
+        command = decorate(command)
+    return command
+
+
+@click.command()
+@_selection
+@connection_options
+def replay(connection: Connection, topic: str, name: str, stream: str | None, version: int | None) -> None:
+    """Deliver the parked events of NAME again: all, or those of one STREAM.
+
+    The running subscription delivers them, followed by the events that were held behind them.
+    """
+    _request(connection, topic, name, "replay", stream, version)
+
+
+@click.command()
+@_selection
+@click.option("--all", "everything", is_flag=True, help="Discard the parked events of all streams.")
+@connection_options
+def discard(
+    connection: Connection, topic: str, name: str, stream: str | None, version: int | None, everything: bool
+) -> None:
+    """Skip the parked events of one STREAM for good. The events that were held behind them are delivered."""
+    if everything == (stream is not None):
+        raise CliError("give either a STREAM or --all", code=Exit.USAGE)
+    _request(connection, topic, name, "discard", stream, version)
+
+
+def _request(
+    connection: Connection, topic: str, name: str, action: Request, stream: str | None, version: int | None
+) -> None:
+    from moldau.eventstore.subscriptions.overview import request_parked
+
+    if version is not None and stream is None:
+        raise CliError("--version needs a STREAM", code=Exit.USAGE)
+    count = request_parked(connection, topic, name, action, stream, version)
+    if not count and stream is not None:
+        hint = f"moldau eventstore parked {topic} {name} lists them"
+        raise CliError(f"{name} has no such parked event in stream {stream!r}", hint=hint)
+    events = "1 event" if count == 1 else f"{count:,} events"
+    message(f"{name} will {action} {events}, now or when it runs next" if count else f"{name} has no parked events")
+
+
+SUBSCRIPTION_COMMANDS = (subscribe, subscriptions, parked, replay, discard)

@@ -1,0 +1,1 @@
+"""Subscriptions and process managers: handlers with side effects, shared between processes by a consumer group."""

@@ -1,0 +1,170 @@
+"""Calls a handler with a timeout, retries it, and parks its event when the retries are used up."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Awaitable, Callable, Mapping
+
+from msgspec import structs
+
+from moldau.client.errors import Unreachable
+from moldau.client.pipeline.model import RecordPosition
+from moldau.eventstore.errors import KeyMissing, KeysUnavailable, StoreError, UnknownEvent
+from moldau.eventstore.subscriptions.context import RunContext
+from moldau.eventstore.subscriptions.parking import OWNER_KEY, Ledger, Owner, Parked, parked_in
+from moldau.eventstore.writing.arguments import new_id
+from moldau.worker.backoff import Backoff
+from moldau.worker.failures import printable, reported_error
+from moldau.worker.user_code import describe_user_error
+
+logger = logging.getLogger("moldau.eventstore")
+
+Call = Callable[[], Awaitable[None]]
+
+
+class HandlerTimeout(TimeoutError):
+    """A handler took longer than `timeout`."""
+
+
+class StillRunning(HandlerTimeout):
+    """A plain handler has timed out. Its thread cannot be stopped, so a retry would run beside it."""
+
+
+class NotHandlersFault(Exception):
+    """Its cause ends the partition's work instead of counting as a failed attempt."""
+
+
+class Attempts:
+    """Of one partition. `ledger` may be changed only while it names `token` as the owner."""
+
+    def __init__(self, run: RunContext, ledger: Ledger) -> None:
+        self.ledger = ledger
+        self.token = new_id()
+        self._run = run
+        self._blocked = 0  # events that wait for room among the parked ones
+        self._running = 0
+        self._is_stopping = False
+        self._stopped = asyncio.Event()
+
+    @property
+    def problem(self) -> str:
+        if not self._blocked:
+            return ""
+        return f"max_parked ({self._run.options.max_parked}) is reached: replay or discard parked events"
+
+    def require_ownership(self) -> None:
+        owner = self.ledger.get(OWNER_KEY)
+        if not isinstance(owner, Owner) or owner.token != self.token:
+            raise Unreachable("another process has taken over the partition")
+
+    async def write(self, changes: Callable[[], Mapping[str, Owner | Parked | None]]) -> bool:
+        def as_owner() -> Mapping[str, Owner | Parked | None]:
+            self.require_ownership()
+            return changes()
+
+        return bool(await self.ledger.update(as_owner))
+
+    async def deliver(self, subject: Parked, call: Call, replacing: Parked | None = None) -> bool:
+        """Whether `call` succeeded. If not, `subject` is parked, in place of `replacing`."""
+        options = self._run.options
+        backoff = Backoff(options.backoff, options.max_backoff)
+        while (error := await self._attempt(call)) is not None:
+            pause_s, text = backoff.failed(), self._describe(error)
+            self._report(subject, text, error, backoff.tries)
+            if backoff.tries > options.retries or isinstance(error, StillRunning | UnknownEvent):
+                entry = structs.replace(subject, error=text, attempts=backoff.tries, time_ms=time.time_ns() // 10**6)
+                if await self._park_or_wait(entry, replacing, pause_s, may_retry=not isinstance(error, StillRunning)):
+                    return False
+            else:
+                await asyncio.sleep(pause_s)
+        self._run.status.events += 1
+        return True
+
+    async def stop(self, timeout_s: float) -> None:
+        """Start no more calls, and wait for the running ones."""
+        self._is_stopping = True
+        if self._running:
+            try:
+                await asyncio.wait_for(self._stopped.wait(), timeout_s)
+            except TimeoutError:
+                logger.warning("subscription %s: %d unfinished events will repeat", self._run.name, self._running)
+
+    async def _attempt(self, call: Call) -> BaseException | None:
+        async with self._run.slots:
+            if not self._is_stopping:
+                self._running += 1
+                try:
+                    return await self._call(call)
+                finally:
+                    self._running -= 1
+                    if self._is_stopping and not self._running:
+                        self._stopped.set()
+        await asyncio.Future()  # until it is cancelled
+        return None
+
+    async def _call(self, call: Call) -> BaseException | None:
+        timeout_s = self._run.options.timeout
+        limit = asyncio.timeout(timeout_s)
+        failure: BaseException | None = None
+        try:
+            async with limit:
+                await call()
+        except (KeyMissing, KeysUnavailable):
+            raise  # without the keys, every event would be parked
+        except NotHandlersFault as error:
+            raise error.__cause__ or error from None
+        except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - a handler may raise anything
+            failure = error
+        # A handler may raise CancelledError without being cancelled, and may swallow its cancellation.
+        if (task := asyncio.current_task()) is not None and task.cancelling():
+            raise asyncio.CancelledError
+        if failure is not None and limit.expired():
+            kind = StillRunning if isinstance(failure, StillRunning) else HandlerTimeout
+            return kind(f"the handler did not return within {timeout_s:g} s")
+        return failure
+
+    async def _park_or_wait(self, entry: Parked, replacing: Parked | None, pause_s: float, *, may_retry: bool) -> bool:
+        run = self._run
+
+        def changes() -> dict[str, Parked | None]:
+            if replacing is not None:
+                return {replacing.key: None, entry.key: entry}
+            has_room = len(self.ledger) - 1 < run.options.max_parked
+            return {entry.key: entry} if has_room or self.ledger.get(entry.key) else {}
+
+        while not await self.write(changes):
+            self._blocked += 1
+            try:
+                if run.once and not any(each.requested for each in parked_in(self.ledger)):
+                    raise StoreError(f"subscription {run.name}: {self.problem}. {_place(entry)}: {entry.error}")
+                logger.error("subscription %s: %s", run.name, self.problem)
+                await asyncio.sleep(max(pause_s, run.group.poll_s))
+            finally:
+                self._blocked -= 1
+            if may_retry:
+                return False
+        run.status.newly_parked += 1
+        logger.error("subscription %s has parked %s: %s", run.name, _place(entry), entry.error)
+        return True
+
+    def _describe(self, error: BaseException) -> str:
+        text = describe_user_error(error)
+        if self._run.is_private and not isinstance(error, HandlerTimeout | UnknownEvent):
+            name = type(error).__name__
+            text = f"{text.partition(f'{name}: ')[0]}{name} (no message: it may quote personal values)"
+        return printable(text)
+
+    def _report(self, subject: Parked, text: str, error: BaseException, attempt: int) -> None:
+        run = self._run
+        record = None if subject.timeout else RecordPosition(run.parts.topic, subject.partition, subject.offset)
+        run.status.attempt_failed(reported_error(text, record))
+        logger.warning("subscription %s, %s, attempt %d: %s", run.name, _place(subject), attempt, text)
+        logger.debug("the handler's error", exc_info=error)
+
+
+def _place(entry: Parked) -> str:
+    if entry.timeout:
+        return f"timeout {entry.timeout!r} of process {entry.stream!r}"
+    return f"version {entry.version} of stream {entry.stream!r}"

@@ -1,0 +1,53 @@
+"""What the partitions of one running subscription share."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from moldau.client.errors import Unreachable
+from moldau.core.base.errors import KafkaError
+from moldau.eventstore.errors import KeysUnavailable
+from moldau.eventstore.logs.log import EventLog
+from moldau.eventstore.parts import StoreParts
+from moldau.eventstore.subscriptions.groups import Group
+from moldau.eventstore.subscriptions.options import Options
+from moldau.eventstore.subscriptions.status import SubscriptionStatus
+
+
+@dataclass(slots=True)
+class RunContext:
+    name: str
+    options: Options
+    types: Collection[type]  # those with a handler
+    parts: StoreParts
+    parking: EventLog
+    group: Group
+    status: SubscriptionStatus
+    first_offsets: Sequence[int]
+    slots: asyncio.Semaphore  # for calls of handlers
+    last_offsets: Sequence[int] | None  # where a run with `once` ends
+    skip_deleted: bool
+    is_private: bool  # error messages may quote personal values
+    offsets: dict[int, int] = field(default_factory=dict)  # of the oldest unfinished event, in owned partitions
+
+    @property
+    def once(self) -> bool:
+        return self.last_offsets is not None
+
+    async def has_reached(self, end: Sequence[int]) -> bool:
+        """Whether the group has finished all events before `end`, in whichever process."""
+        if any(offset < end[partition] for partition, offset in self.offsets.items()):
+            return False
+        committed: Mapping[int, int] = {} if len(self.offsets) == len(end) else await self.group.committed()
+        known = {**committed, **self.offsets}
+        return all(known.get(partition, -1) >= offset for partition, offset in enumerate(end))
+
+
+def is_outage(error: BaseException) -> bool:
+    return error.code.retriable if isinstance(error, KafkaError) else isinstance(error, Unreachable | KeysUnavailable)
+
+
+async def end_offsets(log: EventLog) -> tuple[int, ...]:
+    return tuple([await log.end(partition) for partition in range(log.partitions)])

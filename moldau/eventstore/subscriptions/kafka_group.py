@@ -1,0 +1,178 @@
+"""Membership of a Kafka consumer group. The consumer holds partitions and offsets; the store's log does the reading.
+
+It has a thread of its own, which keeps polling however long handlers take, so they never cause a rebalance.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import queue
+import threading
+import time
+from collections.abc import Callable, Mapping
+from concurrent.futures import Future
+from contextlib import suppress
+from functools import partial
+from typing import Any, TypeVar
+
+from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
+
+from moldau.client.config import Connection
+from moldau.client.errors import Unreachable
+from moldau.eventstore.errors import StoreError
+from moldau.eventstore.logs.log import EventLog
+from moldau.eventstore.subscriptions.groups import Member
+
+T = TypeVar("T")
+
+logger = logging.getLogger("moldau.eventstore")
+
+_IDLE_S = 0.05
+_DEFAULTS = {"auto.offset.reset": "latest", "queued.min.messages": 1, "fetch.wait.max.ms": 100}
+_CLASSIC_DEFAULTS = {"session.timeout.ms": 10_000, "heartbeat.interval.ms": 1000}
+_DENIED = (KafkaError.GROUP_AUTHORIZATION_FAILED, KafkaError.TOPIC_AUTHORIZATION_FAILED)
+_FATAL = (
+    KafkaError.INVALID_SESSION_TIMEOUT,
+    KafkaError.INCONSISTENT_GROUP_PROTOCOL,
+    KafkaError.GROUP_MAX_SIZE_REACHED,
+    KafkaError.FENCED_INSTANCE_ID,
+    KafkaError._FATAL,
+)
+
+
+class KafkaGroup:
+    """A `Group`. A rebalance waits for the member's handlers for `stop_timeout_s`, plus the time for a commit."""
+
+    poll_s = 0.25
+
+    def __init__(self, connection: Connection, log: EventLog, topic: str, group: str, stop_timeout_s: float) -> None:
+        self._connection = connection.with_settings({"group.id": group, "enable.auto.commit": "false"})
+        self._log = log
+        self._topic = topic
+        self._group = group
+        self._revoke_timeout_s = stop_timeout_s + connection.timeout_s
+        self._loop = asyncio.get_running_loop()
+        self._calls: queue.SimpleQueue[tuple[Callable[[Consumer], Any], Future[Any]] | None] = queue.SimpleQueue()
+        self._ended: Future[None] | None = None
+        self._is_leaving = False
+        self._must_pause = False
+
+    async def join(self, member: Member) -> None:
+        self._ended = Future()
+        self._ended.set_running_or_notify_cancel()
+        threading.Thread(target=self._run, args=(member, self._ended), name=self._group, daemon=True).start()
+
+    async def committed(self) -> Mapping[int, int]:
+        asked = [TopicPartition(self._topic, each) for each in range(self._log.partitions)]
+        found = await self._call(lambda consumer: _checked(consumer.committed(asked, self._connection.timeout_s)))
+        # An offset that an operator has set has no topic id.
+        valid = (None, "", self._log.identity)
+        return {each.partition: each.offset for each in found if each.offset >= 0 and each.metadata in valid}
+
+    async def commit(self, partition: int, offset: int) -> None:
+        offsets = [TopicPartition(self._topic, partition, offset, self._log.identity)]
+
+        def commit(consumer: Consumer) -> None:
+            # Between two generations the client commits as a non-member, which an empty group would accept.
+            if all(each.partition != partition for each in consumer.assignment()):
+                raise Unreachable(f"group {self._group}: partition {partition} is not assigned to this process")
+            _checked(consumer.commit(offsets=offsets, asynchronous=False))
+
+        await self._call(commit)
+
+    async def leave(self) -> None:
+        self._is_leaving = True
+        self._calls.put(None)
+        if self._ended is not None:
+            with suppress(TimeoutError):  # without a broker the session just expires
+                await asyncio.wait_for(asyncio.wrap_future(self._ended), self._connection.timeout_s)
+
+    async def _call(self, function: Callable[[Consumer], T]) -> T:
+        result: Future[T] = Future()
+        if self._ended is None or self._ended.done():
+            raise Unreachable(f"this process has left the group {self._group}")
+        self._calls.put((function, result))
+        try:
+            return await asyncio.wait_for(asyncio.wrap_future(result), self._connection.timeout_s)
+        except TimeoutError:
+            raise Unreachable(f"the coordinator of group {self._group} does not respond") from None
+        except KafkaException as error:
+            raise self._fatal(error.args[0]) or Unreachable(f"group {self._group}: {error.args[0].str()}") from None
+
+    def _fatal(self, error: KafkaError) -> StoreError | None:
+        if error.code() in _DENIED:
+            return StoreError(f"a subscription needs READ on the group {self._group} and on the topic {self._topic}")
+        return StoreError(f"group {self._group}: {error.str()}") if error.fatal() or error.code() in _FATAL else None
+
+    # -- on the consumer's thread
+
+    def _run(self, member: Member, ended: Future[None]) -> None:
+        is_classic = self._connection.settings.get("group.protocol", "classic") == "classic"
+        consumer = None
+        try:
+            consumer = self._connection.consumer({**_DEFAULTS, **(_CLASSIC_DEFAULTS if is_classic else {})})
+            consumer.subscribe(
+                [self._topic],
+                on_assign=partial(self._on_assign, member),
+                on_revoke=partial(self._on_revoke, member, False),
+                on_lost=partial(self._on_revoke, member, True),
+            )
+            while not self._is_leaving:
+                self._poll(consumer)
+                self._serve_call(consumer, _IDLE_S)
+        except Exception as error:  # noqa: BLE001 - raised by `run`
+            is_kafka = isinstance(error, KafkaException)
+            self._tell(member.failed, StoreError(f"group {self._group}: {error.args[0].str()}") if is_kafka else error)
+        finally:
+            self._is_leaving = True
+            if consumer is not None:
+                with suppress(KafkaException):
+                    consumer.close()
+            ended.set_result(None)
+
+    def _poll(self, consumer: Consumer) -> None:
+        message = consumer.poll(0)
+        if self._must_pause:
+            self._must_pause = False
+            consumer.pause(consumer.assignment())
+        if message is not None and (error := message.error()) is not None:
+            if fatal := self._fatal(error):
+                raise fatal
+            logger.warning("group %s: %s", self._group, error.str())
+
+    def _serve_call(self, consumer: Consumer, wait_s: float) -> None:
+        try:
+            call = self._calls.get(timeout=wait_s)
+        except queue.Empty:
+            return
+        if call is not None and call[1].set_running_or_notify_cancel():
+            try:
+                call[1].set_result(call[0](consumer))
+            except (KafkaException, Unreachable) as error:
+                call[1].set_exception(error)
+
+    def _on_assign(self, member: Member, _consumer: Consumer, partitions: list[TopicPartition]) -> None:
+        self._must_pause = True
+        if not self._is_leaving:
+            self._tell(member.assigned, [each.partition for each in partitions])
+
+    def _on_revoke(self, member: Member, lost: bool, consumer: Consumer, partitions: list[TopicPartition]) -> None:
+        if self._is_leaving or self._loop.is_closed():
+            return
+        revoking = member.revoked([each.partition for each in partitions], lost=lost)
+        stopped = asyncio.run_coroutine_threadsafe(revoking, self._loop)
+        deadline = time.monotonic() + self._revoke_timeout_s
+        while not stopped.done() and not self._is_leaving and time.monotonic() < deadline:
+            self._serve_call(consumer, _IDLE_S / 10)
+
+    def _tell(self, callback: Callable[[T], None], argument: T) -> None:
+        with suppress(RuntimeError):  # the loop is closed
+            self._loop.call_soon_threadsafe(callback, argument)
+
+
+def _checked(partitions: list[TopicPartition]) -> list[TopicPartition]:
+    for each in partitions:
+        if each.error is not None:
+            raise KafkaException(each.error)
+    return partitions

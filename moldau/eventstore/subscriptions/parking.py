@@ -1,0 +1,150 @@
+"""The parking topic `TOPIC-parked`. It holds positions and errors, never events. Its streams are tables:
+
+    subscriptions              name -> Registration
+    NAME/TOPIC_ID/PARTITION    "owner" -> Owner, and a Parked for each parked event or timeout
+
+Only a partition's owner adds and removes parked entries. Anybody may request a replay or a discard by marking one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
+from itertools import islice
+from typing import Literal
+
+import msgspec
+
+from moldau.client.errors import NotFound
+from moldau.eventstore.logs.log import EventLog
+from moldau.eventstore.subscriptions.table import StreamTable
+
+PARKED_SUFFIX = "parked"
+OWNER_KEY = "owner"
+_MARKS_PER_APPEND = 100
+
+Request = Literal["", "replay", "discard"]
+
+
+class Registration(msgspec.Struct, frozen=True):
+    """Written at a subscription's first start, so that all its processes begin at the same `offsets`."""
+
+    kind: str
+    topic_id: str
+    offsets: tuple[int, ...]
+
+
+class Owner(msgspec.Struct, frozen=True, tag="owner"):
+    """`token` fences earlier owners. `offset` is used if the consumer group's offsets have expired."""
+
+    token: str
+    offset: int
+
+
+class Parked(msgspec.Struct, frozen=True, tag="parked", omit_defaults=True):
+    """An event whose handler kept failing. For a `timeout`, `stream` is the process id and `version` is its step.
+
+    `holds_stream`: the stream's later events wait for it. `requested`: what the subscription will do with it next.
+    """
+
+    stream: str
+    version: int
+    partition: int
+    offset: int
+    type: str = msgspec.field(name="event_type")  # "type" is the tag
+    error: str = ""
+    attempts: int = 0
+    time_ms: int = 0
+    holds_stream: bool = False
+    timeout: str = ""
+    requested: Request = ""
+
+    @property
+    def key(self) -> str:
+        return f"{self.version}:{len(self.timeout)}:{self.timeout}:{self.stream}"
+
+
+Ledger = StreamTable[Owner | Parked]
+
+
+def group_id(topic: str, name: str) -> str:
+    return f"{topic}.subscription.{name}"
+
+
+def registrations(parking: EventLog) -> StreamTable[Registration]:
+    return StreamTable(parking, "subscriptions", Registration)
+
+
+def ledger_of(parking: EventLog, name: str, topic_id: str, partition: int) -> Ledger:
+    return StreamTable(parking, f"{name}/{topic_id}/{partition}", Owner | Parked)
+
+
+def parked_in(ledger: Ledger) -> list[Parked]:
+    return [value for _, value in ledger.items() if isinstance(value, Parked)]
+
+
+@asynccontextmanager
+async def opened_sibling(log: EventLog, suffix: str, *, create: bool = True) -> AsyncIterator[EventLog]:
+    """Without `create`, raises NotFound if it does not exist."""
+    sibling = log.sibling(suffix, create=create)
+    try:
+        await sibling.open()
+        yield sibling
+    finally:
+        await sibling.close()
+
+
+async def load_ledgers(parking: EventLog, name: str, registration: Registration) -> list[Ledger]:
+    ledgers = [ledger_of(parking, name, registration.topic_id, each) for each in range(len(registration.offsets))]
+    for ledger in ledgers:
+        await ledger.refresh()
+    return ledgers
+
+
+@asynccontextmanager
+async def _ledgers(log: EventLog, name: str) -> AsyncIterator[list[Ledger]]:
+    missing = NotFound(f"no subscription named {name!r} has run on this topic")
+    is_open = False
+    try:
+        async with opened_sibling(log, PARKED_SUFFIX, create=False) as parking:
+            is_open, known = True, registrations(parking)
+            await known.refresh()
+            registration = known.get(name)
+            if registration is None:
+                raise missing
+            yield await load_ledgers(parking, name, registration)
+    except NotFound:
+        if is_open:
+            raise
+        raise missing from None
+
+
+async def read_parked(log: EventLog, name: str) -> list[Parked]:
+    """The parked events of a subscription on this open log, oldest first. Raises NotFound if it has never run."""
+    async with _ledgers(log, name) as ledgers:
+        found = [each for ledger in ledgers for each in parked_in(ledger)]
+    return sorted(found, key=lambda each: (each.time_ms, each.partition, each.offset))
+
+
+async def request(log: EventLog, name: str, action: Request, stream: str | None, version: int | None) -> int:
+    """Mark parked events for the subscription to act on, and return how many. Raises NotFound, ValueError."""
+    if version is not None and stream is None:
+        raise ValueError("a version needs its stream")
+
+    def marked(ledger: Ledger, keys: list[str]) -> dict[str, Owner | Parked | None]:
+        found = (ledger.get(key) for key in keys)
+        return {each.key: msgspec.structs.replace(each, requested=action) for each in found if isinstance(each, Parked)}
+
+    count = 0
+    async with _ledgers(log, name) as ledgers:
+        for ledger in ledgers:
+            chosen = (
+                each.key
+                for each in parked_in(ledger)
+                if stream in (None, each.stream) and version in (None, each.version)
+            )
+            while keys := list(islice(chosen, _MARKS_PER_APPEND)):
+                await ledger.update(partial(marked, ledger, keys))
+                count += len(keys)
+    return count

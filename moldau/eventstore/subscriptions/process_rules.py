@@ -1,0 +1,115 @@
+"""The handlers of a process manager, applied to one process at a time. Pure, so tests need no store."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import UTC, datetime
+from typing import Any, Generic, NamedTuple, TypeVar
+from uuid import UUID
+
+from moldau.eventstore.events.typed_json import JsonMismatch, TypedJson
+from moldau.eventstore.positions import Position
+from moldau.eventstore.records import Recorded
+from moldau.eventstore.subscriptions.process import Process, Rejection, Sent
+from moldau.eventstore.writing.arguments import text_of
+from moldau.worker.user_code import sync_result
+
+S = TypeVar("S")
+
+Correlate = Callable[[Recorded], str | UUID | None]
+Errors = type[Exception] | tuple[type[Exception], ...]
+
+
+class EventRule(NamedTuple):
+    handler: Callable[..., object]
+    correlate: Correlate | None
+
+
+class RejectionRule(NamedTuple):
+    handler: Callable[..., object]
+    errors: Errors
+
+
+class ProcessRules(Generic[S]):
+    """`state`: a type whose call without arguments gives the state of a new process."""
+
+    def __init__(self, state: type[S]) -> None:
+        self._state_type: Any = state
+        self._json = TypedJson[S](state)
+        self.event_rules: dict[type, EventRule] = {}
+        self.timeout_rules: dict[str, Callable[..., object]] = {}
+        self.rejection_rules: dict[type, RejectionRule] = {}
+        try:
+            initial = state()
+        except (TypeError, ValueError) as error:
+            raise TypeError(f"state must be a type whose fields all have defaults: {error}") from None
+        self.encode_state(initial)
+
+    def start(self, id: str = "process", *, now: datetime | None = None) -> Process[S]:
+        """A new process. Tests pass it to `apply`, `expire` and `reject`, which return the commands that it sends."""
+        return Process(id, self._state_type(), now or datetime.now(UTC))
+
+    def apply(self, process: Process[S], event: Any, *, stream: str | None = None) -> list[Sent]:
+        """Handle a `Recorded`, or a bare event of `stream`, which is the process id by default."""
+        if not isinstance(event, Recorded):
+            event = Recorded(event, stream or process.id, 1, int(process.now.timestamp() * 1000), "", Position((0,)))
+        rule = self.event_rules.get(type(event.event))
+        return [] if rule is None or process.finished else self._call(rule.handler, process, event)
+
+    def expire(self, process: Process[S], name: str) -> list[Sent]:
+        """Fire a timeout, if it is set."""
+        due = process.timeouts.pop(name, None)
+        if due is None:
+            return []
+        process.now = max(process.now, due)
+        return self._call(self._timeout_rule(name), process)
+
+    def reject(self, process: Process[S], sent: Sent, error: Exception) -> list[Sent]:
+        """Handle the rejection of a command. Raises `error` if no handler is registered for it."""
+        if not self.handles(sent, error):
+            raise error
+        return self.apply_rejection(process, Rejection(sent.command, sent.stream, type(error).__name__, str(error)))
+
+    def apply_rejection(self, process: Process[S], rejection: Rejection) -> list[Sent]:
+        rule = self.rejection_rules.get(type(rejection.command))
+        if rule is None:
+            raise LookupError(f"{type(rejection.command).__name__} was rejected, and has no on_rejected handler")
+        return self._call(rule.handler, process, rejection)
+
+    def handles(self, sent: Sent, error: Exception) -> bool:
+        rule = self.rejection_rules.get(type(sent.command))
+        return rule is not None and isinstance(error, rule.errors)
+
+    def process_id(self, recorded: Recorded) -> str | None:
+        """The process that an event belongs to, if any."""
+        rule = self.event_rules.get(type(recorded.event))
+        if rule is None:
+            return None
+        found = recorded.stream if rule.correlate is None else sync_result(rule.correlate(recorded), "correlate")
+        return None if found is None else text_of(found, "a process id")
+
+    def encode_state(self, state: S) -> bytes:
+        """Raises TypeError unless the state reads back as it is."""
+        try:
+            return self._json.encode(state)
+        except JsonMismatch as error:
+            raise TypeError(f"a process's state cannot be stored as {self._state_type.__name__}: {error}") from None
+
+    def decode_state(self, data: bytes) -> S:
+        """Raises JsonMismatch."""
+        return self._json.decode(data)
+
+    def _timeout_rule(self, name: str) -> Callable[..., object]:
+        if name not in self.timeout_rules:
+            raise LookupError(f"the timeout {name!r} has no on_timeout handler")
+        return self.timeout_rules[name]
+
+    def _call(self, handler: Callable[..., object], process: Process[S], *arguments: object) -> list[Sent]:
+        before, timeouts = len(process.commands), set(process.timeouts)
+        if sync_result(handler(process, *arguments), "a handler") is not None:
+            raise TypeError("a process manager's handler returns nothing: use process.send() and process.state")
+        if process.finished:
+            process.timeouts.clear()
+        for name in process.timeouts.keys() - timeouts:
+            self._timeout_rule(name)
+        return process.commands[before:]

@@ -1,0 +1,248 @@
+"""What subscriptions and process managers have in common: joining the group, a worker per partition, parked events."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import re
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Collection, Sequence
+from typing import ClassVar, Unpack
+from uuid import UUID
+
+from moldau.client.errors import NotFound
+from moldau.core.base.errors import MoldauError
+from moldau.eventstore.errors import StoreError
+from moldau.eventstore.events.personal import Forgotten
+from moldau.eventstore.logs.log import EventLog
+from moldau.eventstore.logs.topic_log import TopicLog
+from moldau.eventstore.parts import StoreParts
+from moldau.eventstore.store import Store
+from moldau.eventstore.subscriptions import parking
+from moldau.eventstore.subscriptions.context import RunContext, end_offsets, is_outage
+from moldau.eventstore.subscriptions.groups import Group, LocalGroup
+from moldau.eventstore.subscriptions.options import OptionArguments, Options
+from moldau.eventstore.subscriptions.parking import PARKED_SUFFIX, Parked, Registration, Request
+from moldau.eventstore.subscriptions.partition import Handling, PartitionWorker, Timeouts
+from moldau.eventstore.subscriptions.status import PartitionReport, SubscriptionStatus
+from moldau.eventstore.writing.arguments import text_of
+from moldau.worker.backoff import Backoff
+
+logger = logging.getLogger("moldau.eventstore")
+
+_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
+_LONGEST_PAUSE_S = 5.0
+
+HandlingFactory = Callable[[PartitionWorker], tuple[Handling, Timeouts | None]]
+
+
+class Subscriber(ABC):
+    """The base of `Subscription` and `ProcessManager`."""
+
+    kind: ClassVar[str]
+
+    def __init__(self, name: str, **options: Unpack[OptionArguments]) -> None:
+        if not isinstance(name, str) or not _NAME.fullmatch(name):
+            raise ValueError(
+                f"a {self.kind}'s name has 1 to 100 letters, digits, dots, dashes or underscores: {name!r}"
+            )
+        self.name = name
+        self.options = Options(**options)
+
+    async def parked(self, store: Store) -> list[Parked]:
+        """The parked events, oldest first."""
+        store.parts.require_open()
+        try:
+            return await parking.read_parked(store.parts.log, self.name)
+        except NotFound:
+            return []
+
+    async def replay(self, store: Store, stream: str | UUID | None = None, *, version: int | None = None) -> int:
+        """Request another delivery of the parked events, or of those of one stream, and return their number.
+
+        The process that owns their partition delivers them, now or when it runs next.
+        """
+        return await self._request(store, "replay", stream, version)
+
+    async def discard(self, store: Store, stream: str | UUID | None = None, *, version: int | None = None) -> int:
+        """Like `replay`, but the parked events are skipped. Those that were held behind them are delivered."""
+        return await self._request(store, "discard", stream, version)
+
+    async def _request(self, store: Store, action: Request, stream: str | UUID | None, version: int | None) -> int:
+        store.parts.require_open()
+        name = None if stream is None else text_of(stream, "stream")
+        try:
+            return await parking.request(store.parts.log, self.name, action, name, version)
+        except NotFound:
+            return 0
+
+    def _check_new_types(self, types: Sequence[type], known: Collection[type]) -> None:
+        if not types or not all(isinstance(each, type) for each in types):
+            raise TypeError(f"{self.kind} {self.name}: name the types that the handler is for, as in @it.on(Opened)")
+        for each in types:
+            if each in known:
+                raise ValueError(f"{self.kind} {self.name}: {each.__name__} already has a handler")
+
+    def check_types(self, store: Store) -> None:
+        """Raises ValueError unless it has handlers, and all are for event types of the store."""
+        if not self._event_types():
+            raise ValueError(f"{self.kind} {self.name} has no handler for any event")
+        for each in self._event_types():
+            if each not in store.parts.codec.names and each is not Forgotten:
+                raise ValueError(f"{self.kind} {self.name}: {each.__name__} is not an event type of {store.topic}")
+
+    @abstractmethod
+    def _event_types(self) -> Collection[type]:
+        """Those with a handler."""
+
+    async def _run(
+        self,
+        parts: StoreParts,
+        factory: HandlingFactory,
+        *,
+        once: bool,
+        skip_deleted: bool,
+        status: SubscriptionStatus | None,
+        is_private: bool,
+    ) -> None:
+        async with parking.opened_sibling(parts.log, PARKED_SUFFIX) as parked:
+            context = RunContext(
+                name=self.name,
+                options=self.options,
+                types=frozenset(self._event_types()),
+                parts=parts,
+                parking=parked,
+                first_offsets=(await self._register(parts, parked, skip_deleted=skip_deleted)).offsets,
+                group=self._group(parts),
+                status=status or SubscriptionStatus(self.name, parts.topic),
+                slots=asyncio.Semaphore(self.options.concurrency),
+                last_offsets=await end_offsets(parts.log) if once else None,
+                skip_deleted=skip_deleted,
+                is_private=is_private,
+            )
+            await _GroupMember(context, factory).run()
+
+    def _group(self, parts: StoreParts) -> Group:
+        if not isinstance(parts.log, TopicLog):
+            return LocalGroup(parts.log, self.name)
+        from moldau.eventstore.subscriptions.kafka_group import KafkaGroup
+
+        group = parking.group_id(parts.topic, self.name)
+        return KafkaGroup(parts.log.connection, parts.log, parts.topic, group, self.options.stop_timeout)
+
+    async def _register(self, parts: StoreParts, parked: EventLog, *, skip_deleted: bool) -> Registration:
+        log, known = parts.log, parking.registrations(parked)
+        await known.refresh()
+        before = known.get(self.name)
+        if before is not None and before.kind != self.kind:
+            raise StoreError(f"{parts.topic} already has a {before.kind} named {self.name}: choose another name")
+        if before is not None and before.topic_id == log.identity:
+            return before
+        if before is not None:
+            text = f"{parts.topic} was deleted and created again since {self.kind} {self.name} last ran"
+            if not skip_deleted:
+                raise StoreError(
+                    f"{text}. To drop its offsets, parked events and processes, and start at the beginning of the new "
+                    "topic, use skip_deleted=True, or --skip-deleted"
+                )
+            logger.warning("%s; it starts at the beginning", text)
+        if before is None and self.options.start == "end":
+            offsets = await end_offsets(log)
+        else:
+            offsets = tuple([(await log.fetch(partition, 0)).start_offset for partition in range(log.partitions)])
+            if any(offsets):
+                logger.warning("%s %s: the first events of %s were deleted", self.kind, self.name, parts.topic)
+        new = Registration(self.kind, log.identity, offsets)
+        await known.update(lambda: {self.name: new} if known.get(self.name) == before else {})
+        return known.get(self.name) or new
+
+
+class _GroupMember:
+    """A `Member` that keeps a worker running for each of its partitions."""
+
+    def __init__(self, context: RunContext, factory: HandlingFactory) -> None:
+        self._context = context
+        self._factory = factory
+        self._end = context.last_offsets
+        self._tasks: dict[int, asyncio.Task[None]] = {}
+        self._stopping: set[asyncio.Task[None]] = set()
+        self._workers: dict[int, PartitionWorker] = {}
+        self._failure: asyncio.Future[BaseException] = asyncio.Future()
+        self._is_assigned = False  # not during a rebalance
+        self._is_leaving = False
+
+    async def run(self) -> None:
+        group = self._context.group
+        try:
+            await group.join(self)
+            while not await self._is_done():
+                await asyncio.wait([self._failure], timeout=None if self._end is None else min(group.poll_s, 0.05))
+                if self._failure.done():
+                    raise self._failure.result()
+        finally:
+            self._is_leaving = True
+            try:
+                await self.revoked(list(self._tasks), lost=False)
+            finally:
+                self._context.status.has_joined = False
+                await group.leave()
+
+    async def _is_done(self) -> bool:
+        try:
+            if self._end is None or not await self._context.has_reached(self._end):
+                return False
+        except MoldauError as error:
+            if is_outage(error):
+                return False
+            raise
+        workers = [self._workers.get(partition) for partition in self._tasks]
+        return self._is_assigned and all(each is not None and each.is_idle for each in workers)
+
+    def assigned(self, partitions: Collection[int]) -> None:
+        context = self._context
+        if self._is_leaving:
+            return
+        if any(each >= context.parts.log.partitions for each in partitions):
+            self.failed(StoreError(f"{context.parts.topic} has more partitions than when the store was opened"))
+            return
+        self._is_assigned = context.status.has_joined = True
+        for partition in set(partitions) - self._tasks.keys():
+            self._tasks[partition] = asyncio.create_task(self._work_on(partition))
+        if not self._tasks:
+            logger.info("subscription %s stands by: other processes have all partitions", context.name)
+
+    async def revoked(self, partitions: Collection[int], *, lost: bool) -> None:
+        self._is_assigned = False
+        for partition in self._tasks.keys() & partitions:
+            task, worker = self._tasks.pop(partition), self._workers.pop(partition, None)
+            if lost and worker is not None:
+                worker.stop_timeout_s = 0
+            self._stopping.add(task)
+            task.add_done_callback(self._stopping.discard)
+            task.cancel()
+        await asyncio.gather(*self._stopping, return_exceptions=True)
+
+    def failed(self, error: BaseException) -> None:
+        if not self._failure.done():
+            self._failure.set_result(error)
+
+    async def _work_on(self, partition: int) -> None:
+        """After an outage, a new worker starts from the committed offset."""
+        context = self._context
+        backoff = Backoff(context.group.poll_s, _LONGEST_PAUSE_S)
+        try:
+            while True:
+                worker = self._workers[partition] = PartitionWorker(context, partition)
+                try:
+                    await worker.run(*self._factory(worker), None if self._end is None else self._end[partition])
+                except Exception as error:  # noqa: BLE001 - raised by `run`
+                    if not is_outage(error):
+                        self.failed(error)
+                        return
+                    if self._tasks.get(partition) is not asyncio.current_task():
+                        return
+                    context.status.partitions[partition] = PartitionReport(problem=str(error))
+                    logger.warning("subscription %s, partition %d: %s; trying again", context.name, partition, error)
+                await asyncio.sleep(backoff.failed())
+        finally:
+            context.status.partitions.pop(partition, None)

@@ -1,0 +1,124 @@
+"""A small key-value table stored in one stream, which loads without reading the stream's whole history.
+
+Each record sets or deletes a key, and carries a floor: no version up to it is still needed. A reader takes the floor
+from the last record and reads on from there. Writers copy old entries forward, so that the floor keeps rising.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import Callable, Iterator, Mapping
+from itertools import islice
+from typing import Any, Generic, TypeVar
+
+import msgspec
+
+from moldau.eventstore.errors import Conflict, StoreError
+from moldau.eventstore.logs.log import EncodedEvent, EventLog, StoredEvent, StreamQuery
+from moldau.eventstore.writing.arguments import new_id
+from moldau.eventstore.writing.retries import ConflictRetries
+
+V = TypeVar("V")
+
+ENTRY_TYPE = "moldau.entry"
+_SPARE_RECORDS = 64  # a load reads about this many records, plus two for each entry
+_CONFLICT_TIMEOUT_S = 30.0
+
+
+class _Record(msgspec.Struct):
+    key: str
+    value: Any
+    floor: int
+
+
+class StreamTable(Generic[V]):
+    """Any number of processes may update it. `on_set` is told of each value that is read or written."""
+
+    def __init__(
+        self, log: EventLog, stream: str, value_type: Any, on_set: Callable[[str, V], None] | None = None
+    ) -> None:
+        self._log = log
+        self._stream = stream
+        self._value_type = value_type
+        self._on_set = on_set
+        self._entries: OrderedDict[str, tuple[int, V]] = OrderedDict()  # with their versions, oldest first
+        self._version = 0
+        self._lock = asyncio.Lock()
+
+    def __len__(self) -> int:
+        return len(self._entries)
+
+    def get(self, key: str) -> V | None:
+        entry = self._entries.get(key)
+        return None if entry is None else entry[1]
+
+    def items(self) -> Iterator[tuple[str, V]]:
+        return ((key, value) for key, (_, value) in self._entries.items())
+
+    async def refresh(self) -> None:
+        async with self._lock:
+            await self._read()
+
+    async def update(self, changes: Callable[[], Mapping[str, V | None]]) -> Mapping[str, V | None]:
+        """Store `changes()` atomically and return them; None deletes. It is called again if the table has changed."""
+        retries = ConflictRetries(_CONFLICT_TIMEOUT_S)
+        async with self._lock:
+            while wanted := changes():
+                try:
+                    await self._write(wanted)
+                except Conflict as conflict:
+                    await retries.pause(conflict)
+                    await self._read()
+                else:
+                    break
+        return wanted
+
+    async def _write(self, changes: Mapping[str, V | None]) -> None:
+        kept = ((key, entry) for key, entry in self._entries.items() if key not in changes)
+        oldest = list(islice(kept, 2 * len(changes) + 1))
+        limit = self._version - 2 * len(self._entries) - _SPARE_RECORDS
+        copied = {key: value for key, (version, value) in oldest[: 2 * len(changes)] if version < limit}
+        floor = next((version - 1 for key, (version, _) in oldest if key not in copied), self._version)
+        written = {**copied, **changes}
+        records = [EncodedEvent(ENTRY_TYPE, msgspec.json.encode(_Record(*each, floor))) for each in written.items()]
+        await self._log.append(self._stream, records, self._version, new_id())
+        for key, value in written.items():
+            self._apply(key, value)
+
+    async def _read(self) -> None:
+        if not self._version:
+            (last,) = await self._log.read_streams([StreamQuery(self._stream, limit=1, backwards=True)])
+            if not last.events:
+                return
+            self._version = self._decode(last.events[0]).floor
+        while True:
+            (page,) = await self._log.read_streams([StreamQuery(self._stream, self._version)])
+            first = page.events[0].version if page.events else page.version + 1
+            if first != self._version + 1:
+                raise StoreError(f"records of {self._stream!r} were deleted from a subscription's topic: restore it")
+            for stored in page.events:
+                record = self._decode(stored)
+                self._apply(record.key, record.value)
+            if self._version >= page.version:
+                return
+
+    def _decode(self, stored: StoredEvent) -> _Record:
+        try:
+            record = msgspec.json.decode(stored.data, type=_Record)
+            if record.value is not None:
+                record.value = msgspec.convert(record.value, self._value_type)
+        except msgspec.MsgspecError as error:
+            raise StoreError(
+                f"version {stored.version} of {self._stream!r} was not written by a subscription of this release: "
+                f"{error}"
+            ) from None
+        return record
+
+    def _apply(self, key: str, value: V | None) -> None:
+        self._version += 1
+        self._entries.pop(key, None)
+        if value is not None:
+            self._entries[key] = self._version, value
+            if self._on_set is not None:
+                self._on_set(key, value)
