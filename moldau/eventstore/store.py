@@ -30,6 +30,7 @@ from moldau.eventstore.records import Appended, Batch, Committed, Recorded
 from moldau.eventstore.states.loader import StateLoader
 from moldau.eventstore.writing.arguments import check_append, checked_id, text_of, writable_stream
 from moldau.eventstore.writing.stream_writer import StreamWriter
+from moldau.eventstore.writing.transaction_cache import TransactionCache
 from moldau.eventstore.writing.transaction_runner import TransactionFunction, TransactionRun, require_no_transaction
 from moldau.eventstore.writing.write_queues import WriteQueues
 from moldau.worker.tracing import Tracer, ambient_tracer
@@ -94,6 +95,7 @@ class Store:
     def _start_empty(self) -> None:
         """Caches and locks belong to one opening: the next may find another topic, or run on another event loop."""
         self._queues = WriteQueues()
+        self._transactions = TransactionCache()
         self._loader = StateLoader(self.parts, self._cache_bytes)
         self._writer = StreamWriter(self.parts, self._loader, self._queues, self._conflict_timeout_s)
 
@@ -195,7 +197,7 @@ class Store:
         With `id`, a transaction that was already committed returns its first versions. Raises like `handle`.
         """
         self._require_writable()
-        run = TransactionRun(self.parts, self._loader, function, checked_id(id), metadata)
+        run = TransactionRun(self.parts, self._loader, self._transactions, function, checked_id(id), metadata)
         return await run.run(self._queues, self._conflict_timeout_s)
 
     async def forget(self, subject: str | UUID) -> None:

@@ -8,6 +8,7 @@ import copy
 import itertools
 import secrets
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 from unittest.mock import patch
 
@@ -16,7 +17,7 @@ import pytest
 from moldau.client.events.transactional import TransactionalProducer
 from moldau.core.base.errors import MoldauError
 from moldau.core.protocol.event_records import receipt_name
-from moldau.eventstore import Conflict
+from moldau.eventstore import Conflict, Transaction
 from moldau.eventstore.logs import checked_writer
 from moldau.eventstore.logs.checked_batches import CommitPlan, check_only_batch, plan_commit
 from moldau.eventstore.logs.checked_writer import CheckedWriter
@@ -24,9 +25,10 @@ from moldau.eventstore.logs.outages import PendingConflict
 from moldau.eventstore.writing import transaction_runner
 from moldau.eventstore.writing.transaction_runner import TransactionRun
 from tests.conftest import Result
+from tests.support.apps import bank
 from tests.support.simulation.seeds import Seeds
 from tests.support.virtual_cluster.clients import Broken
-from tests.support.virtual_cluster.store_simulation import run
+from tests.support.virtual_cluster.store_simulation import ACCOUNTS, ClientLoop, StoreWorld, opened, run
 
 SEEDS = Seeds("store_transactions", test=2, prove=300, piece=20)
 
@@ -36,6 +38,54 @@ SEEDS = Seeds("store_transactions", test=2, prove=300, piece=20)
 @pytest.mark.parametrize("first", SEEDS.pieces())
 def test_transfers_are_serializable_and_happen_once(first: int, result: Result) -> None:
     SEEDS.run(first, run, result)
+
+
+@pytest.mark.parametrize("fate", ["killed", "frozen"])
+def test_a_client_that_stops_in_a_transaction_delays_others_by_5_s_at_most(fate: str) -> None:
+    world, times, commit = StoreWorld(0), dict[str, float](), TransactionalProducer.commit
+    world.partitions = 4
+
+    async def stop(producer: TransactionalProducer) -> None:
+        if not times:
+            times["stopped"] = world.timeline.now_ms
+            victim.ended, victim.resumes_ms = fate == "killed", world.timeline.now_ms + 8000
+            world.spawn(partial(transfer, "other"))
+            await asyncio.sleep(0)
+        await commit(producer)
+
+    async def transfer(id: str, _: ClientLoop) -> None:
+        await (await world.store(30)).atomically(bank.Transfer(0, 2, 1), id=id)
+        times[id] = world.timeline.now_ms
+
+    with opened(world), patch.object(TransactionalProducer, "commit", stop):
+        victim = world.spawn(partial(transfer, "victim"))
+        world.run_until("the other client has committed", lambda: "other" in times)
+        world.run_until("the victim has committed", lambda: fate == "killed" or "victim" in times)
+        world.spawn(world.read)
+        world.run_until("the history is read", lambda: world.history)
+    assert 3000 < times["other"] - times["stopped"] < 5000  # in simulated time
+    assert bank.problems(world.history or (), ACCOUNTS, times.keys() - {"stopped"}, {"victim"} - times.keys()) == []
+
+
+def test_transactions_that_hold_each_others_streams_all_commit() -> None:
+    world, done = StoreWorld(0), list[int]()
+    world.partitions = 4
+
+    async def crosswise(number: int, tx: Transaction) -> None:
+        await tx.load(bank.BALANCE, bank.account((number + 2) % ACCOUNTS))
+        for step in (1, 0):
+            await tx.append(bank.account((number + step) % ACCOUNTS), [bank.Booked(0)])
+
+    async def client(number: int, _: ClientLoop) -> None:
+        store = await world.store(3)  # below the transaction timeout, which would end a deadlock
+        for _ in range(4):
+            await store.atomically(partial(crosswise, number))
+        done.append(number)
+
+    with opened(world):
+        for number in range(ACCOUNTS):
+            world.spawn(partial(client, number))
+        world.run_until("all have committed", lambda: len(done) == ACCOUNTS)
 
 
 def no_checks() -> Any:
@@ -143,9 +193,7 @@ BUGS = [
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize(("plant", "symptom"), BUGS, ids=[plant.__name__ for plant, _ in BUGS])
 def test_a_planted_bug_is_caught(plant: Callable[[], Any], symptom: str, result: Result) -> None:
-    seed = 0
+    seeds = iter(range(200))
     with plant(), pytest.raises(Broken, match=symptom):
-        while seed < 200:
-            run(seed, steps=2)
-            seed += 1
-    result(caught_by_seed=seed)
+        [run(seed, steps=2) for seed in seeds]
+    result(schedules=next(seeds, 200))

@@ -16,6 +16,7 @@ from moldau.eventstore.parts import StoreParts
 from moldau.eventstore.states.loader import StateLoader, evolve
 from moldau.eventstore.writing.arguments import check_append, text_of, writable_stream
 from moldau.eventstore.writing.stream_writer import decide
+from moldau.eventstore.writing.transaction_cache import TransactionCache
 
 S = TypeVar("S")
 C = TypeVar("C")
@@ -28,17 +29,29 @@ class TouchedStream:
     version: int
     events: list[EncodedEvent] = field(default_factory=list)
     rebuilds: dict[int, tuple[Decider[Any, Any], Callable[[], Any]]] = field(default_factory=dict)  # by `id(decider)`
+    result: tuple[Decider[Any, Any], Any] | None = None  # the state after `events`, if it is known
 
 
 class Transaction:
     """Reads see the transaction's own events. Every stream that it touches is checked when it commits."""
 
-    def __init__(self, parts: StoreParts, loader: StateLoader, metadata: Mapping[str, Any] | None) -> None:
+    def __init__(
+        self,
+        parts: StoreParts,
+        loader: StateLoader,
+        metadata: Mapping[str, Any] | None,
+        cache: TransactionCache,
+        *,
+        may_guess: bool,
+    ) -> None:
         self._parts = parts
         self._loader = loader
         self._metadata = metadata or {}
         self._locks: dict[str, asyncio.Lock] = {}  # the function may run its calls concurrently
         self._touched: dict[str, TouchedStream] = {}
+        self._cache = cache
+        self._may_guess = may_guess
+        self._guessed: list[str] = []
         self._reads = 0
         self._ended = False
 
@@ -56,7 +69,9 @@ class Transaction:
         stream, stored_metadata = writable_stream(stream), self._stored(metadata)
         async with self._lock(stream):
             touched, state, rebuild = await self._state(decider, stream)
-            events, _ = await decide(self._parts, decider, stream, command, state, rebuild, stored_metadata)
+            events, state = await decide(self._parts, decider, stream, command, state, rebuild, stored_metadata)
+            if events:
+                touched.result = decider, state
             return self._add(touched, events)
 
     async def append(
@@ -80,6 +95,7 @@ class Transaction:
             version = touched.version + len(touched.events)
             if expected not in (None, version):
                 raise Conflict(stream, expected or 0, version)
+            touched.result = None
             return self._add(touched, encoded)
 
     def _end(self) -> Mapping[str, TouchedStream]:
@@ -108,9 +124,18 @@ class Transaction:
     async def _state(self, decider: Decider[Any, S], stream: str) -> tuple[TouchedStream, S, Callable[[], S]]:
         """The state with the transaction's events, and a function that builds it again."""
         touched = self._touched.get(stream)
+        if touched is None and self._may_guess:
+            await self._cache.settled(stream)
+            if (guess := self._cache.guess(decider, stream)) is not None:
+                self._guessed.append(stream)
+                self._touched[guess.receipt] = TouchedStream(1)
+                touched = self._touched[stream] = TouchedStream(guess.version)
+                touched.rebuilds[id(decider)] = decider, lambda: guess.state
+                return touched, guess.state, touched.rebuilds[id(decider)][1]
         if touched is None or id(decider) not in touched.rebuilds:
             self._reads += 1
             loaded = await self._loader.load(decider, stream)
+            self._cache.saw(stream, loaded.version)
             # If the stream has changed since it was first touched, the commit finds that out.
             touched = self._touched.setdefault(stream, TouchedStream(loaded.version))
             touched.rebuilds[id(decider)] = decider, loaded.rebuild

@@ -25,6 +25,7 @@ from moldau.eventstore.writing.receipts import receipt_write, versions_in
 from moldau.eventstore.writing.retries import ConflictRetries
 from moldau.eventstore.writing.stream_writer import traced
 from moldau.eventstore.writing.transaction import TouchedStream, Transaction
+from moldau.eventstore.writing.transaction_cache import BUSY, Guess, TransactionCache
 from moldau.eventstore.writing.write_queues import WriteQueues
 
 TransactionFunction = Callable[[Transaction], Awaitable[Any]]
@@ -48,12 +49,15 @@ class TransactionRun:
         self,
         parts: StoreParts,
         loader: StateLoader,
+        cache: TransactionCache,
         function: TransactionFunction,
         id: str,
         metadata: Mapping[str, Any] | None,
     ) -> None:
         self._parts = parts
         self._loader = loader
+        self._cache = cache
+        self._guessed: Sequence[str] = ()
         self._function = function
         self._metadata = metadata
         self._id = id or new_id()
@@ -64,8 +68,25 @@ class TransactionRun:
         self._is_consistent = True  # what the function saw was true at one moment
 
     async def run(self, queues: WriteQueues, conflict_timeout_s: float) -> Committed:
-        retries = ConflictRetries(conflict_timeout_s)
-        outcome = await self._attempt()  # a known id is found when the commit conflicts, which saves a request
+        self._cache.running += 1
+        try:
+            return await self._retry(await self._first_outcome(), queues, ConflictRetries(conflict_timeout_s))
+        finally:
+            self._cache.running -= 1
+
+    async def _first_outcome(self) -> Committed | Conflict:
+        if self._cache.running < BUSY:
+            return await self._earlier() or await self._attempt()
+        # A known id is found when the commit conflicts. With personal fields, a cached state may have been forgotten.
+        outcome = await self._attempt(may_guess=self._parts.privacy is None)
+        if isinstance(outcome, Conflict) and self._guessed:
+            self._cache.saw(outcome.stream, outcome.actual)
+            for stream in self._guessed:
+                self._cache.forget(stream)
+            return await self._attempt()
+        return outcome
+
+    async def _retry(self, outcome: Committed | Conflict, queues: WriteQueues, retries: ConflictRetries) -> Committed:
         while isinstance(outcome, Conflict):
             await retries.pause(outcome)
             # Writers of this process now take turns on the contended streams. One order for all prevents deadlocks.
@@ -75,10 +96,10 @@ class TransactionRun:
                 outcome = await self._attempt()
         return outcome
 
-    async def _attempt(self) -> Committed | Conflict:
+    async def _attempt(self, *, may_guess: bool = False) -> Committed | Conflict:
         """A conflict is returned, so that one that the function raises is not retried."""
         try:
-            value = await self._call_function()
+            value = await self._call_function(may_guess)
         except Unreachable:
             raise
         except Exception:
@@ -87,6 +108,8 @@ class TransactionRun:
             if outcome is None:
                 raise
             return outcome
+        if self._receipt in self._touched:  # it started from the result of an earlier run with its id
+            return await self._earlier() or Conflict(self._receipt, 1, 0)
         writes = [StreamWrite(name, seen.version, seen.events) for name, seen in self._touched.items() if seen.events]
         if not writes and not self._caller_gave_id:
             return await self._changed_stream() or Committed({}, self._parts.begin(None), value)
@@ -99,8 +122,8 @@ class TransactionRun:
                 return conflict
             return earlier if self._caller_gave_id else earlier._replace(value=value, repeated=False)
 
-    async def _call_function(self) -> Any:
-        transaction = Transaction(self._parts, self._loader, self._metadata)
+    async def _call_function(self, may_guess: bool) -> Any:
+        transaction = Transaction(self._parts, self._loader, self._metadata, self._cache, may_guess=may_guess)
         token = _RUNNING.set(transaction)
         try:
             called = self._function(transaction)
@@ -108,7 +131,8 @@ class TransactionRun:
                 raise TypeError("atomically needs an `async def` function; SyncStore takes a plain one")
             return await called
         finally:
-            self._touched, self._is_consistent = transaction._end(), transaction._reads <= 1
+            self._touched, self._guessed = transaction._end(), transaction._guessed
+            self._is_consistent = transaction._reads <= 1 and not self._guessed
             _RUNNING.reset(token)
 
     async def _commit(self, writes: list[StreamWrite], value: Any) -> Committed:
@@ -117,7 +141,18 @@ class TransactionRun:
         checks = {name: seen.version for name, seen in self._touched.items() if not seen.events}
         versions = {stream: expected + len(events) for stream, expected, events in writes}
         writes.append(receipt_write(self._receipt, versions))
-        ends = await traced(self._parts, lambda trace: log.commit(writes, checks, self._id, trace))
+        with self._cache.committing(list(versions)):
+            ends = await traced(self._parts, lambda trace: log.commit(writes, checks, self._id, trace))
+        for stream in self._guessed:
+            self._cache.saw(stream, self._touched[stream].version)
+        for stream, version in versions.items():
+            result = self._touched[stream].result
+            if result is not None:
+                self._loader.snapshots.reached(result[0], stream, version)
+            if result is not None and len(ends) == 1 and self._parts.privacy is None:
+                self._cache.remember(stream, Guess(*result, version, self._receipt))
+            else:
+                self._cache.forget(stream)
         offsets = tuple(ends.get(partition, 0) for partition in range(log.partitions))
         return Committed(versions, Position(offsets, log.identity), value)
 

@@ -32,7 +32,7 @@ from moldau.core.protocol.messages.end_txn import EndTxnRequest
 from moldau.core.protocol.messages.produce import ProduceRequest
 from moldau.core.protocol.schema import schema_of
 from moldau.eventstore import Conflict, Recorded, Store
-from moldau.eventstore.writing import retries
+from moldau.eventstore.writing import retries, transaction_runner
 from moldau.worker import backoff
 from tests.support.apps import bank
 from tests.support.virtual_cluster.clients import LISTENER, PORT, Broken
@@ -161,12 +161,12 @@ class StoreWorld(World):
         self.shared: set[str] = set()  # ids that more than one call has used
         self.open_ids: dict[str, None] = {}  # whose outcome nobody knows
         self.outcomes: Counter[str] = Counter()
-        self.is_open = False
+        self.is_open = self.has_mishaps = False
         self.history: list[Recorded] | None = None
 
     def mishap(self, request: object) -> str:
         """Faults aimed at the requests that decide an outcome; faults at random times would rarely hit them."""
-        if self.is_open and not self.ledger.stopping and isinstance(request, (ProduceRequest, EndTxnRequest)):
+        if self.has_mishaps and not self.ledger.stopping and isinstance(request, (ProduceRequest, EndTxnRequest)):
             draw = self.random.random()
             if draw < 0.02 and isinstance(request, EndTxnRequest):
                 return "late"
@@ -180,9 +180,9 @@ class StoreWorld(World):
         loop.start(partial(live, loop))
         return loop
 
-    async def store(self) -> Store:
+    async def store(self, conflict_timeout: float | None = None) -> Store:
         servers = ",".join(f"node{id}:{PORT}" for id in self.random.sample(list(self.machines), self.size))
-        timeout_s = self.random.choice((0, 5, 30))
+        timeout_s = conflict_timeout or self.random.choice((0, 5, 30))
         store = Store("bank", bank.EVENTS, bootstrap_servers=servers, partitions=self.partitions,
                       replication_factor=self.size, conflict_timeout=timeout_s)  # fmt: skip
         return await _until_done(store.__aenter__)
@@ -232,7 +232,7 @@ class StoreWorld(World):
         return "repeated" if result.repeated else "committed"
 
     async def read(self, _loop: ClientLoop) -> None:
-        store = await self.store()
+        store = await self.store(30)
         await store.atomically(_touch_all)  # nothing stays held
         self.history = [recorded async for recorded in store.read_all() if recorded.event.amount]
 
@@ -275,9 +275,10 @@ async def _until_done(call: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
 @contextlib.contextmanager
 def _virtual_clients(world: StoreWorld) -> Iterator[None]:
     random, timeline = world.random, world.timeline
-    for jitter in (retries._JITTER, backoff._JITTER):
-        jitter.seed(random.random())
+    backoff._JITTER.seed(random.random())
     with (
+        patch.object(retries, "_JITTER", random),
+        patch.object(transaction_runner, "BUSY", random.choice((1, 8))),
         patch.object(AsyncBrokerConnection, "open", VirtualLink.open),
         patch.object(time, "monotonic", lambda: timeline.now_ms / 1000),
         patch.object(time, "time_ns", lambda: int(NOW_MS + timeline.now_ms) * 1_000_000),
@@ -288,29 +289,38 @@ def _virtual_clients(world: StoreWorld) -> Iterator[None]:
         yield
 
 
-def run(seed: int, steps: int = 8) -> Counter[str]:
-    """One schedule; returns how the calls ended. Raises Broken."""
-    world = StoreWorld(seed)
+@contextlib.contextmanager
+def opened(world: StoreWorld) -> Iterator[None]:
+    """A running cluster without faults, whose accounts are open."""
+    world.network.heal()
     try:
         with _virtual_clients(world):
-            _run(world, steps)
-        return world.outcomes
+            for machine in world.machines.values():
+                machine.start()
+            world.spawn(world.open_accounts)
+            world.run_until("the accounts are open", lambda: world.is_open)
+            yield
     finally:
         world.close()
         for loop in world.loops:
             loop.unwind()
 
 
+def run(seed: int, steps: int = 8) -> Counter[str]:
+    """One schedule; returns how the calls ended. Raises Broken."""
+    world = StoreWorld(seed)
+    with opened(world):
+        _run(world, steps)
+    return world.outcomes
+
+
 def _run(world: StoreWorld, steps: int) -> None:
     random, network = world.random, world.network
-    losses, network.losses, network.calm = network.losses / 10, 0.0, True
-    for machine in world.machines.values():
-        machine.start()
-    world.spawn(world.open_accounts)
-    world.run_until("the accounts are open", lambda: world.is_open)
+    world.has_mishaps = True
     world.running = [world.spawn(world.client) for _ in range(CLIENTS)]
     world.run(1500)
-    network.losses, network.calm = losses, random.random() < 0.5
+    network.losses, network.calm = random.choice((0.0, 0.0, 0.001, 0.005)), random.random() < 0.5
+    network.doubles = random.choice((0.0, 0.0, 0.05))
     for _ in range(steps):
         if random.random() < 0.6:
             world.disturb_client()

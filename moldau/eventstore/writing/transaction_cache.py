@@ -1,0 +1,84 @@
+"""What a store's transactions know of each other, which saves a busy store most of its reads.
+
+A commit checks every stream anyway, so a transaction may start from the state that an earlier one left, without asking
+the broker. If that guess is stale, the commit fails and the function runs again on loaded states.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any, NamedTuple
+
+from moldau.eventstore.decider import Decider
+from moldau.eventstore.states.state_cache import MAX_STATES, is_cacheable
+
+BUSY = 8  # running transactions. Below that, requests cost little, and a function is never run on a guess.
+
+# Guesses are used while the credit is positive, which it stays while at most one in five is stale.
+_CREDIT_MAX, _STALE_COST = 32, 4
+_WAITS_MAX = 3
+
+
+class Guess(NamedTuple):
+    """A state at `version`, written in one batch with `receipt`.
+
+    A deleted stream can start again and reach the same version. Then the receipt is gone too, so it is also checked.
+    """
+
+    decider: Decider[Any, Any]
+    state: Any
+    version: int
+    receipt: str
+
+
+class TransactionCache:
+    def __init__(self) -> None:
+        self.running = 0
+        self._credit = _CREDIT_MAX
+        self._guesses: dict[str, Guess] = {}  # most recently written last
+        self._commits: dict[str, asyncio.Event] = {}  # by the streams that they write
+
+    def guess(self, decider: Decider[Any, Any], stream: str) -> Guess | None:
+        found = self._guesses.get(stream)
+        return found if found is not None and found.decider is decider and self._credit > 0 else None
+
+    def remember(self, stream: str, guess: Guess) -> None:
+        self._guesses.pop(stream, None)
+        if is_cacheable(guess.state):
+            self._guesses[stream] = guess
+            if len(self._guesses) > MAX_STATES:
+                del self._guesses[next(iter(self._guesses))]
+
+    def saw(self, stream: str, version: int) -> None:
+        """The stream was at this version: judge its guess, whether or not it was used."""
+        found = self._guesses.get(stream)
+        if found is not None and found.version == version:
+            self._credit = min(self._credit + 1, _CREDIT_MAX)
+        elif found is not None and found.version < version:
+            del self._guesses[stream]
+            self._credit = max(self._credit - _STALE_COST, -_CREDIT_MAX)
+
+    def forget(self, stream: str) -> None:
+        self._guesses.pop(stream, None)
+
+    @contextmanager
+    def committing(self, streams: Sequence[str]) -> Iterator[None]:
+        ended = asyncio.Event()
+        self._commits.update(dict.fromkeys(streams, ended))
+        try:
+            yield
+        finally:
+            ended.set()
+            for stream in streams:
+                if self._commits.get(stream) is ended:
+                    del self._commits[stream]
+
+    async def settled(self, stream: str) -> None:
+        """Wait, a few times at most, for this store's commits to a stream: what is read before would conflict."""
+        for _ in range(_WAITS_MAX):
+            ended = self._commits.get(stream)
+            if ended is None:
+                return
+            await ended.wait()
