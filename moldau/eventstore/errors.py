@@ -23,6 +23,10 @@ class EventsDeleted(StoreError):
     """The events that a reader needs next were deleted from the topic."""
 
 
+class StreamCorrupt(StoreError):
+    """A client other than an event store wrote a record that does not continue its stream."""
+
+
 class InvalidEvent(StoreError):
     """An event that could not be read back as it is. Nothing was appended."""
 

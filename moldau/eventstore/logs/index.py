@@ -6,15 +6,16 @@ it is a temporary file; with one, several processes may share it.
     events       stream, version -> partition, offset, time, type, id, data
     metadata     stream, version -> the metadata of events that have some
     positions    partition -> the next offset to index
+    faults       stream -> the first record that does not continue it; its later records are not indexed
 """
 
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
-from moldau.eventstore.errors import StoreError
+from moldau.eventstore.errors import StoreError, StreamCorrupt
 from moldau.eventstore.logs.log import EventPage, StoredEvent, StreamQuery
 
 FORMAT = "2"
@@ -28,6 +29,7 @@ CREATE TABLE IF NOT EXISTS events (
     PRIMARY KEY (stream, version)
 );
 CREATE TABLE IF NOT EXISTS metadata (stream TEXT, version INTEGER, metadata BLOB, PRIMARY KEY (stream, version));
+CREATE TABLE IF NOT EXISTS faults (stream TEXT PRIMARY KEY, partition INTEGER, offset INTEGER, problem TEXT);
 """
 # Ids are found by scanning a stream until one has more events than this. An SQL index on ids doubles the time to fill
 # this file, and most streams are short.
@@ -52,7 +54,7 @@ class StreamIndex:
         run("BEGIN IMMEDIATE")  # or two processes that start together could both empty it
         about = dict(run("SELECT name, value FROM about"))
         if about != {"identity": identity, "format": FORMAT}:
-            for table in ("events", "metadata", "positions", "about"):
+            for table in ("events", "metadata", "faults", "positions", "about"):
                 run(f"DELETE FROM {table}")
             self._database.executemany("INSERT INTO about VALUES (?, ?)", [("identity", identity), ("format", FORMAT)])
         run("COMMIT")
@@ -65,8 +67,11 @@ class StreamIndex:
         """The log start offset."""
         return self._offsets(partition)[1]
 
-    def add(self, partition: int, page: EventPage) -> None:
-        """Index a page that was fetched at `position`. Another process may have indexed it meanwhile."""
+    def add(self, partition: int, page: EventPage, partition_of: Callable[[str], int] | None = None) -> None:
+        """Index a page that was fetched at `position`. Another process may have indexed it meanwhile.
+
+        With `partition_of`, a stream that has a record in another partition than its own counts as corrupt.
+        """
         run = self._database.execute
         if self._offsets(partition) == (page.next_offset, page.start_offset):
             return  # the common case: a reader's fetch found nothing new
@@ -76,7 +81,8 @@ class StreamIndex:
             if page.start_offset > start:
                 run("DELETE FROM events WHERE partition = ? AND offset < ?", (partition, page.start_offset))
                 run("DELETE FROM metadata WHERE (stream, version) NOT IN (SELECT stream, version FROM events)")
-            new = [event for event in page.events if event.offset >= known]
+                run("DELETE FROM faults WHERE partition = ? AND offset < ?", (partition, page.start_offset))
+            new = self._continuing([event for event in page.events if event.offset >= known], partition_of)
             described = [(event.stream, event.version, event.metadata) for event in new if event.metadata]
             self._database.executemany("INSERT OR REPLACE INTO metadata VALUES (?, ?, ?)", described)
             self._database.executemany(
@@ -88,6 +94,50 @@ class StreamIndex:
             run("ROLLBACK")
             raise
         run("COMMIT")
+
+    def _continuing(self, events: list[StoredEvent], partition_of: Callable[[str], int] | None) -> list[StoredEvent]:
+        """The events that continue their streams. Exact copies are skipped, because mirrors deliver at least once."""
+        run = self._database.execute
+        accepted: dict[tuple[str, int], StoredEvent] = {}
+        versions: dict[str, int] = {}  # -1 for a corrupt stream
+        has_faults = run("SELECT 1 FROM faults LIMIT 1").fetchone() is not None
+        for event in events:
+            stream, version, problem = event.stream, event.version, ""
+            current = versions.get(stream)
+            if current is None:
+                current = versions[stream] = -1 if has_faults and self._fault(stream) else self.version(stream)
+                if partition_of is not None and (own := partition_of(stream)) != event.partition:
+                    problem = f"belongs in partition {own}"
+            if current < 0:
+                continue
+            # The first version is not checked: earlier ones may have been deleted, which a load reports.
+            if not problem and (version == current + 1 or (not current and 0 < version < _VERSION_MAX)):
+                versions[stream], accepted[stream, version] = version, event
+            elif problem or not (0 < version <= current and self._is_copy(event, accepted.get((stream, version)))):
+                found = f"version {version}" if version else "no moldau.version header"
+                problem = problem or f"has {found} where version {current + 1} was due"
+                run("INSERT INTO faults VALUES (?, ?, ?, ?)", (stream, event.partition, event.offset, problem))
+                versions[stream] = -1
+        return list(accepted.values())
+
+    def _is_copy(self, event: StoredEvent, unsaved: StoredEvent | None) -> bool:
+        originals = [unsaved] if unsaved else self.select(StreamQuery(event.stream, event.version - 1, event.version))
+        return any(each._replace(offset=event.offset, time_ms=event.time_ms) == event for each in originals)
+
+    def _fault(self, stream: str) -> tuple[int, int, str] | None:
+        query = "SELECT partition, offset, problem FROM faults WHERE stream = ?"
+        row: tuple[int, int, str] | None = self._database.execute(query, (stream,)).fetchone()
+        return row
+
+    def require_intact(self, stream: str) -> None:
+        """Raises StreamCorrupt."""
+        if (fault := self._fault(stream)) is not None:
+            partition, offset, problem = fault
+            raise StreamCorrupt(
+                f"stream {stream!r} is corrupt: its record in partition {partition} at offset {offset} {problem}. "
+                "Only event stores may write to the topic, and its number of partitions must not change. "
+                "Copy the topic without that record, or continue in another stream"
+            )
 
     def _offsets(self, partition: int) -> tuple[int, int]:
         """The next offset to index and the log start offset. Raises StoreError."""

@@ -7,18 +7,35 @@ Concurrent readers share that fetch.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Protocol
 
 from moldau.eventstore.errors import StoreError
 from moldau.eventstore.logs.index import StreamIndex
-from moldau.eventstore.logs.log import EventLog
+from moldau.eventstore.logs.log import EventPage
 
 # How long another client's open transaction may block a reader.
 BLOCKED_PAUSE_S = 0.02
 BLOCKED_TRIES = 500
 
+# Returns the page at (partition, offset) once the open transaction there has ended. It replaces polling.
+WaitPast = Callable[[int, int], Awaitable[EventPage]]
+
+
+class IndexSource(Protocol):
+    """The part of `EventLog` that an index is built from."""
+
+    partitions: int
+    identity: str
+
+    async def fetch(self, partition: int, offset: int) -> EventPage: ...
+
+    def partition_of(self, stream: str) -> int: ...
+
 
 class IndexUpdater:
-    def __init__(self, log: EventLog, index: StreamIndex) -> None:
+    def __init__(self, log: IndexSource, index: StreamIndex, wait_past: WaitPast | None = None) -> None:
+        self._wait_past = wait_past
         self._log = log
         self._index = index
         self._locks = [asyncio.Lock() for _ in range(log.partitions)]
@@ -48,9 +65,11 @@ class IndexUpdater:
         while True:
             position = index.position(partition)
             page = await self._log.fetch(partition, position)
-            if page.next_offset > position or page.start_offset:
-                index.add(partition, page)
             end = page.end_offset if end < 0 else end
+            if self._wait_past is not None and page.next_offset == position < end:
+                page = await self._wait_past(partition, position)
+            if page.next_offset > position or page.start_offset:
+                index.add(partition, page, self._log.partition_of if self._log.partitions > 1 else None)
             if page.next_offset >= end:
                 return
             if page.next_offset > position:

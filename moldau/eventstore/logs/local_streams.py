@@ -5,27 +5,34 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from moldau.eventstore.logs.index import StreamIndex
-from moldau.eventstore.logs.index_updater import IndexUpdater
-from moldau.eventstore.logs.log import EventLog, IdMatch, StreamPage, StreamQuery
+from moldau.eventstore.logs.index_updater import IndexSource, IndexUpdater, WaitPast
+from moldau.eventstore.logs.log import IdMatch, StreamPage, StreamQuery
 
 
 class LocalStreams:
     """`path`: the index file; temporary if empty."""
 
-    def __init__(self, log: EventLog, path: str) -> None:
+    def __init__(self, log: IndexSource, path: str, wait_past: WaitPast | None = None) -> None:
         self._log = log
-        self._index = StreamIndex(path, log.identity)
-        self._updater = IndexUpdater(log, self._index)
+        self.index = StreamIndex(path, log.identity)
+        self._updater = IndexUpdater(log, self.index, wait_past)
+        self.partition_of = log.partition_of
+        self.catch_up = self._updater.catch_up
+
+    async def high_watermark(self, partition: int, offset: int) -> int:
+        """The offset after every replicated record, committed or not. `offset` is one that was indexed."""
+        return (await self._log.fetch(partition, offset)).end_offset
 
     async def read_streams(self, queries: Sequence[StreamQuery]) -> Sequence[StreamPage]:
         """As `EventLog.read_streams`."""
         partition = self._log.partition_of(queries[0].stream)
         await self._updater.catch_up(partition)
-        with self._index.consistent_read():
+        with self.index.consistent_read():
             return [self._answer(partition, query) for query in queries]
 
     def _answer(self, partition: int, query: StreamQuery) -> StreamPage:
-        index = self._index
+        index = self.index
+        index.require_intact(query.stream)
         found = index.appended(query.stream, query.id) if query.id else None
         return StreamPage(
             index.select(query) if query.limit else [],
@@ -36,4 +43,4 @@ class LocalStreams:
         )
 
     def close(self) -> None:
-        self._index.close()
+        self.index.close()

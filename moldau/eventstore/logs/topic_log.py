@@ -1,4 +1,8 @@
-"""An event log on a topic: creates it, fetches from it, and chooses how streams are read and written."""
+"""An event log on a topic: creates it, fetches from it, and chooses how streams are read and written.
+
+Where brokers check versions (Moldau), they also serve single streams. Elsewhere (Apache Kafka), `logs.kafka` does both
+in the client. Each writer refuses a leader of the other kind, and the write then goes to the other writer.
+"""
 
 from __future__ import annotations
 
@@ -7,35 +11,32 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TypeVar
 
-from moldau.client.admin.replication_factor import BROKER_DEFAULT, FACTOR_REJECTED, factors_to_try
 from moldau.client.config import Connection
 from moldau.client.diagnostics.permission_check import RequiredAcl, explanation, missing_permissions
 from moldau.client.errors import NotFound
-from moldau.client.events.async_topic import AsyncTopic
 from moldau.client.events.event_batches import read_events
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.event_records import partition_of_stream
-from moldau.core.protocol.messages.create_topics import (
-    CreatableTopic,
-    CreatableTopicConfig,
-    CreatableTopicResult,
-    CreateTopicsRequest,
-    CreateTopicsResponse,
-)
-from moldau.core.protocol.messages.describe_configs import (
-    DescribeConfigsRequest,
-    DescribeConfigsResource,
-    DescribeConfigsResponse,
-)
+from moldau.core.protocol.messages.describe_configs import DescribeConfigsResponse
 from moldau.eventstore.errors import StoreError
 from moldau.eventstore.logs.broker_streams import BrokerStreams
 from moldau.eventstore.logs.checked_writer import CheckedWriter
+from moldau.eventstore.logs.kafka.guarded_topic import (
+    CONDITION,
+    KEY_VERSION,
+    GuardedTopic,
+    OtherBrokerKind,
+    settings_in,
+    settings_request,
+)
+from moldau.eventstore.logs.kafka.intent_writer import IntentWriter
+from moldau.eventstore.logs.kafka.kafka_streams import KafkaStreams
+from moldau.eventstore.logs.kafka.version_watch import VersionWatch
 from moldau.eventstore.logs.log import EncodedEvent, EventPage, StoredEvent, StreamPage, StreamQuery, StreamWrite
 from moldau.eventstore.logs.outages import with_retries
+from moldau.eventstore.logs.topic_creation import create_topic
 
-CONDITION = "moldau.append.condition"
-CONDITIONS = {CONDITION: "key-version", "retention.ms": "-1", "retention.bytes": "-1"}
-TOPIC = 2  # ConfigResource type
+CONDITIONS = {CONDITION: KEY_VERSION, "retention.ms": "-1", "retention.bytes": "-1"}
 
 logger = logging.getLogger("moldau.eventstore")
 
@@ -61,9 +62,13 @@ class TopicLog:
         self._replication_factor = replication_factor
         self._configs = {**CONDITIONS, "retention.ms": str(retention_ms)}
         self._index_path = index
-        self._topic = AsyncTopic(connection, topic)
-        self._writer = CheckedWriter(self, self._topic, connection)
+        self._topic = GuardedTopic(connection, topic, checked=True)
+        self._writer = CheckedWriter(self, self._topic, connection, admit=self._topic.admit)
         self._streams = BrokerStreams(self, self._topic, connection, index)
+        self._is_checked = True  # by the brokers
+        self._came_from_kafka = False  # known even if the topic is empty
+        self._kafka: KafkaStreams | None = None
+        self._watch: VersionWatch | None = None
 
     async def open(self) -> None:
         topic = self._topic
@@ -80,49 +85,32 @@ class TopicLog:
                 raise
             await self.create()
             await self._with_retries(topic.open)
-        await self._with_retries(self._check_condition)
+        await self._check_settings()
         self.partitions = len(topic.leaders)
         self.identity = topic.id.hex()
 
     async def create(self) -> None:
-        """Create the topic unless it exists. Raises StoreError if the brokers do not check versions."""
-        name = self._topic.name
-        dry_run = await self._request_topic(BROKER_DEFAULT, validate_only=True)
-        wanted = self._replication_factor
-        for factor in factors_to_try(dry_run.replication_factor) if wanted is None else [wanted]:
-            made = await self._request_topic(factor, validate_only=False)
-            if made.error_code not in FACTOR_REJECTED:
-                break
-        if made.error_code == ErrorCode.INVALID_CONFIG and CONDITION in (made.error_message or ""):
-            raise StoreError(_needs_moldau(name))
-        if made.error_code not in (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS):
-            code = ErrorCode(made.error_code)
-            raise KafkaError(code, made.error_message or f"topic {name}: {code.name}")
+        """Create the topic unless it exists, with conditional append if the brokers have it."""
+        topic, factor = self._topic, self._replication_factor
+        try:
+            await create_topic(topic, self.partitions, factor, self._configs)
+        except KafkaError as error:
+            if error.code is not ErrorCode.INVALID_CONFIG or CONDITION not in (error.message or ""):
+                raise
+            configs = {key: value for key, value in self._configs.items() if key != CONDITION}
+            await create_topic(topic, self.partitions, factor, {**configs, "cleanup.policy": "delete"})
 
-    async def _request_topic(self, replication_factor: int, *, validate_only: bool) -> CreatableTopicResult:
-        wanted = CreatableTopic(self._topic.name, self.partitions, replication_factor)
-        wanted.configs = [CreatableTopicConfig(key, value) for key, value in self._configs.items()]
-        request = CreateTopicsRequest([wanted], 30_000, validate_only)
-        return (await self._topic.ask_controller(request, CreateTopicsResponse)).topics[0]
-
-    async def _check_condition(self) -> None:
+    async def _check_settings(self) -> None:
         name = self._topic.name
-        asked = DescribeConfigsResource(TOPIC, name, list(CONDITIONS))
-        answer = await self._topic.ask_any(DescribeConfigsRequest([asked]), DescribeConfigsResponse)
-        (result,) = answer.results
-        if result.error_code:
-            code = ErrorCode(result.error_code)
-            denied = code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
-            reason = "describe-configs permission is required" if denied else result.error_message
-            raise KafkaError(code, f"topic {name}: {reason}")
-        values = {config.name: config.value for config in result.configs}
-        if CONDITION not in values:
-            raise StoreError(_needs_moldau(name))
-        if values[CONDITION] != CONDITIONS[CONDITION]:
-            raise StoreError(
-                f"The topic {name} was not created as an event store and cannot be converted. Choose another name and "
-                f"the store creates the topic, or create it with {CONDITION}=key-version and retention.ms=-1"
-            )
+
+        async def describe() -> Mapping[str, str]:
+            return settings_in(await self._topic.ask_any(settings_request(name), DescribeConfigsResponse))
+
+        values = await self._with_retries(describe)
+        self._is_checked = values.get(CONDITION) == KEY_VERSION
+        if not self._is_checked:
+            await self._require_event_topic(values)
+        self._watch = None if self._is_checked else VersionWatch(name)
         limits = [f"{key}={values[key]}" for key in ("retention.ms", "retention.bytes") if _is_limited(values.get(key))]
         if limits and self._configs == CONDITIONS:
             logger.warning(
@@ -132,15 +120,48 @@ class TopicLog:
                 " and ".join(limits),
             )
 
+    async def _require_event_topic(self, values: Mapping[str, str]) -> None:
+        """On Moldau, a topic without conditional append is accepted only if it holds events: it came from Kafka."""
+        name = self._topic.name
+        if "compact" in values.get("cleanup.policy", ""):
+            raise StoreError(
+                f"The topic {name} has cleanup.policy={values['cleanup.policy']}, which keeps only the last event of "
+                "each stream. Choose another name and the store creates the topic, or set cleanup.policy=delete"
+            )
+        first = await self._first_record()
+        is_foreign = (CONDITION in values and not self._came_from_kafka) if first is None else first.version < 1
+        if is_foreign:
+            settings = f"{CONDITION}={KEY_VERSION} and " if CONDITION in values else ""
+            raise StoreError(
+                f"The topic {name} was not created as an event store and cannot be converted. Choose another name and "
+                f"the store creates the topic, or create it with {settings}retention.ms=-1"
+            )
+
+    async def _first_record(self) -> StoredEvent | None:
+        for partition in range(len(self._topic.leaders)):
+            offset, page = 0, await self.fetch(partition, 0)
+            while not page.events and page.next_offset > offset:
+                offset, page = page.next_offset, await self.fetch(partition, page.next_offset)
+            if page.events:
+                return page.events[0]
+        return None
+
     def fork(self) -> TopicLog:
+        log = self._fork(checked=True)
+        log._is_checked = self._is_checked
+        log._watch = None if self._is_checked else VersionWatch(self._topic.name)
+        return log
+
+    def _fork(self, *, checked: bool) -> TopicLog:
         log = TopicLog(self.connection, self._topic.name, self.partitions)
         log.identity = self.identity
+        log._topic.checked = checked
         log._topic.id, log._topic.leaders = self._topic.id, list(self._topic.leaders)
         log._topic.brokers = self._topic.brokers
         return log
 
     def sibling(self, suffix: str, *, retention_ms: int = -1, create: bool = True) -> TopicLog:
-        return TopicLog(
+        log = TopicLog(
             self.connection,
             f"{self._topic.name}-{suffix}",
             self.partitions if create else 0,
@@ -148,20 +169,41 @@ class TopicLog:
             retention_ms=retention_ms,
             index=self._index_path and f"{self._index_path}-{suffix}",
         )
+        log._came_from_kafka = not self._is_checked
+        return log
 
     def partition_of(self, stream: str) -> int:
         return partition_of_stream(stream.encode(), self.partitions)
 
     async def append(self, stream: str, events: Sequence[EncodedEvent], expected: int, id: str, trace: str = "") -> int:
-        return await self._writer.append(stream, events, expected, id, trace)
+        was_checked = self._is_checked
+        try:
+            return await self._writer_for(was_checked).append(stream, events, expected, id, trace)
+        except OtherBrokerKind:
+            self._is_checked = not was_checked
+            return await self._writer_for(not was_checked).append(stream, events, expected, id, trace)
 
     async def commit(
         self, writes: Sequence[StreamWrite], checks: Mapping[str, int], id: str, trace: str = ""
     ) -> Mapping[int, int]:
-        return await self._writer.commit(writes, checks, id, trace)
+        was_checked = self._is_checked
+        try:
+            return await self._writer_for(was_checked).commit(writes, checks, id, trace)
+        except OtherBrokerKind:
+            self._is_checked = not was_checked
+            return await self._writer_for(not was_checked).commit(writes, checks, id, trace)
 
     async def read_streams(self, queries: Sequence[StreamQuery]) -> Sequence[StreamPage]:
-        return await self._streams.read_streams(queries)
+        return await (self._streams if self._is_checked else self._kafka_streams().reader).read_streams(queries)
+
+    def _writer_for(self, checked: bool) -> CheckedWriter | IntentWriter:
+        return self._writer if checked else self._kafka_streams().writer
+
+    def _kafka_streams(self) -> KafkaStreams:
+        if self._kafka is None:
+            log = self._fork(checked=False)
+            self._kafka = KafkaStreams(self.connection, log, log._topic, self._index_path, self._replication_factor)
+        return self._kafka
 
     async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> EventPage:
         async def fetch() -> EventPage:
@@ -180,7 +222,10 @@ class TopicLog:
                         events.append(StoredEvent(stream, version, partition, at, time_ms, type, id, data, metadata))
                         if trace:
                             traces[trace] = None
-            return EventPage(events, found.next_offset, found.end_offset, found.start_offset, traces)
+            page = EventPage(events, found.next_offset, found.end_offset, found.start_offset, traces)
+            if self._watch is not None:
+                self._watch.observe(partition, offset, page)
+            return page
 
         return await self._with_retries(fetch)
 
@@ -201,7 +246,10 @@ class TopicLog:
         return await with_retries(call, self.connection.timeout_s)
 
     async def close(self) -> None:
+        kafka, self._kafka = self._kafka, None
         try:
+            if kafka is not None:
+                await kafka.close()
             await self._writer.close()
         finally:
             self._streams.close()
@@ -210,10 +258,3 @@ class TopicLog:
 
 def _is_limited(retention: str | None) -> bool:
     return retention is not None and not retention.startswith("-")
-
-
-def _needs_moldau(topic: str) -> str:
-    return (
-        f"The topic {topic} cannot hold an event store: these brokers do not check versions ({CONDITION}). "
-        "It needs Moldau brokers; Apache Kafka is not supported yet"
-    )

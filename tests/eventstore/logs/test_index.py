@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from moldau.eventstore import StreamCorrupt
 from moldau.eventstore.logs.index import StreamIndex
-from moldau.eventstore.logs.log import EventPage, StoredEvent
+from moldau.eventstore.logs.log import EventPage, StoredEvent, StreamQuery
 
 
 def event(offset: int, stream: str, version: int, id: str = "") -> StoredEvent:
@@ -24,10 +25,10 @@ def test_streams_are_read_from_it() -> None:
     index.add(0, EventPage(EVENTS, 4, 4))  # another process was there meanwhile
     assert (index.position(0), index.position(1)) == (4, 0)
     assert (index.version("a"), index.version("b"), index.version("c")) == (3, 1, 0)
-    assert index.data("a") == ([b"0", b"1", b"3"], 3)
-    assert index.data("c") == ([], 0)
-    assert index.events("a", 2, 5) == [EVENTS[1], EVENTS[3]]
-    assert index.events("a", 1, 1) == EVENTS[:1]
+    assert index.select(StreamQuery("c")) == []
+    assert index.select(StreamQuery("a", after=1)) == [EVENTS[1], EVENTS[3]]
+    assert index.select(StreamQuery("a", upto=1)) == EVENTS[:1]
+    assert index.select(StreamQuery("a", limit=2, backwards=True)) == [EVENTS[3], EVENTS[1]]
     assert (index.appended("a", "x"), index.appended("b", "x")) == ((1, 2, 1), None)
     index.close()
 
@@ -36,7 +37,7 @@ def test_what_the_log_no_longer_has_goes() -> None:
     index = StreamIndex("", "one")
     index.add(0, EventPage(EVENTS, 4, 4))
     index.add(0, EventPage([event(4, "a", 1)], 5, 5, start_offset=4))  # the stream began again
-    assert index.events("a", 1, 9) == [event(4, "a", 1)]
+    assert index.select(StreamQuery("a")) == [event(4, "a", 1)]
     assert index.version("b") == 0
     index.close()
 
@@ -50,19 +51,39 @@ def test_an_index_of_another_log_is_emptied(tmp_path: Path) -> None:
         index.close()
 
 
-def test_what_is_read_often_is_joined(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("moldau.eventstore.logs.index.JOIN_THRESHOLD", 3)
+@pytest.mark.parametrize("same_page", [True, False])
+@pytest.mark.parametrize(
+    ("version", "problem"), [(3, "version 3 where version 4"), (5, "version 5"), (0, "no moldau"), (2**70, "version 1")]
+)
+def test_a_wrong_version_makes_only_its_stream_corrupt(version: int, problem: str, same_page: bool) -> None:
     index = StreamIndex("", "one")
-    every = [event(offset, "a", offset + 1) for offset in range(60)]
-    pieces = 0
-    for count in range(1, 61):
-        index.add(0, EventPage(every[count - 1 : count], count, 60))
-        data, version = index.data("a")
-        assert (b",".join(data).split(b","), version) == ([b"%d" % offset for offset in range(count)], count)
-        pieces = max(pieces, len(data))
-    assert pieces < 20
-    index.add(0, EventPage([event(60, "a", 1)], 61, 61, start_offset=60))
-    assert index.data("a") == ([b"60"], 1)
+    if not same_page:
+        index.add(0, EventPage(EVENTS, 4, 4))
+    index.add(0, EventPage([*EVENTS, event(4, "a", version), event(5, "b", 2)], 6, 6))
+    index.add(0, EventPage([event(6, "a", 9)], 7, 7))
+    with pytest.raises(StreamCorrupt, match=f"partition 0 at offset 4 has {problem}"):
+        index.require_intact("a")
+    index.require_intact("b")
+    assert (index.version("a"), index.version("b")) == (3, 2)
+    index.close()
+
+
+def test_a_record_in_the_wrong_partition_makes_its_stream_corrupt() -> None:
+    index = StreamIndex("", "one")
+    index.add(0, EventPage(EVENTS, 4, 4), lambda stream: int(stream == "b"))
+    index.require_intact("a")
+    with pytest.raises(StreamCorrupt, match="offset 2 belongs in partition 1"):
+        index.require_intact("b")
+    index.close()
+
+
+def test_records_that_a_mirror_repeated_count_once() -> None:
+    index = StreamIndex("", "one")
+    repeated = [each._replace(offset=offset) for offset, each in enumerate(EVENTS * 3)]
+    index.add(0, EventPage(repeated[:8], 8, 12))
+    index.add(0, EventPage(repeated[8:], 12, 12))
+    index.require_intact("a")
+    assert index.select(StreamQuery("a")) == [EVENTS[0], EVENTS[1], EVENTS[3]]
     index.close()
 
 

@@ -6,6 +6,7 @@ import asyncio
 
 import pytest
 
+from moldau.eventstore import StoreError
 from moldau.eventstore.logs.index import StreamIndex
 from moldau.eventstore.logs.index_updater import IndexUpdater
 from moldau.eventstore.logs.log import EncodedEvent, EventPage
@@ -68,4 +69,29 @@ def test_a_catch_up_that_does_not_complete_is_no_success_for_others(cancelled: b
         assert index.version("a") == 1 if cancelled else isinstance(last.exception(), OSError)
         index.close()
 
+    asyncio.run(case())
+
+
+def test_an_open_transaction_is_waited_for_but_not_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
+    class BlockedLog(MemoryLog):
+        blocked_fetches = 2
+
+        async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> EventPage:
+            self.blocked_fetches -= 1
+            page = await super().fetch(partition, offset)
+            return page if self.blocked_fetches < 0 else EventPage([], offset, page.end_offset)
+
+    async def case() -> None:
+        log, index = BlockedLog(), StreamIndex("", "x")
+        updater = IndexUpdater(log, index)
+        await log.append("a", [EncodedEvent("t", b"")], 0, "")
+        await updater.catch_up(0)
+        assert index.version("a") == 1
+        await log.append("a", [EncodedEvent("t", b"")], 1, "")
+        log.blocked_fetches = 3
+        with pytest.raises(StoreError, match="another client's transaction is open in partition 0 at offset 1"):
+            await updater.catch_up(0)
+        index.close()
+
+    monkeypatch.setattr("moldau.eventstore.logs.index_updater.BLOCKED_TRIES", 2)
     asyncio.run(case())

@@ -6,15 +6,13 @@ import asyncio
 from collections.abc import Iterator
 
 import pytest
-from confluent_kafka import Producer
 
 from moldau.client.admin.offsets import delete_records
 from moldau.client.errors import Unreachable
 from moldau.eventstore import Conflict, Store, StoreError
-from moldau.eventstore.logs import index_updater
 from moldau.eventstore.logs.log import EncodedEvent
 from moldau.eventstore.logs.topic_log import TopicLog
-from tests.support.apps.accounts import ACCOUNTS, EVENTS, Account, Deposit, Deposited, Opened
+from tests.support.apps.accounts import ACCOUNTS, EVENTS, Deposit, Deposited, Opened
 from tests.support.apps.event_store_connections import connection_to
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.wire.topic_admin import make_topic
@@ -84,46 +82,9 @@ def test_a_broker_that_takes_any_version_is_found_out(broker: InProcessBroker) -
             return 0
 
         log._topic.append = append  # type: ignore[method-assign]
-        with pytest.raises(StoreError, match="do not check versions"):
+        with pytest.raises(StoreError, match="accepted a wrong version"):
             await log.append("a", EVENT, 0, "one")
         await log.close()
-
-    asyncio.run(case())
-
-
-def test_what_follows_an_open_transaction_is_waited_for(
-    broker: InProcessBroker, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    address = f"127.0.0.1:{broker.port}"
-    settings = {"transactional.id": "other", "partitioner": "murmur2_random", "linger.ms": 0}
-    other = Producer({"bootstrap.servers": address, **settings})
-    event = {
-        "headers": [("moldau.version", b"1"), ("moldau.type", b"deposited")],
-        "value": b'{"type":"deposited","amount":1}',
-    }
-
-    async def case() -> None:
-        async with Store("held", EVENTS, bootstrap_servers=address) as store:
-            await store.append("a", [Opened("Ann")], expected=0)
-            await asyncio.to_thread(other.init_transactions, 30)
-            other.begin_transaction()
-            other.produce("held", key="b", **event)
-            await asyncio.to_thread(other.flush, 30)
-            await store.append("a", [Deposited(1)], expected=1)
-            late = asyncio.create_task(store.load(ACCOUNTS, "a"))
-            await store.append("a", [Deposited(1)], expected=2)  # nobody who writes waits
-            assert not late.done()
-            await asyncio.to_thread(other.commit_transaction, 30)
-            assert (await late)[0].balance >= 1
-            assert await store.load(ACCOUNTS, "b") == (Account("", 1), 1)
-            other.begin_transaction()
-            other.produce("held", key="c", **event)
-            await asyncio.to_thread(other.flush, 30)
-            await store.append("a", [Deposited(1)], expected=3)
-            monkeypatch.setattr(index_updater, "BLOCKED_TRIES", 1)
-            with pytest.raises(StoreError, match="another client's transaction is open in partition 0 at offset"):
-                await store.load(ACCOUNTS, "a")
-            await asyncio.to_thread(other.abort_transaction, 30)
 
     asyncio.run(case())
 

@@ -1,0 +1,32 @@
+"""Encodes the writes of several callers, each with its own id and trace, as one record batch."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from moldau.client.events.event_batches import encode_events
+from moldau.core.protocol.batch import CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC, checksum
+from moldau.core.protocol.primitives import read_zigzag, zigzag
+from moldau.eventstore.logs.kafka.planning import WriteRequest
+from moldau.eventstore.logs.log import StreamWrite
+
+
+def encode_group(writes: Sequence[tuple[WriteRequest, StreamWrite]], now_ms: int) -> bytes:
+    """One batch, because only the records of one batch are certain to get consecutive offsets."""
+    parts: list[bytes] = []
+    count = 0
+    for request, write in writes:
+        batch, position = encode_events([write], request.id, now_ms, request.trace), HEADER_SIZE
+        while position < len(batch):
+            length, start = read_zigzag(batch, position)
+            # A record starts with its attributes and time, which are zero, and its offset within the batch.
+            _, rest = read_zigzag(batch, start + 2)
+            position = start + length
+            body = b"\0\0" + zigzag(count) + batch[rest:position]
+            parts += (zigzag(len(body)), body)
+            count += 1
+    records = b"".join(parts)
+    length = HEADER_SIZE - LENGTH_FROM + len(records)
+    head = HEADER.pack(0, length, -1, MAGIC, 0, 0, count - 1, now_ms, now_ms, -1, -1, -1, count)
+    covered = head[CRC_FROM:] + records
+    return head[: CRC_FROM - 4] + checksum(covered).to_bytes(4, "big") + covered

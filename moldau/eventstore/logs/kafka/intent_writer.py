@@ -1,0 +1,234 @@
+"""Writes to a topic whose brokers do not check versions: by transactional intent, with group commit.
+
+    1. Check the waiting requests against the committed events, up to some offset in each partition.
+    2. Produce the events in a Kafka transaction.
+    3. Commit only if each batch got exactly that offset, and the partitions that were only read have not grown.
+
+So nothing was written between the check and the write, by any client. Step 3 alone makes writes safe. Processes also
+take turns (`Transactions.begin`), but only so that they do not abort each other.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Protocol, TypeVar
+
+from moldau.client.errors import NotFound, Unreachable
+from moldau.core.base.errors import KafkaError, MoldauError
+from moldau.eventstore.errors import StoreError
+from moldau.eventstore.logs.kafka.group_batch import encode_group
+from moldau.eventstore.logs.kafka.planning import Ends, Plan, WriteRequest, plan_group
+from moldau.eventstore.logs.local_streams import LocalStreams
+from moldau.eventstore.logs.log import EncodedEvent, StreamWrite
+from moldau.worker.backoff import Backoff
+
+GROUP_BYTES = 512 << 10  # half of Kafka's default `message.max.bytes`; one request may be larger
+_RECORD_OVERHEAD = 200  # headers, generously
+_FIRST_PAUSE_S = 0.005
+_LONGEST_PAUSE_S = 0.25
+_RETRIES_MIN = 3  # of an interrupted transaction, even if reading a long partition has used up the time
+
+T = TypeVar("T")
+
+
+class Interrupted(Unreachable):
+    """A transaction could not go on: it was fenced, or another client wrote first. A new one may succeed."""
+
+
+class Transactions(Protocol):
+    """One Kafka transaction after another."""
+
+    async def begin(self) -> None:
+        """Start a transaction, and wait until it is this writer's turn."""
+
+    async def produce(self, partition: int, batch: bytes) -> int:
+        """Returns the base offset, once the batch is replicated."""
+
+    async def commit(self) -> None:
+        """After an error, the transaction may or may not be committed."""
+
+    async def abort(self) -> None:
+        """End the transaction, if one is open. One whose `commit` failed may turn out committed."""
+
+
+@dataclass(slots=True)
+class _Caller:
+    result: asyncio.Future[Ends]
+    deadline: float
+    size: int
+    failures: int = 0
+    alone: bool = False  # its group was rejected, perhaps because of another request
+
+
+class IntentWriter:
+    """`append` and `commit` are those of `EventLog`."""
+
+    def __init__(
+        self, streams: LocalStreams, transactions: Transactions, timeout_s: float, backoff: Backoff | None = None
+    ) -> None:
+        self._backoff = backoff or Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
+        self._streams = streams
+        self._transactions = transactions
+        self._timeout_s = timeout_s
+        self._waiting: dict[WriteRequest, _Caller] = {}
+        self._group: list[WriteRequest] = []
+        self._task: asyncio.Task[None] | None = None
+
+    async def append(self, stream: str, events: Sequence[EncodedEvent], expected: int, id: str, trace: str = "") -> int:
+        request = WriteRequest([StreamWrite(stream, expected, events)], {}, id, trace, is_append=True)
+        (end,) = (await self._submit(request)).values()
+        return end - len(events)
+
+    async def commit(
+        self, writes: Sequence[StreamWrite], checks: Mapping[str, int], id: str, trace: str = ""
+    ) -> Mapping[int, int]:
+        return await self._submit(WriteRequest(writes, checks, id, trace, is_append=False))
+
+    async def _submit(self, request: WriteRequest) -> Ends:
+        loop = asyncio.get_running_loop()
+        size = sum(
+            _RECORD_OVERHEAD + len(write.stream) + len(type) + len(data) + len(metadata)
+            for write in request.writes
+            for type, data, metadata in write.events
+        )
+        caller = self._waiting[request] = _Caller(loop.create_future(), loop.time() + self._timeout_s, size)
+        if self._task is None or self._task.done():
+            self._task = asyncio.create_task(self._run())
+        try:
+            return await caller.result
+        finally:
+            self._waiting.pop(request, None)
+
+    async def _run(self) -> None:
+        backoff = self._backoff
+        while self._waiting:
+            try:
+                await self._write_group()
+                backoff.succeeded()
+            except Exception as error:  # noqa: BLE001 - the callers get it
+                self._failed(error)
+                await self._abort()
+                await asyncio.sleep(backoff.failed())
+
+    async def _write_group(self) -> None:
+        # Most conflicts need no transaction, and a long partition is read without holding up other processes.
+        if not (await self._plan()).accepted:
+            return
+        await self._transactions.begin()
+        plan = await self._plan()
+        if not plan.accepted:
+            await self._transactions.abort()
+            return
+        await self._produce(plan)
+        await self._verify_unchanged(plan)
+        await self._commit(plan)
+
+    async def _commit(self, plan: Plan) -> None:
+        for request, ends in plan.accepted.items():
+            request.sent = ends
+        await self._transactions.commit()
+        # The markers follow EndTxn. Once they are there, read_committed consumers see the events.
+        with suppress(MoldauError):
+            await _all(map(self._streams.catch_up, plan.batches))
+        for request, ends in plan.accepted.items():
+            self._settle(request, ends)
+
+    async def _plan(self) -> Plan:
+        streams = self._streams
+        group = self._group = self._next_group()
+        partitions = {streams.partition_of(name) for request in group for name, _ in request.expectations()}
+        await _all(map(streams.catch_up, sorted(partitions)))
+        plan = plan_group([each for each in group if each in self._waiting], streams.index, streams.partition_of)
+        for request, outcome in plan.settled.items():
+            self._settle(request, outcome)
+        return plan
+
+    def _next_group(self) -> list[WriteRequest]:
+        group: list[WriteRequest] = []
+        size = 0
+        for request, caller in self._waiting.items():
+            size += caller.size
+            if group and (caller.alone or size > GROUP_BYTES):
+                break
+            group.append(request)
+            if caller.alone:
+                break
+        return group
+
+    async def _produce(self, plan: Plan) -> None:
+        now_ms = time.time_ns() // 1_000_000
+        batches = {partition: encode_group(writes, now_ms) for partition, writes in plan.batches.items()}
+        offsets = await _all(self._transactions.produce(*each) for each in batches.items())
+        for partition, offset in zip(batches, offsets, strict=True):
+            if offset != plan.positions[partition]:
+                raise _overtaken(partition)
+
+    async def _verify_unchanged(self, plan: Plan) -> None:
+        """After the writes, so that of two transactions that read what the other writes, at least one notices."""
+        read = [partition for partition in plan.positions if partition not in plan.batches]
+        ends = await _all(self._streams.high_watermark(partition, plan.positions[partition]) for partition in read)
+        for partition, end in zip(read, ends, strict=True):
+            if end != plan.positions[partition]:
+                raise _overtaken(partition)
+
+    def _failed(self, error: Exception) -> None:
+        if isinstance(error, Unreachable | NotFound) or (isinstance(error, KafkaError) and error.code.retriable):
+            now = asyncio.get_running_loop().time()
+            retries = _RETRIES_MIN if isinstance(error, Interrupted) else 0
+            for request, caller in list(self._waiting.items()):
+                caller.failures += 1
+                if now >= caller.deadline and caller.failures > retries:
+                    self._settle(request, error)
+        elif len(self._group) == 1:
+            self._settle(self._group[0], error)
+        else:
+            for request in self._waiting.keys() & self._group:
+                self._waiting[request].alone = True
+
+    def _settle(self, request: WriteRequest, outcome: Ends | Exception) -> None:
+        caller = self._waiting.pop(request, None)
+        if caller is None or caller.result.done():
+            return
+        if isinstance(outcome, Exception):
+            caller.result.set_exception(outcome)
+        else:
+            caller.result.set_result(outcome)
+
+    async def _abort(self) -> None:
+        with suppress(MoldauError):  # the next `begin` ends it, or another process, or the coordinator
+            await self._transactions.abort()
+
+    async def close(self) -> None:
+        """Calls that still wait fail; their outcome is unknown."""
+        task, self._task = self._task, None
+        for request in list(self._waiting):
+            self._settle(request, StoreError("the store was closed during a write, which may or may not be stored"))
+        if task is not None and not task.done():
+            task.cancel()
+            await asyncio.wait([task])
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._abort(), 1)
+
+
+def _overtaken(partition: int) -> Interrupted:
+    return Interrupted(
+        f"another client keeps writing to partition {partition} without taking turns. Only event stores may write to "
+        "this topic: stop plain producers and mirrors"
+    )
+
+
+async def _all(calls: Iterable[Awaitable[T]]) -> list[T]:
+    """Run calls concurrently. An error is raised only after all have ended, so none reaches into the next attempt."""
+    pending = list(calls)
+    if len(pending) < 2:
+        return [await call for call in pending]
+    results = []
+    for result in await asyncio.gather(*pending, return_exceptions=True):
+        if isinstance(result, BaseException):
+            raise result
+        results.append(result)
+    return results

@@ -1,0 +1,92 @@
+"""Decides which waiting writes go into one Kafka transaction. Pure: it only reads the local index."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from moldau.eventstore.errors import Conflict, StoreError, StreamCorrupt
+from moldau.eventstore.logs.index import StreamIndex
+from moldau.eventstore.logs.log import StreamQuery, StreamWrite
+
+Ends = dict[int, int]  # for each partition that was written, the offset after the events
+
+
+@dataclass(slots=True, eq=False)
+class WriteRequest:
+    """One call of `append` (`is_append`) or `commit`.
+
+    `sent`: where its events are in the latest transaction that was asked to commit. It is set until the outcome of that
+    transaction is known.
+    """
+
+    writes: Sequence[StreamWrite]
+    checks: Mapping[str, int]
+    id: str
+    trace: str
+    is_append: bool
+    sent: Ends | None = None
+
+    def expectations(self) -> list[tuple[str, int]]:
+        return [*((write.stream, write.expected) for write in self.writes), *self.checks.items()]
+
+
+@dataclass(slots=True)
+class Plan:
+    """`positions`: for each partition that the accepted requests touch, the offset up to which they were checked.
+
+    `accepted` holds each request's ends if the batches start at these positions. `settled` requests need no write.
+    A request in neither waits for the next transaction.
+    """
+
+    positions: dict[int, int] = field(default_factory=dict)
+    accepted: dict[WriteRequest, Ends] = field(default_factory=dict)
+    settled: dict[WriteRequest, Ends | StoreError] = field(default_factory=dict)
+    batches: dict[int, list[tuple[WriteRequest, StreamWrite]]] = field(default_factory=dict)
+
+
+def plan_group(requests: Iterable[WriteRequest], index: StreamIndex, partition_of: Callable[[str], int]) -> Plan:
+    """The index must have been updated after the requests were made, and after they were last sent."""
+    plan = Plan()
+    written: set[str] = set()
+    ends: Ends = {}
+    with index.consistent_read():
+        for request in requests:
+            outcome = _outcome(request, index, partition_of)
+            if outcome is not None:
+                plan.settled[request] = outcome
+                continue
+            streams = [stream for stream, _ in request.expectations()]
+            if not written.isdisjoint(streams):
+                continue  # no conflict yet: the earlier write may still be aborted
+            for partition in set(map(partition_of, streams)) - plan.positions.keys():
+                ends[partition] = plan.positions[partition] = index.position(partition)
+            own = plan.accepted[request] = {}
+            for write in request.writes:
+                partition = partition_of(write.stream)
+                own[partition] = ends[partition] = ends[partition] + len(write.events)
+                plan.batches.setdefault(partition, []).append((request, write))
+                written.add(write.stream)
+    return plan
+
+
+def _outcome(request: WriteRequest, index: StreamIndex, partition_of: Callable[[str], int]) -> Ends | StoreError | None:
+    """The result that the committed events already determine, if they do."""
+    stream, expected, events = request.writes[-1]
+    if request.sent is not None:
+        last = index.select(StreamQuery(stream, expected + len(events) - 1, limit=1))
+        if last and last[0].offset + 1 == request.sent[last[0].partition]:
+            return request.sent
+    for name, wanted in request.expectations():
+        try:
+            index.require_intact(name)
+        except StreamCorrupt as error:
+            return error
+        actual = index.version(name)
+        if actual == wanted:
+            continue
+        earlier = index.appended(stream, request.id) if request.is_append and request.id else None
+        if earlier is not None and earlier[:2] == (expected + 1, expected + len(events)):
+            return {partition_of(stream): earlier[2] + 1}
+        return Conflict(name, wanted, actual)
+    return None

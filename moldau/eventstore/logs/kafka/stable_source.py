@@ -1,0 +1,64 @@
+"""Feeds the local index from a topic that is written in transactions."""
+
+from __future__ import annotations
+
+import asyncio
+
+from moldau.client.events.async_topic import AsyncTopic
+from moldau.eventstore.errors import StoreError
+from moldau.eventstore.logs.kafka.turns import POLL_MS, TurnQueue
+from moldau.eventstore.logs.log import EventLog, EventPage
+
+_CLEANUP_S = 20  # twice Kafka's default `transaction.abort.timed.out.transaction.cleanup.interval.ms`
+
+
+class StableSource:
+    """Implements `IndexSource`. `log` fetches through `topic`, and nobody else waits on its long polls."""
+
+    def __init__(self, log: EventLog, topic: AsyncTopic, queue: TurnQueue) -> None:
+        self.partitions, self.identity = log.partitions, log.identity
+        self._log = log
+        self._topic = topic
+        self._queue = queue
+        self._settled_epochs: dict[int, int] = {}
+
+    def partition_of(self, stream: str) -> int:
+        return self._log.partition_of(stream)
+
+    async def fetch(self, partition: int, offset: int) -> EventPage:
+        """Never waits for an open transaction. The page's end is past everything that was acknowledged.
+
+        Until its followers have fetched, a new leader has an old high watermark. Fetch returns it, while ListOffsets
+        fails (KIP-207). So a page counts only if ListOffsets has succeeded in the same leader epoch before.
+        """
+        while True:
+            epoch = self._epoch(partition)
+            if epoch is None or self._settled_epochs.get(partition) != epoch:
+                await self._log.end(partition)
+                if epoch is None or self._epoch(partition) != epoch:
+                    continue
+                self._settled_epochs[partition] = epoch
+            page = await self._log.fetch(partition, offset)
+            if self._epoch(partition) == epoch:
+                return page
+
+    def _epoch(self, partition: int) -> int | None:
+        leader = self._topic.leaders[partition]
+        return None if leader is None else leader.epoch
+
+    async def wait_past(self, partition: int, offset: int) -> EventPage:
+        """The page at `offset`, once the transaction that is open there has ended. Raises StoreError."""
+        clock, queue = asyncio.get_running_loop().time, self._queue
+        started = since = clock()
+        while True:
+            page = await self._log.fetch(partition, offset, POLL_MS / 1000)
+            if page.next_offset > offset:
+                return page
+            if clock() - started > queue.timeout_ms / 1000 + _CLEANUP_S:
+                raise StoreError(
+                    f"another client's transaction is open in partition {partition} at offset {offset}, and blocks "
+                    "later events: find it with `moldau txn list`"
+                )
+            if clock() - since >= queue.patience_s:
+                await queue.evict()
+                since = clock()

@@ -1,0 +1,103 @@
+"""The queue in which the processes of a store take turns: the one partition of the topic `TOPIC-turns`.
+
+A transaction starts with a ticket, a record whose key is its transactional id. The partition's last stable offset is
+the first ticket whose transaction is still open, so the brokers keep the queue: first come, first served. No write
+depends on it for safety, and the topic may be deleted at any time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+import time
+from contextlib import suppress
+
+from moldau.client.config import Connection
+from moldau.client.events.async_topic import AsyncTopic
+from moldau.client.events.transactional import TransactionalProducer
+from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
+from moldau.core.protocol.batch import Record, build_batch, read_batches
+from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
+from moldau.eventstore.logs.kafka.intent_writer import Interrupted
+
+SUFFIX = "-turns"
+CONFIGS = {"cleanup.policy": "delete", "retention.ms": "3600000", "segment.ms": "3600000"}
+POLL_MS = 250
+
+_TIMEOUT_SETTING, _DEFAULT_TIMEOUT_MS = "transaction.timeout.ms", 10_000
+_PATIENCE = 0.3  # of the transaction timeout
+_NEXT_PATIENCE = 0.2  # of the first: processes often die together
+
+logger = logging.getLogger("moldau.eventstore")
+
+
+def transaction_timeout_ms(connection: Connection) -> int:
+    given = str(connection.settings.get(_TIMEOUT_SETTING, _DEFAULT_TIMEOUT_MS))
+    if not given.isdecimal() or int(given) < 1000:
+        raise ValueError(f"{_TIMEOUT_SETTING} must be a number of at least 1000, not {given!r}")
+    return int(given)
+
+
+class TurnQueue(AsyncTopic):
+    """`patience_s`: for how long a process may keep its turn before those who wait abort its transaction."""
+
+    def __init__(self, connection: Connection, event_topic: str) -> None:
+        super().__init__(connection, event_topic + SUFFIX)
+        self.timeout_ms = transaction_timeout_ms(connection)
+        self.patience_s = _PATIENCE * self.timeout_ms / 1000
+        self.id_prefix = f"{event_topic}-writer-"
+        self.transactional_id = self.id_prefix + secrets.token_hex(8)
+
+    def ticket(self) -> bytes:
+        return bytes(build_batch([Record(0, time.time_ns() // 1_000_000, self.transactional_id.encode(), b"")]))
+
+    async def wait_for(self, ticket: int) -> None:
+        """Return when the transactions of all earlier tickets have ended. Raises Interrupted if that takes too long."""
+        clock = asyncio.get_running_loop().time
+        started = since = clock()
+        head, patience_s = -1, self.patience_s
+        while ticket and not await self._is_stable(ticket - 1):
+            if clock() - started > self.timeout_ms / 1000:
+                raise Interrupted(f"other processes kept their turn in {self.name} for {clock() - started:.0f} s")
+            if head != (stable := await self.end(0)):
+                head, since = stable, clock()
+            elif head < ticket and clock() - since >= patience_s:
+                await self.evict(head)
+                since, patience_s = clock(), self.patience_s * _NEXT_PATIENCE
+
+    async def _is_stable(self, offset: int) -> bool:
+        try:
+            return (await self.fetch(0, offset, POLL_MS)).next_offset > offset
+        except KafkaError as error:
+            if error.code is not ErrorCode.OFFSET_OUT_OF_RANGE:
+                raise
+            return True  # retention has deleted the earlier tickets
+
+    async def evict(self, ticket: int | None = None) -> None:
+        """Abort the transaction of a ticket, by default of the one whose turn it is, by taking its id.
+
+        A failure is no error: a reader may lack the permission, and the coordinator aborts the transaction later.
+        """
+        with suppress(MoldauError):
+            if not self.leaders:
+                await self.open()
+            owner = await self._owner(await self.end(0) if ticket is None else ticket)
+            if owner.startswith(self.id_prefix) and owner != self.transactional_id:
+                producer = TransactionalProducer(self._connection, self, owner, self.timeout_ms)
+                try:
+                    await producer.init()
+                finally:
+                    producer.close()
+                logger.warning("Aborted the transaction of %s, which blocked the store: it stopped or is slow", owner)
+
+    async def _owner(self, ticket: int) -> str:
+        leader = await self._leader(0)
+        asked = FetchPartition(0, leader.epoch, ticket, partition_max_bytes=1024)
+        request = FetchRequest(max_wait_ms=0, topics=[FetchTopic(self.name, self.id, [asked])])  # read_uncommitted
+        response = await self._ask_leader(0, leader, request, FetchResponse)
+        records = response.responses[0].partitions[0].records if response.responses else None
+        batch = next(read_batches(records or b"", cut_tail=True), None)
+        if batch is None or batch.is_control:
+            return ""
+        return (next(batch.records()).key or b"").decode(errors="replace")

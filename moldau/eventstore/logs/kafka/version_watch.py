@@ -1,0 +1,41 @@
+"""Lets readers of all events notice versions that no broker has checked."""
+
+from __future__ import annotations
+
+import logging
+
+from moldau.eventstore.logs.log import EventPage
+
+STREAMS_MAX = 100_000  # remembered at a time
+
+logger = logging.getLogger("moldau.eventstore")
+
+
+class VersionWatch:
+    """Logs an error for each page with a record that does not continue its stream.
+
+    It cannot raise one: a reader that starts in the middle of the log knows only the streams that it has seen since, so
+    the same record would stop it in one run and not in the next.
+    """
+
+    def __init__(self, topic: str) -> None:
+        self._topic = topic
+        self._partitions: dict[int, tuple[int, dict[str, int]]] = {}  # the next offset, and versions
+
+    def observe(self, partition: int, offset: int, page: EventPage) -> None:
+        expected_offset, versions = self._partitions.get(partition, (-1, {}))
+        if offset != expected_offset or page.start_offset > offset or len(versions) > STREAMS_MAX:
+            versions = {}
+        self._partitions[partition] = page.next_offset, versions
+        wrong = []
+        for event in page.events:
+            known = versions.get(event.stream)
+            if event.version < 1 or (known is not None and event.version != known + 1):
+                wrong.append(event)
+            versions[event.stream] = max(known or 0, event.version)
+        if wrong:
+            logger.error(
+                "%s-%d: %d records do not continue their streams, the first at offset %d (stream %r, version %d). "
+                "They were written by a plain producer or repeated by a mirror, and views built from them may be wrong",
+                *(self._topic, partition, len(wrong), wrong[0].offset, wrong[0].stream, wrong[0].version),
+            )

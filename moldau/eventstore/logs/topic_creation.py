@@ -1,0 +1,35 @@
+"""Creates the topics of a store."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from moldau.client.admin.replication_factor import BROKER_DEFAULT, FACTOR_REJECTED, factors_to_try
+from moldau.client.events.async_topic import AsyncTopic
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.protocol.messages.create_topics import (
+    CreatableTopic,
+    CreatableTopicConfig,
+    CreatableTopicResult,
+    CreateTopicsRequest,
+    CreateTopicsResponse,
+)
+
+
+async def create_topic(topic: AsyncTopic, partitions: int, factor: int | None, configs: Mapping[str, str]) -> None:
+    """Create a topic unless it exists; without a replication `factor`, with the best that fits. Raises KafkaError."""
+
+    async def request(replication_factor: int, *, validate_only: bool) -> CreatableTopicResult:
+        wanted = CreatableTopic(topic.name, partitions, replication_factor)
+        wanted.configs = [CreatableTopicConfig(key, value) for key, value in configs.items()]
+        asked = CreateTopicsRequest([wanted], 30_000, validate_only)
+        return (await topic.ask_controller(asked, CreateTopicsResponse)).topics[0]
+
+    dry_run = await request(BROKER_DEFAULT, validate_only=True)
+    for candidate in factors_to_try(dry_run.replication_factor) if factor is None else [factor]:
+        result = await request(candidate, validate_only=False)
+        if result.error_code not in FACTOR_REJECTED:
+            break
+    if result.error_code not in (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS):
+        code = ErrorCode(result.error_code)
+        raise KafkaError(code, result.error_message or f"topic {topic.name}: {code.name}")

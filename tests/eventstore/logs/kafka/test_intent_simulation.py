@@ -1,0 +1,102 @@
+"""The writer for Apache Kafka keeps its promises under seeded faults, and the simulation catches planted bugs."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from moldau.eventstore.logs.kafka.intent_writer import IntentWriter
+from moldau.eventstore.logs.kafka.planning import Plan, plan_group
+from moldau.eventstore.logs.log import EventPage
+from tests.support.simulation.kafka_store import Scenario, UncheckedWriter, Violation, simulate
+from tests.support.simulation.kafka_transactions import FencingModelTransactions, ModelSource, ModelTransactions
+
+QUEUED = Scenario()
+UNQUEUED = Scenario(transactions=ModelTransactions)  # as if every process ignored its turn
+FENCED = Scenario(UncheckedWriter, FencingModelTransactions)
+SKEWED = replace(UNQUEUED, processes=2, callers=1, streams="ab", fault_rate=0.005)  # each in its own partition
+PROTOCOLS = {"queued": QUEUED, "unqueued": UNQUEUED, "fenced": FENCED}
+
+
+@pytest.mark.parametrize("seeds", [3, pytest.param(300, marks=pytest.mark.prove)])
+@pytest.mark.parametrize("scenario", [*PROTOCOLS.values(), SKEWED], ids=[*PROTOCOLS, "skewed"])
+def test_promises_hold_under_faults(scenario: Scenario, seeds: int) -> None:
+    assert sum(sum(simulate(scenario, seed).successes()) for seed in range(seeds)) > seeds
+
+
+@pytest.mark.slow
+def test_taking_turns_gives_every_process_its_share() -> None:
+    """The reason for the choice: without turns, processes abort each other."""
+    contended = {
+        name: simulate(replace(scenario, processes=4, streams="abcdefghijklmnopqrstuvwxyz", fault_rate=0), 0)
+        for name, scenario in PROTOCOLS.items()
+    }
+    shares = {name: simulation.successes() for name, simulation in contended.items()}
+    assert min(shares["queued"]) > max(shares["queued"]) / 2
+    assert min(shares["queued"]) > max(min(shares["unqueued"]), min(shares["fenced"]))
+
+
+class ReadsAreNotChecked(IntentWriter):
+    async def _verify_unchanged(self, plan: Plan) -> None:
+        pass
+
+
+class ChecksBeforeWriting(ReadsAreNotChecked):
+    async def _produce(self, plan: Plan) -> None:
+        await IntentWriter._verify_unchanged(self, plan)
+        await super()._produce(plan)
+
+
+class AcknowledgesBeforeCommit(IntentWriter):
+    async def _commit(self, plan: Plan) -> None:
+        for request, ends in plan.accepted.items():
+            self._settle(request, ends)
+        await super()._commit(plan)
+
+
+class ForgetsWhatItSent(IntentWriter):
+    async def _plan(self) -> Plan:
+        for request in self._waiting:
+            request.sent = None
+        return await super()._plan()
+
+
+class IgnoresItsOwnGroup(IntentWriter):
+    async def _plan(self) -> Plan:
+        plan = await super()._plan()
+        for request in self._group:
+            if request in self._waiting and request not in plan.accepted:
+                alone = plan_group([request], self._streams.index, self._streams.partition_of)
+                for partition, writes in alone.batches.items():
+                    plan.batches.setdefault(partition, []).extend(writes)
+                    plan.positions.setdefault(partition, alone.positions[partition])
+        return plan
+
+
+class StopsAtTheStableOffset(ModelSource):
+    async def fetch(self, partition: int, offset: int) -> EventPage:
+        page = await super().fetch(partition, offset)
+        return page._replace(end_offset=page.next_offset)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("scenario", "violation"),
+    [
+        pytest.param(replace(UNQUEUED, writer=UncheckedWriter), "versions", id="offsets are not compared"),
+        pytest.param(replace(SKEWED, writer=ReadsAreNotChecked), "write skew", id="reads are not checked"),
+        pytest.param(replace(SKEWED, writer=ChecksBeforeWriting), "write skew", id="checks before writing"),
+        pytest.param(replace(QUEUED, writer=AcknowledgesBeforeCommit), "lost write|stale", id="acknowledges early"),
+        pytest.param(replace(QUEUED, writer=ForgetsWhatItSent), "false conflict", id="forgets what it sent"),
+        pytest.param(replace(QUEUED, writer=IgnoresItsOwnGroup), "versions|false", id="ignores its own group"),
+        pytest.param(replace(UNQUEUED, source=StopsAtTheStableOffset), "stale|skew|false", id="stops at the LSO"),
+    ],
+)
+def test_a_planted_bug_is_caught(scenario: Scenario, violation: str) -> None:
+    def search() -> None:
+        for seed in range(300):
+            simulate(scenario, seed)
+
+    with pytest.raises(Violation, match=violation):
+        search()
