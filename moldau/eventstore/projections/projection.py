@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from moldau.core.base.extras import install_command
 from moldau.eventstore.errors import StoreError
+from moldau.eventstore.events.personal import Forgotten
 from moldau.eventstore.positions import Position
 from moldau.eventstore.projections.handlers import Handlers
 from moldau.eventstore.projections.progress import Progress
@@ -110,6 +111,7 @@ class Projection:
 
         if progress is not None:
             require_sync(progress, "progress")
+        self._warn_if_it_cannot_forget(store)
         view = ViewDatabase(self.name, self.tables, apply, database, self.version)
         bridge = bridge_for(view.database.engine, self.name)
         try:
@@ -121,6 +123,16 @@ class Projection:
                 await bridge.call(view.close)
             finally:
                 bridge.close()
+
+    def _warn_if_it_cannot_forget(self, store: Store) -> None:
+        handled = self._handlers.by_type.keys()
+        if (personal := handled & store.parts.codec.personal_types) and Forgotten not in handled:
+            log.warning(
+                "projection %s handles events with personal fields (%s) but not Forgotten: values that it copies stay "
+                "in its tables after `forget`. Add a handler with `on(Forgotten)` that removes them",
+                self.name,
+                ", ".join(sorted(each.__name__ for each in personal)),
+            )
 
     async def wait_for(
         self,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any, Self, TypeVar
@@ -63,6 +64,9 @@ class AsyncViewConnection:
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         self._is_open = False
+        for coroutine in self._unfinished.values():
+            if inspect.getcoroutinestate(coroutine) == inspect.CORO_CREATED:
+                coroutine.close()
         if self._unfinished and kind is None:
             raise TypeError("an async handler did not await a statement: write `await database.execute(...)`")
 
