@@ -9,7 +9,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Collection
 
 from moldau.client.errors import Unreachable
 from moldau.client.pipeline.model import RecordPosition
-from moldau.core.base.errors import KafkaError, MoldauError
+from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.core.protocol.event_records import RECEIPT_PREFIX
 from moldau.eventstore.errors import EventsDeleted, UnknownEvent
 from moldau.eventstore.logs.log import EventLog, EventPage
@@ -104,7 +104,12 @@ class EventFeed:
 async def _acknowledged_end(log: EventLog, partition: int) -> int:
     """The last stable offset is not enough: it stays before an open transaction, and before a late commit marker."""
     stable = await log.end(partition)
-    return max(stable, (await log.fetch(partition, stable)).end_offset)
+    try:
+        return max(stable, (await log.fetch(partition, stable)).end_offset)
+    except KafkaError as error:
+        if error.code is not ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+            raise
+        return stable  # a program that may only append
 
 
 async def _fetch_acknowledged(log: EventLog, partition: int, offset: int) -> EventPage:

@@ -31,7 +31,8 @@ _STAGINGS: dict[str, Callable[[Connection, str, Sequence[Table]], Staging]] = {
 class Version:
     def __init__(self, view: str, number: int, tables: Sequence[Table]) -> None:
         self._view, self.number, self._tables = view, number, tables
-        self._names = [table.name for table, _ in sort_tables_and_constraints(tables) if table is not None]
+        parents_first = sort_tables_and_constraints(tables)  # type: ignore[no-untyped-call]
+        self._names = [table.name for table, _ in parents_first if table is not None]
         self._row = (VERSIONS.c.name == view) & (VERSIONS.c.version == number)
 
     def can_build(self, connection: Connection) -> bool:

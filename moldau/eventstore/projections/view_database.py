@@ -50,6 +50,7 @@ class ViewDatabase:
         self._version = Version(name, version, tables)
         self._row = PROJECTIONS.c.name == name
         self._topic = ""
+        self._is_recorded = False
         self.opened = False  # at least once, so the URL is right
         self.building = False
 
@@ -79,7 +80,8 @@ class ViewDatabase:
                 raise StoreError(
                     f"the view {self._name} was built from another topic, or its topic was recreated: rebuild it"
                 )
-            self._record_tables()
+            if not self._is_recorded:
+                self._record_tables()
             return live.position
         found = topic_text("", self._version.number) if live is None else topic_text(live.topic, live.version)
         self._recreate(found, begin, rebuild=rebuild)
@@ -206,3 +208,4 @@ class ViewDatabase:
                 self._version.record(connection)
         except DBAPIError as error:
             log.warning("view %s: its tables are not recorded in %s: %s", self._name, VERSIONS.name, reason(error))
+        self._is_recorded = True

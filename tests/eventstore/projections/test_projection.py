@@ -230,6 +230,7 @@ def test_unknown_events_are_skipped_unless_they_have_a_handler(tmp_path: Path) -
     run(case)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rebuild", [False, True])
 def test_a_second_process_may_run_before_any_statement(empty_database: Callable[[], str], rebuild: bool) -> None:
     async def case(store: Store) -> None:

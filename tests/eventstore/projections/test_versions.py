@@ -139,6 +139,7 @@ def test_an_interrupted_build_resumes_and_can_be_reverted(engine: Engine) -> Non
         sql(engine, "INSERT INTO entries (account) VALUES ('nobody')")
 
 
+@pytest.mark.slow
 def test_readers_never_go_back_while_events_keep_coming(engine: Engine) -> None:
     seen: list[Any] = []
     stop = threading.Event()
@@ -147,7 +148,7 @@ def test_readers_never_go_back_while_events_keep_coming(engine: Engine) -> None:
         while not stop.wait(0.001):
             try:
                 seen.append(sql(engine, "SELECT count(*) FROM balances JOIN entries USING (account)"))
-            except Exception as error:  # noqa: BLE001
+            except Exception as error:
                 seen.append(error)
 
     async def case(store: Store) -> None:
@@ -177,6 +178,7 @@ def test_readers_never_go_back_while_events_keep_coming(engine: Engine) -> None:
     assert seen == sorted(seen)
 
 
+@pytest.mark.slow
 def test_the_switch_applies_what_the_live_version_is_ahead_by(engine: Engine, monkeypatch: pytest.MonkeyPatch) -> None:
     switch, totals = ViewDatabase.switch, []
 
@@ -203,6 +205,7 @@ def test_the_switch_applies_what_the_live_version_is_ahead_by(engine: Engine, mo
     assert totals == [230]
 
 
+@pytest.mark.slow
 def test_tables_come_and_go_with_versions(engine: Engine) -> None:
     async def case(store: Store) -> None:
         await BALANCES.run(store, engine, once=True)
@@ -224,6 +227,7 @@ def test_tables_come_and_go_with_versions(engine: Engine) -> None:
     assert names(engine) == {"balances"}
 
 
+@pytest.mark.slow
 def test_a_foreign_key_from_outside_stops_the_switch(engine: Engine) -> None:
     async def case(store: Store) -> None:
         await ledger(1).run(store, engine, once=True)
