@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import logging
 import re
 from abc import ABC, abstractmethod
@@ -170,6 +171,7 @@ class _GroupMember:
         self._failure: asyncio.Future[BaseException] = asyncio.Future()
         self._is_assigned = False  # not during a rebalance
         self._is_leaving = False
+        self._variables = contextvars.copy_context()  # the caller's: a Kafka group calls back without them
 
     async def run(self) -> None:
         group = self._context.group
@@ -207,7 +209,7 @@ class _GroupMember:
             return
         self._is_assigned = context.status.has_joined = True
         for partition in set(partitions) - self._tasks.keys():
-            self._tasks[partition] = asyncio.create_task(self._work_on(partition))
+            self._tasks[partition] = asyncio.create_task(self._work_on(partition), context=self._variables.copy())
         if not self._tasks:
             logger.info("subscription %s stands by: other processes have all partitions", context.name)
 

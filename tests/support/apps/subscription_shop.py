@@ -118,7 +118,6 @@ async def running(work: Awaitable[None]) -> AsyncIterator[asyncio.Future[None]]:
 
 
 # For the command line.
-store = Store("shop", EVENTS, partitions=2)
 manager = transfers()
 notes = Subscription("notes", retries=0)
 

@@ -1,0 +1,166 @@
+"""Subscriptions and process managers as processes: the command line, `moldau up`, and kill -9."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import subprocess
+import sys
+import urllib.request
+import uuid
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from moldau.cli.common.errors import Exit
+from moldau.cli.main import run
+from moldau.eventstore import Store
+from tests.support.apps.subscription_shop import EVENTS, Approved, Changed, Deposit, Noted, Requested, accounts, until
+from tests.support.brokers.ports import free_port
+from tests.support.brokers.process import clean_environment
+from tests.support.cli.projects import MOLDAU, running
+
+ROOT = str(Path(__file__).parents[3])
+SHOP = """
+from moldau.eventstore import Store
+from tests.support.apps.subscription_shop import EVENTS, manager, notes
+
+store = Store({topic!r}, EVENTS, partitions=2)
+"""
+
+
+class Shop:
+    def __init__(self, folder: Path, port: int) -> None:
+        self.topic = f"shop_{uuid.uuid4().hex[:8]}"  # also the name of its module
+        self.server = f"127.0.0.1:{port}"
+        (folder / f"{self.topic}.py").write_text(SHOP.format(topic=self.topic))
+
+    def store(self) -> Store:
+        return Store(self.topic, EVENTS, bootstrap_servers=self.server, partitions=2)
+
+    def note(self, stream: str, *texts: str) -> None:
+        async def append() -> None:
+            async with self.store() as store:
+                await store.append(stream, list(map(Noted, texts)))
+
+        asyncio.run(append())
+
+
+@pytest.fixture
+def shop(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Shop]:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path)
+    shop = Shop(tmp_path, request.getfixturevalue(f"store_{getattr(request, 'param', 'broker')}").port)
+    yield shop
+    sys.modules.pop(shop.topic, None)
+
+
+def status_at(port: int) -> dict[str, Any]:
+    try:
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}/status", timeout=30) as response:
+            return dict(json.load(response))
+    except OSError:
+        return {"partitions": {}, "events": 0}
+
+
+@pytest.mark.slow
+def test_parked_events_are_listed_replayed_and_discarded(shop: Shop, capsys: pytest.CaptureFixture[str]) -> None:
+    def said(code: int, *arguments: str) -> str:
+        assert run(["eventstore", *arguments, "-b", shop.server]) == code
+        shown = capsys.readouterr()
+        return shown.out or shown.err
+
+    topic = shop.topic
+    subscribe = ["subscribe", f"{topic}:notes", f"{topic}:store", "--once"]
+    shop.note("a", "fixed", "")
+    shop.note("b", "never", "")
+    assert "no subscription named 'notes'" in said(Exit.NOT_FOUND, "parked", topic, "notes")
+    assert said(0, "subscriptions", topic, "--output", "json").strip() == "[]"
+    assert "parked events: 2" in said(Exit.ERROR, *subscribe)
+    parked = json.loads(said(0, "parked", topic, "notes", "--output", "json"))
+    assert sorted((each["stream"], each["version"], each["type"]) for each in parked) == [
+        ("a", 1, "noted"),
+        ("b", 1, "noted"),
+    ]
+    shop.note("c", "")
+    assert said(0, "subscriptions", topic).splitlines()[1].split() == ["notes", "subscription", "0", "1", "2"]
+    Path("fixed").touch()
+    assert "will replay 1 event" in said(0, "replay", topic, "notes", "a")
+    assert "no such parked event" in said(Exit.ERROR, "replay", topic, "notes", "c")
+    assert "either a STREAM or --all" in said(Exit.USAGE, "discard", topic, "notes")
+    assert "will discard 1 event" in said(0, "discard", topic, "notes", "b", "--version", "1")
+    assert "notes is up to date" in said(0, *subscribe)
+    assert sorted(Path("notes.txt").read_text().split()) == ["a@1", "a@2", "b@2", "c@1"]
+    assert "not Subscription or ProcessManager" in said(Exit.USAGE, "subscribe", f"{topic}:store", f"{topic}:store")
+    assert "--target is for process managers" in said(Exit.USAGE, *subscribe, "--target", f"{topic}:store")
+
+
+@pytest.mark.parametrize(
+    "shop", [pytest.param("broker", marks=pytest.mark.slow), pytest.param("kafka", marks=pytest.mark.prove)], indirect=True
+)
+def test_each_transfer_ends_once_although_one_of_two_processes_is_killed(shop: Shop) -> None:
+    count, ports = 60, [free_port(), free_port()]
+    command = [*MOLDAU, "eventstore", "subscribe", f"{shop.topic}:manager", f"{shop.topic}:store", "-b", shop.server]
+    command += ["-Xsession.timeout.ms=6000", "-Xheartbeat.interval.ms=200"]
+    environment = {**clean_environment(), "PYTHONPATH": ROOT}
+
+    async def statuses() -> list[dict[str, Any]]:
+        await asyncio.sleep(0.05)
+        return [await asyncio.to_thread(status_at, port) for port in ports]
+
+    async def both_have_a_partition() -> bool:
+        return [len(each["partitions"]) for each in await statuses()] == [1, 1]
+
+    async def victim_has_worked() -> bool:
+        return bool((await statuses())[0]["events"])
+
+    async def main() -> None:
+        async with shop.store() as store:
+
+            async def changes() -> Counter[tuple[str, int]]:
+                await asyncio.sleep(0.2)
+                events = [each async for each in store.read_all() if isinstance(each.event, Changed)]
+                return Counter((each.stream, each.event.amount) for each in events)
+
+            async def all_have_ended() -> bool:
+                return (await changes()).total() > 2 * count
+
+            await store.handle(accounts, "a", Deposit(10_000))
+            await until(both_have_a_partition)
+            for number in range(1, count + 1):
+                # The odd ones are approved. The even ones time out, some while their partition has no owner.
+                events = [Requested("a", "b", number, 3600 if number % 2 else 2), Approved(f"t{number}")]
+                await store.append(f"t{number}", events[: 1 + number % 2])
+                if number == count // 2:
+                    await until(victim_has_worked)
+                if number == count * 3 // 4:
+                    processes[0].kill()
+            await until(all_have_ended)
+            processes[1].terminate()
+            assert await asyncio.to_thread(processes[1].wait, 90) == Exit.INTERRUPTED
+            expected = [("a", 10_000)]
+            for number in range(1, count + 1):
+                expected += [("a", -number), ("b" if number % 2 else "a", number)]
+            assert await changes() == Counter(expected)
+
+    processes = [subprocess.Popen([*command, f"--http=127.0.0.1:{port}"], env=environment) for port in ports]
+    try:
+        asyncio.run(main())
+    finally:
+        for process in processes:
+            process.kill()
+            process.wait()
+
+
+@pytest.mark.slow
+def test_up_runs_a_subscription_and_waits_for_it_at_the_end(shop: Shop, tmp_path: Path) -> None:
+    section = f'[subscriptions.notes]\nsubscription = "{shop.topic}:notes"\nstore = "{shop.topic}:store"\n'
+    Path("platform.toml").write_text(f'bootstrap = "{shop.server}"\nstate = "state"\n{section}')
+    with running([*MOLDAU, "up"], tmp_path, tmp_path / "state", {"PYTHONPATH": ROOT}) as addresses:
+        port = int(addresses["subscriptions.notes"].rpartition(":")[2])
+        asyncio.run(until(lambda: len(status_at(port)["partitions"]) == 2))
+        shop.note("a", *[""] * 200)
+    assert Path("notes.txt").read_text().split() == [f"a@{version}" for version in range(1, 201)]
