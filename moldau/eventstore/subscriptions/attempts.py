@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+import traceback
 from collections.abc import Awaitable, Callable, Mapping
 
 from msgspec import structs
@@ -161,7 +162,10 @@ class Attempts:
         record = None if subject.timeout else RecordPosition(run.parts.topic, subject.partition, subject.offset)
         run.status.attempt_failed(reported_error(text, record))
         logger.warning("subscription %s, %s, attempt %d: %s", run.name, _place(subject), attempt, text)
-        logger.debug("the handler's error", exc_info=error)
+        if not run.is_private:
+            logger.debug("the handler's error", exc_info=error)
+        elif logger.isEnabledFor(logging.DEBUG):
+            logger.debug("the handler's error was raised at\n%s", "".join(traceback.format_tb(error.__traceback__)))
 
 
 def _place(entry: Parked) -> str:

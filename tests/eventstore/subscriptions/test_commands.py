@@ -99,7 +99,9 @@ def test_parked_events_are_listed_replayed_and_discarded(shop: Shop, capsys: pyt
 
 
 @pytest.mark.parametrize(
-    "shop", [pytest.param("broker", marks=pytest.mark.slow), pytest.param("kafka", marks=pytest.mark.prove)], indirect=True
+    "shop",
+    [pytest.param("broker", marks=pytest.mark.slow), pytest.param("kafka", marks=pytest.mark.prove)],
+    indirect=True,
 )
 def test_each_transfer_ends_once_although_one_of_two_processes_is_killed(shop: Shop) -> None:
     count, ports = 60, [free_port(), free_port()]

@@ -335,6 +335,7 @@ class Joined(msgspec.Struct, frozen=True, tag="joined"):
 
 def test_no_personal_value_is_parked_or_logged(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     it, seen = Subscription("n", retries=0), []
+    caplog.set_level("DEBUG", "moldau.eventstore")
 
     @it.on(Joined)
     async def fails(recorded: Recorded) -> None:

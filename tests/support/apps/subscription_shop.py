@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from moldau.eventstore import Decider, Process, ProcessManager, Recorded, Rejection, Store, Subscription
+from moldau.eventstore import Decider, Process, ProcessManager, Recorded, Rejection, Subscription
 
 
 class Noted(msgspec.Struct, frozen=True, tag="noted"):
