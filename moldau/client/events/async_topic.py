@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-from collections import Counter
 from typing import Any, NamedTuple, TypeVar
 
 from moldau.client.config import Connection, split_address
@@ -95,7 +94,7 @@ class AsyncTopic:
         # By address. Long polls get one connection per partition, because responses arrive in request order.
         self._links: dict[tuple[Address, int], AsyncBrokerConnection] = {}
         self._connecting: dict[tuple[Address, int], asyncio.Task[AsyncBrokerConnection]] = {}
-        self._in_flight: Counter[tuple[int, Address, int]] = Counter()  # by partition, presumed leader and connection
+        self._in_flight: dict[tuple[int, Address, int], int] = {}  # by partition, presumed leader and connection
         self._newest: dict[int, LeaderAndEpoch] = {}  # by partition; a stale broker cannot bring back an earlier leader
         self._confirmed_at = -math.inf
         self._confirmations = 0
@@ -224,20 +223,22 @@ class AsyncTopic:
         """Raises Unreachable as soon as another broker leads the partition."""
         which = FIRST_LANE - lane if lane is not None else partition if wait_s else SHARED
         key = partition, leader.address, which
-        self._in_flight[key] += 1
+        in_flight = self._in_flight
+        in_flight[key] = in_flight.get(key, 0) + 1
         if len(self.brokers) > 1 and (self._watcher is None or self._watcher.done()):
             self._watcher = asyncio.create_task(self._watch_leaders())
         try:
-            link = await self._link(leader.address, which)
+            link = self._links.get((leader.address, which))
+            if link is None or link.closed:  # checked here too, to save a coroutine per append
+                link = await self._link(leader.address, which)
             return await link.ask(request, response, wait_s)
         except Unreachable:
             if self.leaders[partition] == leader:
                 self.leaders[partition] = None  # another broker may lead by now
             raise
         finally:
-            self._in_flight[key] -= 1
-            if not self._in_flight[key]:
-                del self._in_flight[key]
+            if left := in_flight.pop(key) - 1:
+                in_flight[key] = left
 
     async def _watch_leaders(self) -> None:
         """Fail the requests that wait for a former leader: if it is frozen or cut off, it will not say so itself."""
