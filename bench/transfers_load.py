@@ -23,6 +23,7 @@ import msgspec
 import uvloop
 
 ACCOUNTS, WRITERS, OPENING_BALANCE = 1_000, 32, 1_000_000
+WARM_UP = 80  # transfers of each writer that are not measured: nearly every account is then cached
 
 
 class Booked(msgspec.Struct, frozen=True, tag="booked"):
@@ -33,6 +34,11 @@ def decide(amount: int, balance: int) -> list[Booked]:
     if balance + amount < 0:
         raise ValueError("overdrawn")
     return [Booked(amount)]
+
+
+def goes_on(writer: int, done: int, end: float) -> bool:
+    """Writers with negative numbers warm up."""
+    return done < WARM_UP if writer < 0 else time.monotonic() < end
 
 
 def figures(done: int, begun: float, used: float) -> dict[str, float]:
@@ -50,8 +56,8 @@ async def transfers(seconds: float, address: str) -> dict[str, float]:
         await tx.handle(accounts, payee, 5)
 
     async def writer(number: int) -> int:
-        random, done = Random(number), 0
-        while time.monotonic() < begun + seconds:
+        random, done = Random(str(number)), 0
+        while goes_on(number, done, end):
             await store.atomically(partial(transfer, *random.sample(names, 2)), id=f"transfer-{number}-{done}")
             done += 1
         return done
@@ -61,12 +67,14 @@ async def transfers(seconds: float, address: str) -> dict[str, float]:
 
     async with Store(f"transfers-{time.time_ns()}", [Booked], bootstrap_servers=address) as store:
         await asyncio.gather(*(store.append(name, [Booked(OPENING_BALANCE)], expected=0) for name in names))
-        await total()
+        end = 0.0
+        warm = sum(await asyncio.gather(*map(writer, range(-WRITERS, 0))))
         begun, used = time.monotonic(), time.process_time()
+        end = begun + seconds
         done = sum(await asyncio.gather(*map(writer, range(WRITERS))))
         found = figures(done, begun, used)
         assert await total() == ACCOUNTS * OPENING_BALANCE
-        assert sum([1 async for _ in store.read_all()]) == ACCOUNTS + 2 * done
+        assert sum([1 async for _ in store.read_all()]) == ACCOUNTS + 2 * (warm + done)
         return found
 
 
@@ -103,8 +111,8 @@ def peer_transfers(seconds: float, port: str) -> dict[str, float]:
     ids = [account.id for account in opened]
 
     def writer(number: int) -> int:
-        random, done = Random(number), 0
-        while time.monotonic() < begun + seconds:
+        random, done = Random(str(number)), 0
+        while goes_on(number, done, end):
             pair = random.sample(ids, 2)
             while True:
                 payer, payee = map(app.repository.get, pair)
@@ -119,8 +127,10 @@ def peer_transfers(seconds: float, port: str) -> dict[str, float]:
         return done
 
     with ThreadPoolExecutor(WRITERS) as threads:
-        list(threads.map(app.repository.get, ids))
+        end = 0.0
+        list(threads.map(writer, range(-WRITERS, 0)))
         begun, used = time.monotonic(), time.process_time()
+        end = begun + seconds
         found = figures(sum(threads.map(writer, range(WRITERS))), begun, used)
     assert sum(app.repository.get(id).balance for id in ids) == ACCOUNTS * OPENING_BALANCE
     app.close()

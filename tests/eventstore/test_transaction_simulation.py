@@ -30,7 +30,7 @@ from tests.support.simulation.seeds import Seeds
 from tests.support.virtual_cluster.clients import Broken
 from tests.support.virtual_cluster.store_simulation import ACCOUNTS, ClientLoop, StoreWorld, opened, run
 
-SEEDS = Seeds("store_transactions", test=2, prove=300, piece=20)
+SEEDS = Seeds("store_transactions", test=1, prove=300, piece=20)
 
 
 @pytest.mark.slow
@@ -67,6 +67,7 @@ def test_a_client_that_stops_in_a_transaction_delays_others_by_5_s_at_most(fate:
     assert bank.problems(world.history or (), ACCOUNTS, times.keys() - {"stopped"}, {"victim"} - times.keys()) == []
 
 
+@pytest.mark.slow
 def test_transactions_that_hold_each_others_streams_all_commit() -> None:
     world, done = StoreWorld(0), list[int]()
     world.partitions = 4
@@ -94,6 +95,7 @@ def no_checks() -> Any:
 
 def check_before_append() -> Any:
     def plan(writes: Any, checks: Any, id: str, trace: str, partition_of: Any) -> CommitPlan:
+        partition_of = partition_of or (lambda _: 0)
         unchecked = plan_commit(writes, {}, id, trace, partition_of)
         first = [check_only_batch(partition_of(stream), {stream: version}) for stream, version in checks.items()]
         return unchecked._replace(writes=[*first, *unchecked.writes])

@@ -12,6 +12,7 @@ An event is a record with its stream as the key, its JSON as the value, and thes
 from __future__ import annotations
 
 from collections.abc import Container, Iterator, Mapping, Sequence
+from functools import lru_cache
 from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData
@@ -52,13 +53,21 @@ class EventRecord(NamedTuple):
     metadata: bytes = b""
 
 
+_varint = lru_cache(maxsize=2048)(zigzag)
+
+
 def _octets(data: bytes) -> bytes:
-    return zigzag(len(data)) + data
+    return _varint(len(data)) + data
 
 
 _TYPE, _VERSION, _ID, _TRACE, _METADATA, _EXPECT = map(
     _octets, (TYPE_HEADER, VERSION_HEADER, ID_HEADER, TRACE_HEADER, METADATA_HEADER, EXPECT_HEADER)
 )
+
+
+@lru_cache(maxsize=256)
+def _type_header(type: str) -> bytes:
+    return _TYPE + _octets(type.encode())
 
 
 def encode_events(
@@ -77,21 +86,23 @@ def encode_events(
     shared = [_ID + _octets(id.encode())] if id else []
     if trace:
         shared.append(_TRACE + _octets(trace.encode()))
-    count = sum(len(events) for _, _, events in writes)
+    count = 0
+    for _, _, events in writes:
+        count += len(events)
     parts: list[bytes] = []
     number = 0
     for stream, expected, events in writes:
         key = _octets(stream.encode())
         own = [_ID + _octets(receipt_id.encode())] if receipt_id and stream.startswith(RECEIPT_PREFIX) else shared
         for version, (type, data, metadata) in enumerate(events, expected + 1):
-            headers = [_TYPE + _octets(type.encode()), _VERSION + _octets(b"%d" % version), *own]
+            headers = [_type_header(type), _VERSION + _octets(b"%d" % version), *own]
             if metadata:
                 headers.append(_METADATA + _octets(metadata))
             if checks and number == count - 1:
                 headers += [_EXPECT + _octets(f"{at}:{name}".encode()) for name, at in checks.items()]
             # The first two bytes are the attributes, and the time of the batch.
-            body = b"".join((b"\0\0", zigzag(number), key, zigzag(len(data)), data, zigzag(len(headers)), *headers))
-            parts += (zigzag(len(body)), body)
+            body = b"".join((b"\0\0", _varint(number), key, _varint(len(data)), data, _varint(len(headers)), *headers))
+            parts += (_varint(len(body)), body)
             number += 1
     records = b"".join(parts)
     length = HEADER_SIZE - LENGTH_FROM + len(records)

@@ -31,7 +31,7 @@ class CheckedBatch(NamedTuple):
 
     @property
     def records(self) -> int:
-        return sum(len(write.events) for write in self.writes)
+        return sum([len(write.events) for write in self.writes])
 
     def conflict(self, error: KafkaError) -> Conflict | None:
         """The conflict that a rejection of this batch reports, if it is one."""
@@ -74,21 +74,28 @@ def check_only_batch(partition: int, checks: Mapping[str, int]) -> CheckedBatch:
 
 
 def plan_commit(
-    writes: Sequence[StreamWrite], checks: Mapping[str, int], id: str, trace: str, partition_of: Callable[[str], int]
+    writes: Sequence[StreamWrite],
+    checks: Mapping[str, int],
+    id: str,
+    trace: str,
+    partition_of: Callable[[str], int] | None,
 ) -> CommitPlan:
-    """The arguments are those of `EventLog.commit`.
+    """The arguments are those of `EventLog.commit`; `partition_of` is None if the topic has one partition.
 
     Writes go in the order of their partitions, so of two transactions that write the same streams, one gets them all.
     The last write carries the checks of its own partition: the broker makes them at the moment that it holds all.
     """
     *events, receipt = writes
+    nonce = secrets.token_hex(8)
+    if partition_of is None:
+        return CommitPlan(receipt.stream, nonce, [checked_batch(0, [receipt, *events], checks, id, trace, nonce)], ())
     written: dict[int, list[StreamWrite]] = {}
     for write in (receipt, *events):
         written.setdefault(partition_of(write.stream), []).append(write)
     checked: dict[int, dict[str, int]] = {}
     for stream, version in checks.items():
         checked.setdefault(partition_of(stream), {})[stream] = version
-    last, nonce = max(written), secrets.token_hex(8)
+    last = max(written)
     batches = [
         checked_batch(partition, own, checked.pop(last, {}) if partition == last else {}, id, trace, nonce)
         for partition, own in sorted(written.items())

@@ -24,7 +24,7 @@ from moldau.client.events.producer_pool import ProducerPool
 from moldau.client.events.transactional import Admit, ProducerFenced, TransactionalProducer
 from moldau.core.base.errors import KafkaError, MoldauError
 from moldau.core.protocol.event_records import receipt_name
-from moldau.eventstore.errors import Conflict
+from moldau.eventstore.errors import Conflict, StoreError
 from moldau.eventstore.logs.broker_checks import BrokerChecks, BrokerTooOld
 from moldau.eventstore.logs.checked_batches import (
     CheckedBatch,
@@ -72,7 +72,7 @@ class CheckedWriter:
     async def commit(
         self, writes: Sequence[StreamWrite], checks: Mapping[str, int], id: str, trace: str = ""
     ) -> Mapping[int, int]:
-        plan = plan_commit(writes, checks, id, trace, self._log.partition_of)
+        plan = plan_commit(writes, checks, id, trace, self._log.partition_of if self._log.partitions > 1 else None)
         try:
             if len(plan.writes) == 1 and not plan.checks:
                 return await self._commit_batch(plan)
@@ -169,8 +169,8 @@ class CheckedWriter:
                     return page.events[0]
                 await self._broker.require_expect(absent.partition)
                 await self._send(absent, self._topic.append)
-            except (Conflict, BrokerTooOld):
-                raise Unreachable("the outcome of a transaction is not known yet: retry with the same id") from None
+            except StoreError as error:
+                raise Unreachable("the outcome of a transaction is not known yet: retry with the same id") from error
             return None
 
         return await self._with_retries(attempt)

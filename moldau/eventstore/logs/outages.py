@@ -24,12 +24,14 @@ class PendingConflict(Conflict):
 async def with_retries(call: Callable[[], Awaitable[T]], timeout_s: float) -> T:
     """Retry on retriable errors for up to `timeout_s`."""
     now = asyncio.get_running_loop().time
-    deadline, backoff = now() + timeout_s, Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
+    deadline = now() + timeout_s
+    backoff: Backoff | None = None
     while True:
         try:
             return await call()
         except (Unreachable, NotFound, PendingConflict, KafkaError) as error:
             retriable = not isinstance(error, KafkaError) or error.code.retriable
+            backoff = backoff or Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
             pause = backoff.failed()
             if not retriable or now() + pause > deadline:
                 raise

@@ -125,7 +125,8 @@ class Transaction:
         """The state with the transaction's events, and a function that builds it again."""
         touched = self._touched.get(stream)
         if touched is None and self._may_guess:
-            await self._cache.settled(stream)
+            if stream in self._cache.committing:
+                await self._cache.settled(stream)
             if (guess := self._cache.guess(decider, stream)) is not None:
                 self._guessed.append(stream)
                 self._touched[guess.receipt] = TouchedStream(1)

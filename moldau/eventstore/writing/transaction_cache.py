@@ -7,8 +7,7 @@ the broker. If that guess is stale, the commit fails and the function runs again
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Iterable
 from typing import Any, NamedTuple
 
 from moldau.eventstore.decider import Decider
@@ -38,7 +37,7 @@ class TransactionCache:
         self.running = 0
         self._credit = _CREDIT_MAX
         self._guesses: dict[str, Guess] = {}  # most recently written last
-        self._commits: dict[str, asyncio.Event] = {}  # by the streams that they write
+        self.committing: dict[str, asyncio.Event | None] = {}  # streams being written; an event if somebody waits
 
     def guess(self, decider: Decider[Any, Any], stream: str) -> Guess | None:
         found = self._guesses.get(stream)
@@ -63,22 +62,19 @@ class TransactionCache:
     def forget(self, stream: str) -> None:
         self._guesses.pop(stream, None)
 
-    @contextmanager
-    def committing(self, streams: Sequence[str]) -> Iterator[None]:
-        ended = asyncio.Event()
-        self._commits.update(dict.fromkeys(streams, ended))
-        try:
-            yield
-        finally:
-            ended.set()
-            for stream in streams:
-                if self._commits.get(stream) is ended:
-                    del self._commits[stream]
+    def begin_commit(self, streams: Iterable[str]) -> None:
+        for stream in streams:
+            self.committing.setdefault(stream, None)
+
+    def end_commit(self, streams: Iterable[str]) -> None:
+        for stream in streams:
+            if (ended := self.committing.pop(stream, None)) is not None:
+                ended.set()
 
     async def settled(self, stream: str) -> None:
         """Wait, a few times at most, for this store's commits to a stream: what is read before would conflict."""
         for _ in range(_WAITS_MAX):
-            ended = self._commits.get(stream)
-            if ended is None:
+            if stream not in self.committing:
                 return
+            ended = self.committing[stream] = self.committing[stream] or asyncio.Event()
             await ended.wait()

@@ -141,19 +141,22 @@ class TransactionRun:
         checks = {name: seen.version for name, seen in self._touched.items() if not seen.events}
         versions = {stream: expected + len(events) for stream, expected, events in writes}
         writes.append(receipt_write(self._receipt, versions))
-        with self._cache.committing(list(versions)):
+        self._cache.begin_commit(versions)
+        try:
             ends = await traced(self._parts, lambda trace: log.commit(writes, checks, self._id, trace))
+        finally:
+            self._cache.end_commit(versions)
         for stream in self._guessed:
             self._cache.saw(stream, self._touched[stream].version)
         for stream, version in versions.items():
             result = self._touched[stream].result
-            if result is not None:
+            if result is not None and result[0].snapshots is not None:
                 self._loader.snapshots.reached(result[0], stream, version)
             if result is not None and len(ends) == 1 and self._parts.privacy is None:
                 self._cache.remember(stream, Guess(*result, version, self._receipt))
             else:
                 self._cache.forget(stream)
-        offsets = tuple(ends.get(partition, 0) for partition in range(log.partitions))
+        offsets = tuple([ends.get(partition, 0) for partition in range(log.partitions)])
         return Committed(versions, Position(offsets, log.identity), value)
 
     async def _earlier(self) -> Committed | None:

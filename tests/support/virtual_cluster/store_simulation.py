@@ -31,7 +31,7 @@ from moldau.core.protocol.api_keys import APIS
 from moldau.core.protocol.messages.end_txn import EndTxnRequest
 from moldau.core.protocol.messages.produce import ProduceRequest
 from moldau.core.protocol.schema import schema_of
-from moldau.eventstore import Conflict, Recorded, Store
+from moldau.eventstore import Conflict, Recorded, Store, StoreError
 from moldau.eventstore.writing import retries, transaction_runner
 from moldau.worker import backoff
 from tests.support.apps import bank
@@ -225,6 +225,10 @@ class StoreWorld(World):
             if id not in self.shared:
                 self.refused.add(id)
             return "conflict" if isinstance(error, Conflict) else "overdrawn"
+        except StoreError as error:
+            if "still" not in str(error):  # a stream stays held or unreplicated while its brokers are away
+                raise
+            return "unknown"
         if was_done and not result.repeated:
             raise Broken(f"twice: {id} was acknowledged as new again")
         self.done.add(id)
