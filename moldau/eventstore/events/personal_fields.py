@@ -180,7 +180,7 @@ class _Search:
         self.found: list[PersonalValue] = []
 
     def visit(self, rule: _Rule, value: Any, tree: Any, path: Path, owners: tuple[Any, ...]) -> None:
-        if value is None:
+        if value is None or value is msgspec.UNSET:
             return
         if isinstance(rule, _Marked):
             self.found.append(PersonalValue(self._subject(rule.marker, owners), path, tree, rule.mask))

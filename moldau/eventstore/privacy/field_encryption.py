@@ -54,8 +54,8 @@ class FieldEncryption:
             raise InvalidEvent(f"{name} was not appended: {error}") from None
         if not values:
             return encoded
-        if not isinstance(tree, dict):
-            raise InvalidEvent(f"{name} was not appended: an event with personal fields cannot be `array_like`")
+        if not isinstance(tree, dict) or not values[0].path:
+            raise InvalidEvent(f"{name} was not appended: personal values need an event with named fields")
         self._check_masks(name, encoded, values)
         keys = {}
         for subject in dict.fromkeys(each.subject for each in values):
