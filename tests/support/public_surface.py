@@ -17,6 +17,7 @@ PACKAGES = (
     "moldau.connect.transforms",
     "moldau.streams",
     "moldau.eventstore",
+    "moldau.eventstore.testing",
 )
 
 

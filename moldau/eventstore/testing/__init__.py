@@ -1,0 +1,43 @@
+"""Given/when/then tests for deciders, projections and process managers. They need no broker and no event loop.
+
+    given(accounts, Opened("Ann")).when(Deposit(5)).then(Deposited(5))
+
+See `docs/eventstore/testing.md`.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Any, TypeVar, overload
+
+from moldau.eventstore.decider import Decider
+from moldau.eventstore.projections.projection import Projection
+from moldau.eventstore.subscriptions.process_manager import ProcessManager
+from moldau.eventstore.testing.deciders import DeciderScenario, Decision
+from moldau.eventstore.testing.processes import ProcessScenario
+from moldau.eventstore.testing.projections import ProjectionScenario
+from moldau.eventstore.testing.streams import stream
+
+__all__ = ["DeciderScenario", "Decision", "ProcessScenario", "ProjectionScenario", "given", "stream"]
+
+S = TypeVar("S")
+C = TypeVar("C")
+
+
+@overload
+def given(subject: Decider[C, S], /, *events: Any) -> DeciderScenario[C, S]: ...
+@overload
+def given(subject: Projection, /, *events: Any) -> ProjectionScenario: ...
+@overload
+def given(subject: ProcessManager[S], /, *events: Any, now: datetime | None = None) -> ProcessScenario[S]: ...
+def given(subject: object, /, *events: Any, now: datetime | None = None) -> Any:
+    """Start a scenario with the events that have already happened. `now`: a process manager's clock."""
+    if isinstance(subject, ProcessManager):
+        return ProcessScenario(subject, events, now)
+    if now is not None:
+        raise TypeError("only a process manager's scenario has a clock")
+    if isinstance(subject, Decider):
+        return DeciderScenario(subject, events)
+    if isinstance(subject, Projection):
+        return ProjectionScenario(subject, events)
+    raise TypeError(f"given takes a Decider, a Projection or a ProcessManager first, not {type(subject).__name__}")

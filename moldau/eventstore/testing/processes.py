@@ -1,0 +1,127 @@
+"""Scenarios for process managers: events, passing time and rejections, and the commands that they lead to."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Sequence
+from datetime import UTC, datetime, timedelta
+from typing import Any, Generic, Self, TypeVar
+from uuid import UUID
+
+from moldau.eventstore.positions import Position
+from moldau.eventstore.records import Recorded
+from moldau.eventstore.subscriptions.process import Process, Sent
+from moldau.eventstore.subscriptions.process_manager import ProcessManager
+from moldau.eventstore.testing.failures import listed, require_equal
+from moldau.eventstore.testing.streams import InStream, with_streams
+from moldau.eventstore.writing.arguments import text_of
+
+__tracebackhide__ = True
+
+START = datetime(2030, 1, 1, tzinfo=UTC)
+TIMEOUTS_MAX = 100_000  # in one `when_time_passes`, which ends a timeout that sets itself again for the same moment
+
+S = TypeVar("S")
+
+
+class ProcessScenario(Generic[S]):
+    """Each `when` continues it. Commands are collected, not handled.
+
+    `process` names a process; by default it is the one that ran last.
+    """
+
+    def __init__(self, manager: ProcessManager[S], events: Sequence[Any], now: datetime | None) -> None:
+        if now is not None and now.utcoffset() is None:
+            raise ValueError("now needs a time zone, such as datetime.UTC")
+        self.now = now or START
+        self._manager = manager
+        self._processes: dict[str, Process[S]] = {}  # the one that ran last is last
+        self._versions = Counter[str]()
+        self._story = [listed("given", events)]
+        self._sent: list[tuple[Process[S], Sent]] = []
+        self._deliver(events)
+        self._before = len(self._sent)
+
+    @property
+    def commands(self) -> list[Sent]:
+        """What the last `when` sent, with deciders and targets."""
+        return [sent for _, sent in self._sent[self._before :]]
+
+    def when(self, *events: Any) -> Self:
+        self._begin(listed("when", events))
+        self._deliver(events)
+        return self
+
+    def when_time_passes(self, duration: timedelta) -> Self:
+        """Fire the timeouts that become due, the earliest first."""
+        if duration < timedelta():
+            raise ValueError("time cannot run backwards")
+        self._begin(f"when {duration} passes")
+        end = self.now + duration
+        for _ in range(TIMEOUTS_MAX):
+            waiting = [(at, id, name) for id, each in self._processes.items() for name, at in each.timeouts.items()]
+            if not waiting or min(waiting)[0] > end:
+                self.now = end
+                return self
+            at, id, name = min(waiting)
+            self.now = max(self.now, at)
+            self._step(self._processes[id], self._manager.expire, name)
+        raise AssertionError(f"more than {TIMEOUTS_MAX:,} timeouts fired within {duration}")
+
+    def when_rejected(self, command: Any, error: Exception) -> Self:
+        """The decider rejects a command that was sent. Raises `error` if no `on_rejected` handler takes it."""
+        for process, sent in reversed(self._sent):
+            if command in (sent.command, InStream(sent.stream, (sent.command,))):
+                self._begin(f"when {command!r} is rejected with {error!r}")
+                self._step(process, self._manager.reject, sent, error)
+                return self
+        raise AssertionError("\n".join([f"{command!r} was not sent", *self._story]))
+
+    def then(self, *commands: Any) -> Self:
+        """The last `when` sent exactly these commands. Wrap them in `stream` to compare their streams too."""
+        expected = [InStream(name, (each,)) if name else each for name, each in with_streams(commands, "")]
+        bare = {at for at, each in enumerate(expected) if not isinstance(each, InStream)}
+        actual = [
+            sent.command if at in bare else InStream(sent.stream, (sent.command,))
+            for at, sent in enumerate(self.commands)
+        ]
+        return self._require("commands", expected, actual)
+
+    def then_state(self, expected: S, *, process: str | UUID | None = None) -> Self:
+        return self._require("state", [expected], [self._process(process).state])
+
+    def then_timeouts(self, *names: str, process: str | UUID | None = None) -> Self:
+        """Exactly these timeouts are set."""
+        return self._require("timeouts", sorted(names), sorted(self._process(process).timeouts))
+
+    def then_finished(self, finished: bool = True, *, process: str | UUID | None = None) -> Self:
+        return self._require("value of `finished`", [finished], [self._process(process).finished])
+
+    def _begin(self, line: str) -> None:
+        self._story.append(line)
+        self._before = len(self._sent)
+
+    def _deliver(self, events: Sequence[Any]) -> None:
+        for name, event in with_streams(events):
+            self._versions[name] += 1
+            position = Position((self._versions.total(),))
+            recorded = Recorded(event, name, self._versions[name], int(self.now.timestamp() * 1000), "", position)
+            if (id := self._manager.process_id(recorded)) is not None:
+                self._step(self._processes.get(id) or self._manager.start(id), self._manager.apply, recorded)
+
+    def _step(self, process: Process[S], handle: Callable[..., list[Sent]], *arguments: Any) -> None:
+        self._processes.pop(process.id, None)
+        self._processes[process.id] = process
+        process.now, process.commands = self.now, []
+        self._sent += [(process, sent) for sent in handle(process, *arguments)]
+        process.state = self._manager.decode_state(self._manager.encode_state(process.state))  # as it is stored
+
+    def _process(self, id: str | UUID | None) -> Process[S]:
+        name = next(reversed(self._processes), "") if id is None else text_of(id, "process")
+        if name not in self._processes:
+            raise AssertionError("\n".join([f"no process {name!r} has started".replace(" ''", ""), *self._story]))
+        return self._processes[name]
+
+    def _require(self, what: str, expected: Sequence[Any], actual: Sequence[Any]) -> Self:
+        require_equal(what, expected, actual, "\n".join(self._story))
+        return self

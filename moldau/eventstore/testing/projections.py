@@ -1,0 +1,84 @@
+"""Scenarios for projections: events, and the rows that they lead to. The real runner fills a temporary SQLite file."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Mapping, Sequence
+from functools import cached_property
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Self
+
+from moldau.eventstore.events.codec import EventCodec
+from moldau.eventstore.events.event_types import tag_of
+from moldau.eventstore.events.personal import Forgotten
+from moldau.eventstore.logs.memory_log import MemoryLog
+from moldau.eventstore.projections.projection import Projection
+from moldau.eventstore.sync_store import SyncStore
+from moldau.eventstore.testing.failures import listed, require_equal
+from moldau.eventstore.testing.streams import with_streams
+
+if TYPE_CHECKING:
+    from sqlalchemy import Table
+
+__tracebackhide__ = True
+
+
+class ProjectionScenario:
+    """It never changes, so several tests can share it. `Forgotten(subject)` among the events forgets the subject."""
+
+    def __init__(self, projection: Projection, events: Sequence[Any]) -> None:
+        self._projection = projection
+        self._events = events
+
+    def when(self, *events: Any) -> ProjectionScenario:
+        return ProjectionScenario(self._projection, [*self._events, *events])
+
+    def rows(self, table: Table) -> list[dict[str, Any]]:
+        """For assertions of your own. Ordered by primary key."""
+        if table not in self._tables:
+            raise ValueError(f"{table.name} is not a table of projection {self._projection.name}")
+        return [dict(row) for row in self._tables[table]]
+
+    def then_rows(self, table: Table, *rows: Mapping[str, Any]) -> Self:
+        """The table has exactly these rows, in any order. Only the columns that they name are compared."""
+        columns = list(dict.fromkeys(name for row in rows for name in row))
+        if unknown := set(columns) - set(table.columns.keys()):
+            raise ValueError(f"{table.name} has no column {', '.join(sorted(unknown))}")
+        if any(len(row) != len(columns) for row in rows):
+            raise ValueError("all expected rows must name the same columns")
+        expected = [{name: row[name] for name in columns} for row in rows]
+        actual = [{name: row[name] for name in columns} or row for row in self.rows(table)]
+        matched = [actual.pop(actual.index(row)) for row in expected if row in actual]
+        require_equal(f"rows in {table.name}", expected, matched + actual, listed("events", self._events))
+        return self
+
+    @cached_property
+    def _tables(self) -> dict[Table, list[dict[str, Any]]]:
+        import sqlalchemy
+
+        with tempfile.TemporaryDirectory(prefix="moldau-scenario-") as directory:
+            self._project(Path(directory))
+            engine = sqlalchemy.create_engine(f"sqlite:///{directory}/view.db", poolclass=sqlalchemy.NullPool)
+            with engine.connect() as database:
+                return {
+                    table: [
+                        dict(zip(table.columns.keys(), row, strict=True))
+                        for row in database.execute(table.select().order_by(*table.primary_key))
+                    ]
+                    for table in self._projection.tables
+                }
+
+    def _project(self, directory: Path) -> None:
+        events, view = with_streams(self._events), f"sqlite:///{directory}/view.db"
+        kinds = dict.fromkeys([*self._projection._handlers.by_type, *(type(event) for _, event in events)])
+        types = {tag_of(kind) or f"{kind.__name__}-{n}": kind for n, kind in enumerate(kinds) if kind is not Forgotten}
+        private = Forgotten in kinds or EventCodec(types, {}).personal_types
+        keys = f"sqlite:///{directory}/keys.db" if private else None
+        with SyncStore("scenario", types, keys=keys, log=MemoryLog()) as store:
+            for name, event in events:
+                if isinstance(event, Forgotten):
+                    store.run(self._projection.run, view, once=True)  # the view gets the values before they are masked
+                    store.forget(event.subject)
+                else:
+                    store.append(name, [event])
+            store.run(self._projection.run, view, once=True)
