@@ -43,7 +43,11 @@ class StoreParts:
         """As `Privacy.reveal`."""
         return events if self.privacy is None or not events else await self.privacy.reveal(events, subjects)
 
-    async def forgot_since(self, generation: int | None) -> bool:
+    @property
+    def generation(self) -> int:
+        return 0 if self.privacy is None else self.privacy.generation
+
+    async def forgot_since(self, generation: int) -> bool:
         """Whether values that were revealed at this `Privacy.generation` may be outdated."""
         if self.privacy is None:
             return False

@@ -260,7 +260,7 @@ class Store:
             (page,) = await parts.log.read_streams([query])
             if not page.events:
                 return
-            generation = parts.privacy and parts.privacy.generation
+            generation = parts.generation
             for stored in await parts.reveal(page.events):
                 if parts.privacy is not None and await parts.forgot_since(generation):
                     break  # read the rest again
@@ -292,7 +292,7 @@ class Store:
         """A slow reader must not get values that were decrypted before their subject was forgotten."""
         parts = self.parts
         while True:
-            generation = parts.privacy and parts.privacy.generation
+            generation = parts.generation
             async with aclosing(source(after)) as events:
                 async for recorded in events:
                     if parts.privacy is not None and await parts.forgot_since(generation):

@@ -18,7 +18,7 @@ pytestmark = pytest.mark.interop
 
 
 def test_the_page_runs_twice(tmp_path: Path) -> None:
-    first, view = re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL)
+    (first,), (view, *_) = samples(""), samples("projections")
     with InProcessBroker(tmp_path / "broker") as broker:
         address = f'"127.0.0.1:{broker.port}"'
         first = first.replace('"localhost:9092"', address)
@@ -34,6 +34,24 @@ def test_the_page_runs_twice(tmp_path: Path) -> None:
     database = sqlite3.connect(tmp_path / "balances.db")
     assert database.execute("SELECT * FROM balances").fetchall() == [("acc-1", 10)]
     database.close()
+
+
+def test_the_samples_of_the_other_pages_run(tmp_path: Path) -> None:
+    domain = samples("")[0].partition("async def main")[0]
+    (snapshots,), (blocking,), (deciders, *_) = samples("snapshots"), samples("sync"), samples("testing")
+    with InProcessBroker(tmp_path / "broker") as broker:
+        blocking = blocking.replace(
+            "Deposited])",
+            f'Deposited], bootstrap_servers="127.0.0.1:{broker.port}")\n'
+            'for name in "acc-1", "acc-2": store.append(name, [Opened("Ann")])',
+        )
+        balances = 'print([store.load(accounts, name)[0].balance for name in ("acc-1", "acc-2")])'
+        assert run(domain + snapshots + deciders + blocking + balances, tmp_path) == "[5, 5]\n"
+
+
+def samples(name: str) -> list[str]:
+    page = PAGE.with_suffix("") / f"{name}.md" if name else PAGE
+    return re.findall(r"```python\n(.*?)```", page.read_text(), re.DOTALL)
 
 
 def run(code: str, directory: Path) -> str:

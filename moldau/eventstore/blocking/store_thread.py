@@ -28,7 +28,7 @@ class StoreThread:
         self._opening: asyncio.Task[Store] | None = None
         self._calls: set[Call] = set()
         self._loop = asyncio.new_event_loop()
-        self._stopping = self._loop.create_future()
+        self._stopping = asyncio.Event()
         self._thread = threading.Thread(target=self._run, name="moldau-store", daemon=True)
         self._thread.start()
 
@@ -59,7 +59,7 @@ class StoreThread:
     def stop(self) -> None:
         """Cancel the calls and close the store, without waiting."""
         with contextlib.suppress(RuntimeError):  # the loop is closed
-            self._loop.call_soon_threadsafe(lambda: self._stopping.done() or self._stopping.set_result(None))
+            self._loop.call_soon_threadsafe(self._stopping.set)
 
     def join(self, timeout_s: float) -> None:
         if not self.is_current:
@@ -110,7 +110,7 @@ class StoreThread:
             loop.close()
 
     async def _serve(self) -> None:
-        await self._stopping
+        await self._stopping.wait()
         await _cancel({task for task in (self._opening, *(call.task for call in self._calls.copy())) if task})
         if self._store is not None:
             await self._store.__aexit__(None, None, None)

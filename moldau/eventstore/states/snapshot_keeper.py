@@ -62,7 +62,7 @@ class SnapshotKeeper:
                 snapshot, _ = await self._log.latest(settings, stream)
                 known = _Known(snapshot, 0 if snapshot is None else snapshot.version)
                 self._note((settings, stream), known)
-            restored = known.snapshot and await self._log.restore(settings, known.snapshot)
+            restored = await self._log.restore(settings, known.snapshot)
             if known.snapshot and not restored:
                 self.discard(settings, stream)
             return restored
@@ -72,7 +72,7 @@ class SnapshotKeeper:
     async def latest_that(self, settings: Snapshots, stream: str, fits: Callable[[Snapshot], bool]) -> Restored | None:
         async def find() -> Restored | None:
             snapshot = await self._log.latest_that(settings, stream, fits)
-            return snapshot and await self._log.restore(settings, snapshot)
+            return await self._log.restore(settings, snapshot)
 
         return await self._look_up(settings, find)
 
@@ -141,7 +141,7 @@ class SnapshotKeeper:
 
     async def _write(self, decider: Decider[Any, Any], settings: Snapshots, stream: str, version: int) -> _Known:
         latest, count = await self._log.latest(settings, stream)
-        fold = await fold_stream(self._parts, decider, stream, latest and await self._log.restore(settings, latest))
+        fold = await fold_stream(self._parts, decider, stream, await self._log.restore(settings, latest))
         if fold.start is not None and fold.version - fold.start.snapshot.version < settings.every:
             return _Known(fold.start.snapshot, fold.start.snapshot.version)  # another process has written it
         snapshot = await self._snapshot_of(settings, fold)

@@ -91,8 +91,10 @@ class SnapshotLog:
         record = EncodedEvent(SNAPSHOT_TYPE, msgspec.json.encode(snapshot))
         await (await self._log()).append(self._key(settings, stream), [record], expected, new_id())
 
-    async def restore(self, settings: Snapshots, snapshot: Snapshot) -> Restored | None:
+    async def restore(self, settings: Snapshots, snapshot: Snapshot | None) -> Restored | None:
         """None if one of its subjects was forgotten, or if it does not decode."""
+        if snapshot is None:
+            return None
         packed, subjects, privacy = snapshot.state, frozenset[str](), self._parts.privacy
         if snapshot.sealed:
             unsealed = None if privacy is None else await privacy.unseal(packed)

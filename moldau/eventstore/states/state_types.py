@@ -29,12 +29,12 @@ def _describe(info: Any, classes: dict[int, str]) -> str:
         return ",".join(_describe(each, classes) for each in info)
     if not isinstance(info, types.Type | types.Field):
         return _constant(info)
-    if not hasattr(info, "cls"):
+    if (kind := getattr(info, "cls", None)) is None:
         return _attributes(info, classes)
     if id(info) not in classes:
         classes[id(info)] = ""
         classes[id(info)] = _attributes(info, classes) + _class_details(info)
-    return _constant(info.cls)
+    return _constant(kind)
 
 
 def _attributes(info: msgspec.Struct, classes: dict[int, str]) -> str:
@@ -46,8 +46,9 @@ def _class_details(info: Any) -> str:
         return ",".join(f"{each.name}={_constant(each.value)}" for each in info.cls)
     if not isinstance(info, types.CustomType):
         return ""
-    if is_pydantic(info.cls):
-        return _constant(info.cls.model_json_schema())
+    kind: Any = info.cls
+    if is_pydantic(kind):
+        return _constant(kind.model_json_schema())
     if not hasattr(info.cls, "__get_pydantic_core_schema__"):
         raise TypeError(f"{_constant(info.cls)} is not a Struct, a dataclass, a pydantic model or a standard type")
     return ""
