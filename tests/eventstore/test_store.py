@@ -263,7 +263,8 @@ def test_a_log_takes_no_version_twice(run: Run) -> None:
         with pytest.raises(Conflict):
             await log.append("a", event * 2, 0, "")
         page = await log.fetch(log.partition_of("a"), 1)
-        assert ([each.version for each in page.events], page.next_offset, page.end_offset) == ([2], 2, 2)
+        assert ([each.version for each in page.events], page.next_offset) == ([2], page.end_offset)
+        assert page.end_offset >= 2  # on Apache Kafka, a commit marker takes an offset
         await log.close()
 
     run(case)
