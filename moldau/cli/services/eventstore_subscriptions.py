@@ -37,6 +37,21 @@ def find_subscription(name: str) -> Subscription | ProcessManager[Any]:
     return found
 
 
+def find_store(name: str, connection: Connection | None = None) -> Store:
+    """The named `Store`, or a new one like the named `SyncStore`, which handlers may still use. Raises CliError."""
+    from moldau.eventstore import Store, SyncStore
+
+    found = find_object(name, object)
+    if not isinstance(found, Store | SyncStore):
+        raise CliError(f"{name} is of type {type(found).__name__}, not Store or SyncStore", code=Exit.USAGE)
+    if connection is not None:
+        try:
+            found.connect(connection)
+        except RuntimeError:
+            raise CliError(f"{name} was opened by its module's import", hint="move that code into a function") from None
+    return found if isinstance(found, Store) else found._recipe.build()
+
+
 @click.command()
 @click.argument("subscription", metavar="MODULE:SUBSCRIPTION")
 @click.argument("store", metavar="MODULE:STORE")
@@ -64,7 +79,7 @@ def subscribe(
     Example:
       moldau eventstore subscribe shop.mail:emails shop.events:store
     """
-    from moldau.eventstore import ProcessManager, Store
+    from moldau.eventstore import ProcessManager
     from moldau.eventstore.subscriptions.status import SubscriptionStatus
     from moldau.worker.listener import open_listener
     from moldau.worker.tracing import tracer_from_environment
@@ -74,7 +89,7 @@ def subscribe(
     it = find_subscription(subscription)
     if target and not isinstance(it, ProcessManager):
         raise CliError(f"--target is for process managers, and {subscription} is a subscription", code=Exit.USAGE)
-    stores = list(dict.fromkeys(find_object(each, Store) for each in (store, *target)))
+    stores = list(dict.fromkeys(find_store(each, connection) for each in (store, *target)))
     try:
         it.check_types(stores[0])
     except ValueError as error:
@@ -84,7 +99,6 @@ def subscribe(
         if (tracer := tracer_from_environment("moldau-eventstore")) is not None:
             stack.callback(tracer.close)
         for each in stores:
-            each.connect(connection)
             each.tracer = tracer
         if http:
             exposure = "read the subscription's status and errors"

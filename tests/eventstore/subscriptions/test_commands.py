@@ -25,10 +25,11 @@ from tests.support.cli.projects import MOLDAU, running
 
 ROOT = str(Path(__file__).parents[3])
 SHOP = """
-from moldau.eventstore import Store
+from moldau.eventstore import Store, SyncStore
 from tests.support.apps.subscription_shop import EVENTS, manager, notes
 
 store = Store({topic!r}, EVENTS, partitions=2)
+blocking = SyncStore({topic!r}, EVENTS, partitions=2)
 """
 
 
@@ -92,7 +93,7 @@ def test_parked_events_are_listed_replayed_and_discarded(shop: Shop, capsys: pyt
     assert "no such parked event" in said(Exit.ERROR, "replay", topic, "notes", "c")
     assert "either a STREAM or --all" in said(Exit.USAGE, "discard", topic, "notes")
     assert "will discard 1 event" in said(0, "discard", topic, "notes", "b", "--version", "1")
-    assert "notes is up to date" in said(0, *subscribe)
+    assert "notes is up to date" in said(0, "subscribe", f"{topic}:notes", f"{topic}:blocking", "--once")
     assert sorted(Path("notes.txt").read_text().split()) == ["a@1", "a@2", "b@2", "c@1"]
     assert "not Subscription or ProcessManager" in said(Exit.USAGE, "subscribe", f"{topic}:store", f"{topic}:store")
     assert "--target is for process managers" in said(Exit.USAGE, *subscribe, "--target", f"{topic}:store")

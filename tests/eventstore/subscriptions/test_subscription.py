@@ -12,7 +12,9 @@ from typing import Annotated, Any
 import msgspec
 import pytest
 
+from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.offsets import delete_records
+from moldau.core.base.errors import MoldauError
 from moldau.eventstore import EventsDeleted, MemoryLog, Personal, Recorded, Store, StoreError, Subscription, Unreachable
 from moldau.eventstore.logs.log import EncodedEvent
 from moldau.eventstore.logs.topic_log import TopicLog
@@ -23,6 +25,7 @@ from moldau.eventstore.subscriptions.status import SubscriptionStatus
 from tests.support.apps.event_store_connections import connection_to
 from tests.support.apps.subscription_shop import EVENTS, Changed, Noted, running, until
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.brokers.ports import free_port
 
 BROKERS = [pytest.param("broker", marks=pytest.mark.slow), pytest.param("kafka", marks=pytest.mark.peer)]
 
@@ -416,3 +419,31 @@ def test_members_share_partitions_although_a_handler_hangs(new_store: Any) -> No
                     assert summary.members == 2
 
     asyncio.run(main())
+
+
+@pytest.mark.prove
+def test_it_outlasts_a_broker_outage_and_stops_when_its_topic_is_deleted(tmp_path: Path) -> None:
+    port, notes, status = free_port(), Notes(), SubscriptionStatus("notes", "shop")
+    brokers = [InProcessBroker(tmp_path, {"listeners": f"PLAINTEXT://127.0.0.1:{port}"}) for _ in range(2)]
+
+    async def main() -> None:
+        async with Store("shop", EVENTS, bootstrap_servers=f"127.0.0.1:{port}") as store:
+            task = asyncio.create_task(notes.it.run(store, status=status))
+            await write(store, "a1")
+            await until(lambda: notes.handled)
+            await asyncio.to_thread(brokers[0].stop)
+            await until(lambda: status.report().state == "failed")
+            await asyncio.to_thread(brokers[1].start)
+            await write(store, "a2")
+            await until(lambda: task.done() or ("a2" in notes.handled and status.report().state == "running"))
+            assert not task.done()
+            await asyncio.to_thread(Admin(connection_to(port)).delete_topic, "shop")
+            with pytest.raises(MoldauError, match="shop"):
+                await asyncio.wait_for(task, 90)
+
+    brokers[0].start()
+    try:
+        asyncio.run(main())
+    finally:
+        for broker in brokers:
+            broker.stop()

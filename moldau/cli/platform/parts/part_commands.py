@@ -234,9 +234,7 @@ def _projection(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
 
 
 def _subscription(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
-    from moldau.cli.services.eventstore_subscriptions import find_subscription, subscribe
-    from moldau.cli.services.user_objects import find_object
-    from moldau.eventstore import Store
+    from moldau.cli.services.eventstore_subscriptions import find_store, find_subscription, subscribe
     from moldau.eventstore.subscriptions.parking import group_id
 
     names = [spec.values["subscription"], spec.values["store"]]
@@ -244,13 +242,13 @@ def _subscription(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     flags, settings = _flags(spec, subscribe, wiring, taken=["subscription", "store"], arguments=names)
     _check_client_settings(spec, settings)
     with _blaming(f"{spec.name}.store"):
-        store = find_object(names[1], Store)
+        store = find_store(names[1])
     with _blaming(f"{spec.name}.subscription"):
         subscription = find_subscription(names[0])
         subscription.check_types(store)
     with _blaming(f"{spec.name}.target"):
         for target in split_list(spec.values.get("target", "")):
-            find_object(target, Store)
+            find_store(target)
     found = CheckResult(group=group_id(store.topic, subscription.name))
     return found, _runner(subscribe, [*flags, *names], spec, settings)
 
