@@ -25,6 +25,8 @@ MAX_STRING = 32_767
 _VARINT_BYTES = 5
 _VARLONG_BYTES = 10
 _SIGN = 1 << 31
+_TWO_BYTES_BELOW = 1 << 14
+_pack_two_bytes = struct.Struct("BB").pack
 
 # All one-byte varints.
 BYTES = tuple(bytes((n,)) for n in range(128))
@@ -34,6 +36,8 @@ def uvarint(value: int) -> bytes:
     """An unsigned varint of 0 <= value < 2**32."""
     if value < 128:
         return BYTES[value]
+    if value < _TWO_BYTES_BELOW:
+        return _pack_two_bytes(value & 127 | 128, value >> 7)
     out = bytearray()
     while value > 127:
         out.append(value & 127 | 128)
@@ -69,6 +73,8 @@ class TextCache(dict[str, bytes]):
 
 def zigzag(value: int) -> bytes:
     """A zig-zag varint of a signed value of up to 64 bits."""
+    if 0 <= value < 64:  # most lengths and counts in a record
+        return BYTES[value << 1]
     return uvarint(value << 1 if value >= 0 else (-value << 1) - 1)
 
 

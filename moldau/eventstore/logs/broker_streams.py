@@ -116,7 +116,7 @@ class BrokerStreams:
         calls: list[_Call] = []
         try:
             while queue:
-                calls, encoded = [], []
+                calls, encoded = [], list[StreamQueryData]()
                 while queue and len(encoded) < QUERIES_MAX:
                     if not (call := queue.popleft()).future.done():
                         calls.append(call)
