@@ -88,8 +88,10 @@ def project(
                 if os.environ.get(TRACEBACK):
                     traceback.print_exception(error)
                 where = ", ".join(getattr(error, "__notes__", [f"projection {view.name}"]))
+                # The message is stored and served, and SQLAlchemy's errors quote their parameters.
+                text = error if events.parts.privacy is None else "(no message: it may quote personal values)"
                 failure = CliError(
-                    f"{where}: {type(error).__name__}: {error}",
+                    f"{where}: {type(error).__name__}: {text}",
                     hint=f"fix the handler and run again: it resumes at this event. {TRACEBACK}=1 shows more",
                 )
                 raise caused_by(failure, record_of(error)) from None

@@ -3,9 +3,9 @@
     moldau_projections           name | topic | position                      the live version of each view
     moldau_projection_versions   name | version | tables | topic | position   every version that has run
 
-`topic` is the topic's id. In the first table, `/VERSION` follows it unless the version is 1, so that a release without
-versions stops too when its view is replaced. In the second, `tables` is a JSON list of names, parents first, and
-`position` is NULL unless the version is being built.
+`topic` is the topic's id. In the first table, `/VERSION` follows the topic and the position unless the version is 1.
+That stops a release without versions too: it compares the position before each write, and the topic when it starts.
+In the second, `tables` is a JSON list of names, parents first, and `position` is NULL unless the version is in a build.
 """
 
 from __future__ import annotations
@@ -56,11 +56,12 @@ def read_live(connection: Connection, name: str) -> Live | None:
     if row is None:
         return None
     topic, _, version = row.topic.partition("/")
-    return Live(int(version or 1), topic, None if row.position == REBUILDING else Position.parse(row.position))
+    offsets = row.position.partition("/")[0]
+    return Live(int(version or 1), topic, None if offsets == REBUILDING else Position.parse(offsets))
 
 
-def topic_text(topic: str, version: int) -> str:
-    return topic if version == 1 else f"{topic}/{version}"
+def versioned(text: str, version: int) -> str:
+    return text if version == 1 else f"{text}/{version}"
 
 
 def position_text(position: Position) -> str:

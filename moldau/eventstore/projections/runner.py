@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from moldau.client.errors import Unreachable
 from moldau.client.pipeline.model import RecordPosition
-from moldau.eventstore.errors import EventsDeleted
+from moldau.eventstore.errors import EventsDeleted, KeysUnavailable
 from moldau.eventstore.positions import Position
 from moldau.eventstore.projections.bridges import Bridge
 from moldau.eventstore.projections.checkpoints import CheckpointConflict
@@ -69,7 +69,7 @@ class ProjectionRunner:
             except CheckpointConflict as error:
                 log.info("%s: resuming from the stored checkpoint", error)
                 self.rebuild = False
-            except (DatabaseUnavailable, Unreachable) as error:
+            except (DatabaseUnavailable, KeysUnavailable, Unreachable) as error:
                 if not self.view.opened:
                     raise
                 pause = backoff.failed()

@@ -18,7 +18,7 @@ from moldau.eventstore.projections.checkpoints import (
     CheckpointConflict,
     position_text,
     read_live,
-    topic_text,
+    versioned,
 )
 from moldau.eventstore.projections.database import Database, reason
 from moldau.eventstore.projections.staging import by_metadata, require_unused
@@ -69,7 +69,7 @@ class ViewDatabase:
         if live is not None and live.version != self._version.number:
             self._create(VERSIONS)
             with self.database.transaction() as connection:
-                self._lock(connection, topic_text(live.topic, live.version))
+                self._lock(connection, versioned(live.topic, live.version))
                 self._version.require_allowed(connection, live.version, revert=revert)
                 if not rebuild or self._version.can_build(connection):
                     position = self._version.begin_build(connection, live.version, topic, begin, restart=rebuild)
@@ -83,7 +83,7 @@ class ViewDatabase:
             if not self._is_recorded:
                 self._record_tables()
             return live.position
-        found = topic_text("", self._version.number) if live is None else topic_text(live.topic, live.version)
+        found = versioned("", self._version.number) if live is None else versioned(live.topic, live.version)
         self._recreate(found, begin, rebuild=rebuild)
         self._record_tables()
         return begin
@@ -95,9 +95,9 @@ class ViewDatabase:
             if self.building:
                 self._advance_build(connection, position, reached, events)
                 return
-            at = PROJECTIONS.c.topic == self._topic_text, PROJECTIONS.c.position == position_text(position)
+            at = PROJECTIONS.c.topic == self._topic_text, PROJECTIONS.c.position == self._position_text(position)
             mine = PROJECTIONS.update().where(self._row, *at)
-            if connection.execute(mine.values(position=position_text(reached))).rowcount != 1:
+            if connection.execute(mine.values(position=self._position_text(reached))).rowcount != 1:
                 raise CheckpointConflict(f"another process runs the view {self._name}")
             self._apply(connection, events)
 
@@ -119,7 +119,7 @@ class ViewDatabase:
             self._advance_build(connection, position, reached, events)
             self._version.replace(connection, live.version)
             mine = PROJECTIONS.update().where(self._row)
-            connection.execute(mine.values(topic=self._topic_text, position=position_text(reached)))
+            connection.execute(mine.values(topic=self._topic_text, position=self._position_text(reached)))
         self.building = False
 
     def check_live(self) -> None:
@@ -142,7 +142,10 @@ class ViewDatabase:
 
     @property
     def _topic_text(self) -> str:
-        return topic_text(self._topic, self._version.number)
+        return versioned(self._topic, self._version.number)
+
+    def _position_text(self, position: Position) -> str:
+        return versioned(position_text(position), self._version.number)
 
     def _advance_build(self, connection: Connection, at: Position, to: Position, events: Sequence[Recorded]) -> None:
         self._version.move_checkpoint(connection, self._topic, at, to)
@@ -172,7 +175,7 @@ class ViewDatabase:
     def _register(self, connection: Connection) -> None:
         """The view's first run. Tables that already hold rows are not ours and must not be dropped."""
         # The row comes first: once it is ours, no other process of this view creates or fills the tables.
-        row = {"name": self._name, "topic": topic_text("", self._version.number), "position": REBUILDING}
+        row = {"name": self._name, "topic": versioned("", self._version.number), "position": REBUILDING}
         try:
             connection.execute(PROJECTIONS.insert().values(row))
         except IntegrityError:
@@ -197,7 +200,7 @@ class ViewDatabase:
             for metadata, tables in by_metadata(self._tables):
                 metadata.drop_all(connection, tables)
                 metadata.create_all(connection, tables)
-            connection.execute(mine.values(position=position_text(begin)))
+            connection.execute(mine.values(position=self._position_text(begin)))
 
     def _record_tables(self) -> None:
         """Tell later versions which tables to replace. A role that may not create tables can still run the view."""

@@ -260,7 +260,8 @@ def test_a_view_of_a_release_without_versions(tmp_path: Path) -> None:
         sql(engine, "DROP TABLE moldau_projection_versions")
         await ledger(2).run(store, engine, once=True)
         assert sql(engine, TOTAL) == 30
-        # That release writes only while this column is the topic's id.
+        # That release writes while the position is its own, and starts if the topic is.
+        assert sql(engine, "SELECT position FROM moldau_projections") == "18/2"
         assert sql(engine, "SELECT topic FROM moldau_projections") == f"{store.identity}/2"
 
     run(case)
