@@ -30,6 +30,10 @@ WAITING_MAX = 16  # connections per broker for such requests; further callers po
 POLL_S = 0.02
 
 
+class StreamBlocked(StoreError, Unreachable):
+    """A stream stayed unreadable until the timeout. Like any outage, it passes: the read may be repeated."""
+
+
 class _Answer(NamedTuple):
     """The pages of a caller's first queries. `blocked` is the reason if the next one could not be answered yet."""
 
@@ -90,15 +94,15 @@ class BrokerStreams:
         known = self._earlier_release.get(partition)
         return known is not None and known == self._topic.leaders[partition]
 
-    def _still_blocked(self, partition: int, stream: str, code: int) -> StoreError:
+    def _still_blocked(self, partition: int, stream: str, code: int) -> StreamBlocked:
         where = f"stream {stream!r} in {self._topic.name}-{partition}"
         after = f"after {self._connection.timeout_s:g} s"
         if code == ErrorCode.CONCURRENT_TRANSACTIONS:
-            return StoreError(
+            return StreamBlocked(
                 f"another client's transaction has written to {where} and is still open {after}: find it with "
                 "`moldau txn list`"
             )
-        return StoreError(
+        return StreamBlocked(
             f"the latest events of {where} are still not replicated {after}: check the in-sync replicas with "
             f"`moldau topic describe {self._topic.name}`"
         )
