@@ -31,8 +31,8 @@ from moldau.eventstore.records import Appended, Batch, Committed, Recorded
 from moldau.eventstore.states.snapshots import Snapshots
 from moldau.eventstore.store import Store
 from moldau.eventstore.subscriptions.parking import Parked
-from moldau.eventstore.subscriptions.process import Process, Rejection, Sent
-from moldau.eventstore.subscriptions.process_manager import ProcessManager
+from moldau.eventstore.subscriptions.processes.manager import ProcessManager
+from moldau.eventstore.subscriptions.processes.process import Process, Rejection, Sent
 from moldau.eventstore.subscriptions.subscription import Subscription
 from moldau.eventstore.sync_store import Background, SyncStore, SyncTransaction
 from moldau.eventstore.writing.transaction import Transaction

@@ -12,7 +12,7 @@ from typing import Any, TypeVar, overload
 
 from moldau.eventstore.decider import Decider
 from moldau.eventstore.projections.projection import Projection
-from moldau.eventstore.subscriptions.process_manager import ProcessManager
+from moldau.eventstore.subscriptions.processes.manager import ProcessManager
 from moldau.eventstore.testing.deciders import DeciderScenario, Decision
 from moldau.eventstore.testing.processes import ProcessScenario
 from moldau.eventstore.testing.projections import ProjectionScenario

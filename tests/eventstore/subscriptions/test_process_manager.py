@@ -27,10 +27,10 @@ from moldau.eventstore import (
 )
 from moldau.eventstore.logs.log import EncodedEvent, StreamQuery, StreamWrite
 from moldau.eventstore.subscriptions.groups import local_state
-from moldau.eventstore.subscriptions.process_commands import CommandSender
-from moldau.eventstore.subscriptions.process_log import Timeout, Trigger
-from moldau.eventstore.subscriptions.process_partition import Reminder
-from moldau.eventstore.subscriptions.process_steps import ProcessSteps
+from moldau.eventstore.subscriptions.processes.commands import CommandSender
+from moldau.eventstore.subscriptions.processes.step_log import Timeout, Trigger
+from moldau.eventstore.subscriptions.processes.steps import ProcessSteps
+from moldau.eventstore.subscriptions.processes.timeouts import Reminder
 from moldau.eventstore.subscriptions.table import StreamTable
 from tests.support.apps.subscription_shop import (
     EVENTS,

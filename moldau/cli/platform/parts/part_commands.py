@@ -212,7 +212,7 @@ def _streams(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
 
 
 def _projection(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
-    from moldau.cli.services.eventstore import project
+    from moldau.cli.services.eventstore_project import project
     from moldau.cli.services.user_objects import find_object
 
     names = [spec.values["projection"], spec.values["store"]]

@@ -10,7 +10,7 @@ from uuid import UUID
 from moldau.eventstore.events.typed_json import JsonMismatch, TypedJson
 from moldau.eventstore.positions import Position
 from moldau.eventstore.records import Recorded
-from moldau.eventstore.subscriptions.process import Process, Rejection, Sent
+from moldau.eventstore.subscriptions.processes.process import Process, Rejection, Sent
 from moldau.eventstore.writing.arguments import text_of
 from moldau.worker.user_code import sync_result
 

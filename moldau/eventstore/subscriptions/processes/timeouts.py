@@ -20,8 +20,8 @@ from moldau.eventstore.subscriptions.attempts import NotHandlersFault
 from moldau.eventstore.subscriptions.context import end_offsets, is_outage
 from moldau.eventstore.subscriptions.parking import Parked
 from moldau.eventstore.subscriptions.partition import PartitionWorker
-from moldau.eventstore.subscriptions.process_log import Timeout, Trigger
-from moldau.eventstore.subscriptions.process_steps import ProcessSteps, Revealed
+from moldau.eventstore.subscriptions.processes.step_log import Timeout, Trigger
+from moldau.eventstore.subscriptions.processes.steps import ProcessSteps, Revealed
 from moldau.eventstore.subscriptions.table import StreamTable
 
 _SPARE_ENTRIES = 64  # of cancelled timeouts in the heap

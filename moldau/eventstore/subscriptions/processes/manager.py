@@ -26,12 +26,12 @@ from moldau.eventstore.store import Store
 from moldau.eventstore.subscriptions.options import OptionArguments
 from moldau.eventstore.subscriptions.parking import opened_sibling
 from moldau.eventstore.subscriptions.partition import PartitionWorker
-from moldau.eventstore.subscriptions.process import Process
-from moldau.eventstore.subscriptions.process_commands import CommandSender
-from moldau.eventstore.subscriptions.process_log import PROCESSES_SUFFIX
-from moldau.eventstore.subscriptions.process_partition import ProcessPartition
-from moldau.eventstore.subscriptions.process_rules import Correlate, Errors, EventRule, ProcessRules, RejectionRule
-from moldau.eventstore.subscriptions.process_steps import ProcessSteps
+from moldau.eventstore.subscriptions.processes.commands import CommandSender
+from moldau.eventstore.subscriptions.processes.process import Process
+from moldau.eventstore.subscriptions.processes.rules import Correlate, Errors, EventRule, ProcessRules, RejectionRule
+from moldau.eventstore.subscriptions.processes.step_log import PROCESSES_SUFFIX
+from moldau.eventstore.subscriptions.processes.steps import ProcessSteps
+from moldau.eventstore.subscriptions.processes.timeouts import ProcessPartition
 from moldau.eventstore.subscriptions.runner import Subscriber
 from moldau.eventstore.subscriptions.status import SubscriptionStatus
 from moldau.eventstore.writing.arguments import text_of

@@ -12,8 +12,8 @@ from itertools import count
 from typing import Any
 
 from moldau.eventstore.store import Store
-from moldau.eventstore.subscriptions.process import Process, Sent
-from moldau.eventstore.subscriptions.process_log import digest
+from moldau.eventstore.subscriptions.processes.process import Process, Sent
+from moldau.eventstore.subscriptions.processes.step_log import digest
 from moldau.eventstore.writing.transaction import Transaction
 
 COMMANDS_MAX = 10_000  # of one step, which ends a loop of rejections

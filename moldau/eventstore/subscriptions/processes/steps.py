@@ -19,10 +19,10 @@ from moldau.eventstore.events.metadata import event_context
 from moldau.eventstore.logs.log import EventLog, StreamQuery
 from moldau.eventstore.parts import StoreParts
 from moldau.eventstore.records import CAUSATION_ID, CORRELATION_ID, Recorded
-from moldau.eventstore.subscriptions.process import Process, Rejection
-from moldau.eventstore.subscriptions.process_commands import CommandSender, keyed_commands
-from moldau.eventstore.subscriptions.process_log import Step, Timeout, Trigger, decode_step, digest, encode_step
-from moldau.eventstore.subscriptions.process_rules import ProcessRules
+from moldau.eventstore.subscriptions.processes.commands import CommandSender, keyed_commands
+from moldau.eventstore.subscriptions.processes.process import Process, Rejection
+from moldau.eventstore.subscriptions.processes.rules import ProcessRules
+from moldau.eventstore.subscriptions.processes.step_log import Step, Timeout, Trigger, decode_step, digest, encode_step
 from moldau.eventstore.writing.arguments import new_id
 from moldau.eventstore.writing.write_queues import WriteQueues
 from moldau.worker.failures import printable

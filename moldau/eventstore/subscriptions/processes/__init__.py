@@ -1,0 +1,1 @@
+"""Process managers: their pure handlers, stored steps, commands and timeouts."""
