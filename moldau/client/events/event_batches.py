@@ -36,6 +36,7 @@ TRACE_HEADER = b"traceparent"
 
 _RECORD_BYTES_MIN = 7
 _TIMESTAMP_BYTES = 10
+_SHARED_HEADERS_FROM = 3  # further records in a batch, from which comparing headers pays
 _VERSION_DIGITS_MAX = 18
 
 
@@ -132,8 +133,9 @@ def read_events(batch: RecordBatch, keys: Container[bytes] | None = None) -> Ite
         raise CorruptData(f"a batch of {len(data)} bytes cannot hold {batch.count} records")
     base_offset, base_timestamp = batch.base_offset, batch.base_timestamp
     stamp = batch.max_timestamp if batch.is_append_time else None
-    position = 0
-    for _ in range(batch.count):
+    position, count = 0, batch.count
+    before = after = b""  # the last record's headers around its version: the events of one append share them
+    for number in range(count):
         try:
             length, position = read_zigzag(data, position)
             stop = position + length
@@ -148,7 +150,11 @@ def read_events(batch: RecordBatch, keys: Container[bytes] | None = None) -> Ite
                 position = stop
                 continue
             value, position = _take(data, position)
-            type, version, id, trace, metadata = _read_headers(data, position)
+            version = _version_between(data, position, stop, before, after) if before else 0
+            if not version:
+                type, version, id, trace, metadata = _read_headers(data, position)
+                is_long = number + _SHARED_HEADERS_FROM < count
+                before, after = _around_version(data[position:stop], type, version) if is_long else (b"", b"")
         except (IndexError, ValueError):
             raise CorruptData(f"the batch at offset {base_offset} holds a broken record") from None
         if not length > 0 or stop > len(data):
@@ -157,6 +163,24 @@ def read_events(batch: RecordBatch, keys: Container[bytes] | None = None) -> Ite
         stream = key.decode("utf-8", "replace")
         yield EventRecord(base_offset + delta, time_ms, stream, version, type, id, value, trace, metadata)
         position = stop
+
+
+def _around_version(headers: bytes, type: str, version: int) -> tuple[bytes, bytes]:
+    """The bytes before and after the version's value. Empty unless the headers are in the order that we write."""
+    before = headers[:1] + _type_header(type) + _VERSION
+    start = before + _octets(b"%d" % version)
+    after = headers[len(start) :]
+    return (before, after) if headers.startswith(start) and VERSION_HEADER not in after else (b"", b"")
+
+
+def _version_between(data: bytes, position: int, stop: int, before: bytes, after: bytes) -> int:
+    """The version in headers that differ from known ones in nothing else; otherwise 0."""
+    if data.startswith(before, position) and data.endswith(after, position, stop):
+        position += len(before)
+        digits = data[position + 1 : stop - len(after)]
+        if digits.isdigit() and data[position] == 2 * len(digits) <= 2 * _VERSION_DIGITS_MAX:
+            return int(digits)
+    return 0
 
 
 def _take(data: bytes, position: int) -> tuple[bytes, int]:

@@ -16,7 +16,7 @@ from moldau.eventstore.parts import StoreParts
 from moldau.eventstore.states.loader import StateLoader, evolve
 from moldau.eventstore.writing.arguments import check_append, text_of, writable_stream
 from moldau.eventstore.writing.stream_writer import decide
-from moldau.eventstore.writing.transaction_cache import TransactionCache
+from moldau.eventstore.writing.transaction_cache import Guess, TransactionCache
 
 S = TypeVar("S")
 C = TypeVar("C")
@@ -52,6 +52,7 @@ class Transaction:
         self._cache = cache
         self._may_guess = may_guess
         self._guessed: list[str] = []
+        self._oldest_guesses: dict[int, Guess] = {}  # by partition: its receipt is the first to be deleted
         self._reads = 0
         self._ended = False
 
@@ -100,7 +101,10 @@ class Transaction:
 
     def _end(self) -> Mapping[str, TouchedStream]:
         self._ended = True
-        return dict(self._touched)
+        touched = dict(self._touched)
+        for guess in self._oldest_guesses.values():
+            touched[guess.receipt] = TouchedStream(1)
+        return touched
 
     def _require_running(self) -> None:
         if self._ended:
@@ -129,7 +133,8 @@ class Transaction:
                 await self._cache.settled(stream)
             if (guess := self._cache.guess(decider, stream)) is not None:
                 self._guessed.append(stream)
-                self._touched[guess.receipt] = TouchedStream(1)
+                if guess.end <= self._oldest_guesses.get(guess.partition, guess).end:
+                    self._oldest_guesses[guess.partition] = guess
                 touched = self._touched[stream] = TouchedStream(guess.version)
                 touched.rebuilds[id(decider)] = decider, lambda: guess.state
                 return touched, guess.state, touched.rebuilds[id(decider)][1]

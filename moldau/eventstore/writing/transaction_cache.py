@@ -21,7 +21,7 @@ _WAITS_MAX = 3
 
 
 class Guess(NamedTuple):
-    """A state at `version`, written in one batch with `receipt`.
+    """A state at `version`, written in one batch with `receipt`, which ends at offset `end` of `partition`.
 
     A deleted stream can start again and reach the same version. Then the receipt is gone too, so it is also checked.
     """
@@ -30,6 +30,8 @@ class Guess(NamedTuple):
     state: Any
     version: int
     receipt: str
+    partition: int
+    end: int
 
 
 class TransactionCache:

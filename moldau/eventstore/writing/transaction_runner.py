@@ -108,7 +108,7 @@ class TransactionRun:
             if outcome is None:
                 raise
             return outcome
-        if self._receipt in self._touched:  # it started from the result of an earlier run with its id
+        if self._receipt in self._touched:  # an earlier run with its id; a stream cannot be both checked and written
             return await self._earlier() or Conflict(self._receipt, 1, 0)
         writes = [StreamWrite(name, seen.version, seen.events) for name, seen in self._touched.items() if seen.events]
         if not writes and not self._caller_gave_id:
@@ -153,7 +153,7 @@ class TransactionRun:
             if result is not None and result[0].snapshots is not None:
                 self._loader.snapshots.reached(result[0], stream, version)
             if result is not None and len(ends) == 1 and self._parts.privacy is None:
-                self._cache.remember(stream, Guess(*result, version, self._receipt))
+                self._cache.remember(stream, Guess(*result, version, self._receipt, *next(iter(ends.items()))))
             else:
                 self._cache.forget(stream)
         offsets = tuple([ends.get(partition, 0) for partition in range(log.partitions)])

@@ -51,3 +51,14 @@ def test_noise_is_corrupt_and_nothing_else(noise: bytes, position: int) -> None:
     except CorruptData:
         return
     assert len(found) == 2
+
+
+@given(st.lists(st.tuples(st.sampled_from(["a", "b"]), st.sampled_from([b"", b"{}", b"moldau.version"]))).filter(bool))
+def test_shared_headers_do_not_leak_between_records(kinds: list[tuple[str, bytes]]) -> None:
+    events = [(type, b"1", metadata) for type, metadata in kinds for _ in range(3)]
+    found = read_events(RecordBatch(encode_events([("s", 7, events), ("t", 0, events)], "id", 99)))
+    assert [(each.stream, each.version, each.id, each.type, each.data, each.metadata) for each in found] == [
+        (stream, version, "id", *event)
+        for stream, first in (("s", 8), ("t", 1))
+        for version, event in enumerate(events, first)
+    ]
