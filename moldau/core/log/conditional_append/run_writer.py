@@ -26,7 +26,7 @@ from moldau.core.log.conditional_append.entries import (
 from moldau.core.log.conditional_append.run_file import Run, RunEncoder, RunScope
 from moldau.core.log.file_names import TEMPORARY_SUFFIX, stream_run_file
 
-SLICE_ENTRIES = 8_192
+SLICE_ENTRIES = 4_096
 SYNC_BYTES = 8 * MIB  # one sync of a large file would delay the syncs of the logs
 
 Task = Generator[Work, Any, None]

@@ -39,6 +39,8 @@ NOT_ITS_PARTITION = "MOLDAU_NOT_ITS_PARTITION"
 # The first byte of what is hashed, so that names of different kinds never match.
 _KEY, _ID, _RESTART = b"k", b"i", b"r"
 
+_new_hasher = blake2b(digest_size=NAME_BYTES).copy  # faster than parsing the parameters each time
+
 _Lookup = tuple[bytes, bytes | None]  # a key's name and its newest entry
 
 
@@ -79,6 +81,7 @@ class VersionIndex:
         "_checked",
         "_holders",
         "_key_prefix",
+        "_new_key_hasher",
         "_open",
         "_partition",
         "_partitions",
@@ -95,6 +98,7 @@ class VersionIndex:
         self._partition = partition
         self._partitions = partitions
         self._key_prefix = _KEY + salt
+        self._new_key_hasher = blake2b(self._key_prefix, digest_size=NAME_BYTES).copy
         self.keys_max = keys_max
         self.start_offset = 0
         self.settled_offset = 0
@@ -164,16 +168,18 @@ class VersionIndex:
             yield from source.ranges(name, floor, after)
 
     def _look_up(self, key: bytes) -> _Lookup:
-        name = blake2b(self._key_prefix + key, digest_size=NAME_BYTES).digest()
+        hasher = self._new_key_hasher()
+        hasher.update(key)
+        name = hasher.digest()
         return name, self._newest(name)
 
     def _newest(self, name: bytes) -> bytes | None:
-        entry = self.table.newest(name)
-        if entry is None:
-            for source in self.older:
-                if (entry := source.newest(name)) is not None:
-                    break
-        return entry
+        if name in self.table.by_name:
+            return self.table.newest(name)
+        for source in self.older:
+            if (entry := source.newest(name)) is not None:
+                return entry
+        return None
 
     def _version_in(self, entry: bytes | None) -> int:
         if entry is None:
@@ -252,6 +258,12 @@ class VersionIndex:
         self, claims: Sequence[VersionClaim], base_offset: int, known: dict[bytes, _Lookup]
     ) -> tuple[list[bytes], list[tuple[bytes, bytes, int]]]:
         """The entries of a batch, and (key, name, first version) of each of its keys."""
+        if len(claims) == 1:  # most appends
+            key, version, id, _ = claims[0]
+            name = known[key][0] if key in known else _hash(self._key_prefix + key)
+            own = ENTRY.pack(name, base_offset, version, 1)
+            both = [ENTRY.pack(_hash(_ID + name + id), base_offset, version, -1), own] if id else [own]
+            return both, [(key, name, version)]
         spans: dict[bytes, dict[bytes, list[int]]] = {}  # by key and id: offset, last version, first version
         for offset, (key, version, id, _) in enumerate(claims, base_offset):
             ids = spans.get(key)
@@ -292,8 +304,9 @@ class VersionIndex:
                 elif first == 1 and self._version_in(before):
                     # The leader had deleted the earlier records, but this log still has them.
                     entries.append(ENTRY.pack(_hash(_RESTART + name), range_of(before).offset + 1, 1, -1))
-        self.table.add(entries)
-        self.table.keys += new_keys
+        table = self.table
+        table.add(entries)
+        table.keys += new_keys
         transaction = None
         if producer_id != NO_PRODUCER:
             transaction = self._open.get(producer_id)
@@ -395,7 +408,9 @@ class VersionIndex:
 
 
 def _hash(content: bytes) -> bytes:
-    return blake2b(content, digest_size=NAME_BYTES).digest()
+    hasher = _new_hasher()
+    hasher.update(content)
+    return hasher.digest()
 
 
 def _count(first: int, last: int, claims: Sequence[VersionClaim]) -> int:

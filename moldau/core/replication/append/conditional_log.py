@@ -40,13 +40,25 @@ _TRANSACTION_TOO_LARGE = Refusal(
     ErrorCode.POLICY_VIOLATION,
     "The transaction is too large for the stream index: split it, or raise moldau.append.index.memory.bytes",
 )
+SETTLE_RECORDS = 64  # the memory is counted at least this often
 TRANSACTION_SHARE = 4  # one transaction may fill this fraction of the memtables, so that it cannot block all writers
 
 
 class ConditionalLog:
     """Has the `append` of `PartitionLog`, for batches that have passed the validation queue."""
 
-    __slots__ = ("_end_offset", "_in_background", "_keeper", "_log", "_paused", "_refusal", "_standby", "index")
+    __slots__ = (
+        "_end_offset",
+        "_in_background",
+        "_keeper",
+        "_log",
+        "_paused",
+        "_refusal",
+        "_settle_at",
+        "_standby",
+        "_written_offset",
+        "index",
+    )
 
     def __init__(
         self,
@@ -69,6 +81,7 @@ class ConditionalLog:
         if standby is None or standby.log is not partition_log:
             standby = StandbyVersions(partition_log, partitions, in_background, memory)
         self._standby = standby
+        self._written_offset = self._settle_at = 0
         # A new topic accepts records at once.
         self._begin_loading(at_once=at_once, has_time=has_time or not partition_log.end_offset)
 
@@ -120,6 +133,7 @@ class ConditionalLog:
     def _on_tick(self) -> None:
         if self._refusal is None:
             self.catch_up()
+            self._settle()
         elif (slices := self._paused) is not None:
             self._paused = None
             self._in_background(do_nothing, partial(self._load_next_slice, self._keeper, slices))
@@ -143,7 +157,7 @@ class ConditionalLog:
         self, batch: Buffer, leader_epoch: int, *, internal: bool = False, transactional: bool = False
     ) -> int | DuplicateBatch | Refusal:
         """As `PartitionLog.append`."""
-        if (refusal := self._unavailable()) is not None:
+        if (self._refusal is not None or self._keeper.closed) and (refusal := self._unavailable()) is not None:
             return refusal
         whole = batch if isinstance(batch, bytes) else bytes(batch)
         self.catch_up()
@@ -164,12 +178,11 @@ class ConditionalLog:
         if type(outcome) is int:
             self.index.take(claims, outcome, producer_id)  # reads no file: the check has looked up its keys
             self._end_offset = self._log.end_offset
-            self._keeper.maintain()
         return outcome
 
     def _check(self, claims: list[VersionClaim], producer_id: int) -> Refusal | int | None:
         memory = self._keeper.memory
-        if memory.full:
+        if memory.entries >= memory.entries_max:
             return _MEMORY_FULL
         if (
             producer_id != NO_PRODUCER
@@ -210,9 +223,16 @@ class ConditionalLog:
         if partition_log.end_offset < self._end_offset:
             index.roll_back(partition_log.end_offset)
             self._end_offset = partition_log.end_offset
-        index.settle(partition_log.committed_offset)
         index.start_offset = partition_log.start_offset
         index.keys_max = partition_log.config.append_keys_max
+        if partition_log.written_offset != self._written_offset or self._end_offset >= self._settle_at:
+            self._settle()
+
+    def _settle(self) -> None:
+        """Let the store have the committed entries. Pipelined appends share one call."""
+        self._written_offset, self._settle_at = self._log.written_offset, self._end_offset + SETTLE_RECORDS
+        self.index.settle(self._log.committed_offset)
+        self._keeper.maintain()
 
     def _is_known(self, header: tuple[int, ...]) -> bool:
         """Whether the sequence numbers show that this batch is a retry."""
@@ -228,5 +248,4 @@ class ConditionalLog:
         if type(outcome) is int:
             self.index.end(producer_id, outcome, commit=marker_type(marker[HEADER_SIZE:]) == COMMIT)
             self._end_offset = self._log.end_offset
-            self._keeper.maintain()
         return outcome

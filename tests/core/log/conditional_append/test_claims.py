@@ -63,3 +63,20 @@ def test_what_holds_no_records_is_found_out(noise: bytes, position: int, count: 
         except (CorruptData, IndexError):
             continue
         assert isinstance(found, Refusal) or len(found) == count
+
+
+def expecting(*values: bytes | None) -> bytes:
+    found = [("moldau.version", b"1"), *(("moldau.expect", value) for value in values)]
+    return build_batch([Record(0, 0, b"a", b"", found)])
+
+
+def test_a_record_may_expect_several_keys() -> None:
+    checks = ((b"b", 0), (b"with:colon", 12), (b"", 3))
+    assert claims_of(expecting(b"0:b", b"12:with:colon", b"3:")) == [VersionClaim(b"a", 1, b"", checks)]
+
+
+@pytest.mark.parametrize("value", [None, b"", b"4", b":b", b"-1:b", b"1.5:b", b"1" * 19 + b":b"])
+def test_a_malformed_expectation_is_rejected(value: bytes | None) -> None:
+    refusal = claims_of(expecting(value))
+    assert isinstance(refusal, Refusal)
+    assert "moldau.expect must be VERSION:KEY" in (refusal.message or "")
