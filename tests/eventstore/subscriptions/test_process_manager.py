@@ -106,8 +106,10 @@ def test_transfers_are_approved_refused_or_time_out(server: str, request: pytest
             # The approval is in another partition, and is still unread when the timeout is long overdue.
             partition_of = store.parts.log.partition_of
             elsewhere = next(name for name in "uvwxyz" if partition_of(name) != partition_of("t1"))
-            await store.append(elsewhere, [Approved("t1")])
-            await transfers().run(store, once=True, clock=at(2))
+            await store.append(elsewhere, [*[Noted()] * 20, Approved("t1")])
+            busy = transfers()
+            busy.on(Noted)(lambda _process, _recorded: None)
+            await busy.run(store, once=True, clock=at(2))
             assert (sorted(await changes(store, "a")), await changes(store, "b")) == ([-4, -3, 4, 10], [3])
             assert await changes(store, "refusals") == [1]
             (refund,) = [each async for each in store.read("a", after=3)]
