@@ -10,8 +10,8 @@ from uuid import UUID
 
 from moldau.eventstore.positions import Position
 from moldau.eventstore.records import Recorded
-from moldau.eventstore.subscriptions.processes.process import Process, Sent
 from moldau.eventstore.subscriptions.processes.manager import ProcessManager
+from moldau.eventstore.subscriptions.processes.process import Process, Sent
 from moldau.eventstore.testing.failures import listed, require_equal
 from moldau.eventstore.testing.streams import InStream, with_streams
 from moldau.eventstore.writing.arguments import text_of
