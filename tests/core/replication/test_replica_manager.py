@@ -342,9 +342,7 @@ def test_what_moved_away_before_a_crash_is_deleted_after_it(node: Node) -> None:
     moved = image.topics_by_name["orders"].partitions[0]._replace(leader=9, replicas=(9,), isr=(9,))
     image = changed(image, "orders", moved)
     log = node.rig.directory.create_log("orders", 0, id, LogConfig())
-    node.replicas.peers = MagicMock(
-        config=ReplicationConfig(),
-    )
+    node.replicas.peers = MagicMock(config=ReplicationConfig())
     node.apply(image)
     assert node.replicas.is_assigned_here(image, log)
     node.replicas.tick(REMOVED_REPLICA_RETENTION_MS)
@@ -420,9 +418,7 @@ def test_a_replica_that_stays_as_the_only_one_lets_its_old_records_go(node: Node
     """Its partition moved here from another broker. Retention and compaction stop at what is committed."""
     image = with_topics(NewTopic("orders", 1))
     alone = image.topics_by_name["orders"].partitions[0]
-    node.replicas.peers = MagicMock(
-        config=ReplicationConfig(),
-    )
+    node.replicas.peers = MagicMock(config=ReplicationConfig())
     copied = alone._replace(leader=9, replicas=(9, NODE), isr=(9, NODE))
     node.apply(changed(image, "orders", copied))
     assert node.image is not None

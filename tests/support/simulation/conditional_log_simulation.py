@@ -187,7 +187,12 @@ class Life:
             if stands and offset >= self.log.start_offset:
                 raise Caught(f"{id} is there twice")
             self.took(outcome, claims, id)
-        elif stands and is_newest and outcome != DuplicateBatch(offset, -1, offset + len(claims)):
+        elif (
+            stands
+            and is_newest
+            and offset >= self.log.start_offset
+            and outcome != DuplicateBatch(offset, -1, offset + len(claims))
+        ):
             raise Caught(f"{id} is at {offset}, but the answer was {outcome}")
 
     def turn(self) -> None:

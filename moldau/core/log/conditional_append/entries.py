@@ -85,10 +85,11 @@ class Memtable:
         by_name = self.by_name
         for entry in entries:
             name = entry[:NAME_BYTES]
-            if name in by_name:
-                by_name[name] += entry
-            else:
+            data = by_name.get(name)
+            if data is None:
                 by_name[name] = bytearray(entry)
+            else:
+                data += entry
         self.count += len(entries)
 
     def remove(self, entries: list[bytes]) -> None:

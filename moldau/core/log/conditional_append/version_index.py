@@ -21,6 +21,7 @@ from moldau.core.base.options import LONG_MAX
 from moldau.core.log.conditional_append.claims import VersionClaim
 from moldau.core.log.conditional_append.entries import (
     ENTRY,
+    ENTRY_BYTES,
     NAME_BYTES,
     NEGATIVE,
     SIGN,
@@ -40,6 +41,7 @@ NOT_ITS_PARTITION = "MOLDAU_NOT_ITS_PARTITION"
 _KEY, _ID, _RESTART = b"k", b"i", b"r"
 
 _new_hasher = blake2b(digest_size=NAME_BYTES).copy  # faster than parsing the parameters each time
+_pack = ENTRY.pack
 
 _Lookup = tuple[bytes, bytes | None]  # a key's name and its newest entry
 
@@ -171,7 +173,8 @@ class VersionIndex:
         hasher = self._new_key_hasher()
         hasher.update(key)
         name = hasher.digest()
-        return name, self._newest(name)
+        data = self.table.by_name.get(name)  # inlined, since every append comes here
+        return name, self._newest(name) if data is None else bytes(data[-ENTRY_BYTES:])
 
     def _newest(self, name: bytes) -> bytes | None:
         if name in self.table.by_name:
@@ -203,7 +206,7 @@ class VersionIndex:
             if last is None:
                 name, entry = checked[key] = self._look_up(key)
                 last = self._version_in(entry)
-                if self._holders.get(name, producer_id) != producer_id:
+                if self._holders and self._holders.get(name, producer_id) != producer_id:
                     return _rejection(number, f"{CONFLICT} expected={version - 1} actual={last} pending=1")
                 if last == 0:
                     new_keys += entry is None
@@ -258,12 +261,6 @@ class VersionIndex:
         self, claims: Sequence[VersionClaim], base_offset: int, known: dict[bytes, _Lookup]
     ) -> tuple[list[bytes], list[tuple[bytes, bytes, int]]]:
         """The entries of a batch, and (key, name, first version) of each of its keys."""
-        if len(claims) == 1:  # most appends
-            key, version, id, _ = claims[0]
-            name = known[key][0] if key in known else _hash(self._key_prefix + key)
-            own = ENTRY.pack(name, base_offset, version, 1)
-            both = [ENTRY.pack(_hash(_ID + name + id), base_offset, version, -1), own] if id else [own]
-            return both, [(key, name, version)]
         spans: dict[bytes, dict[bytes, list[int]]] = {}  # by key and id: offset, last version, first version
         for offset, (key, version, id, _) in enumerate(claims, base_offset):
             ids = spans.get(key)
@@ -284,8 +281,8 @@ class VersionIndex:
                 if offset > newest[0]:
                     newest = span
                 if id:
-                    entries.append(ENTRY.pack(_hash(_ID + name + id), offset, last, -_count(first, last, claims)))
-            entries.append(ENTRY.pack(name, newest[0], newest[1], _count(oldest, newest[1], claims)))
+                    entries.append(_pack(_hash(_ID + name + id), offset, last, -_count(first, last, claims)))
+            entries.append(_pack(name, newest[0], newest[1], _count(oldest, newest[1], claims)))
             keys.append((key, name, oldest))
         return entries, keys
 
@@ -294,8 +291,16 @@ class VersionIndex:
     def take(self, claims: Sequence[VersionClaim], base_offset: int, producer_id: int = NO_PRODUCER) -> None:
         """Apply a batch that was appended at `base_offset`."""
         checked, self._checked = self._checked, {}
-        entries, keys = self._entries_of(claims, base_offset, checked)
+        keys: Sequence[tuple[bytes, bytes, int]]
         new_keys = 0
+        if len(claims) == 1 and (lookup := checked.get(claims[0].key)):  # most appends; a replay takes the other path
+            (key, version, id, _), name = claims[0], lookup[0]
+            entries = [_pack(name, base_offset, version, 1)]
+            if id:
+                entries.append(_pack(_hash(_ID + name + id), base_offset, version, -1))
+            keys = ((key, name, 1),) if version == 1 else ()
+        else:
+            entries, keys = self._entries_of(claims, base_offset, checked)
         for key, name, first in keys:
             if first == 1 or not self.older:  # otherwise the key exists, and a replay need not read the disk
                 before = checked[key][1] if key in checked else self._newest(name)
@@ -303,7 +308,7 @@ class VersionIndex:
                     new_keys += 1
                 elif first == 1 and self._version_in(before):
                     # The leader had deleted the earlier records, but this log still has them.
-                    entries.append(ENTRY.pack(_hash(_RESTART + name), range_of(before).offset + 1, 1, -1))
+                    entries.append(_pack(_hash(_RESTART + name), range_of(before).offset + 1, 1, -1))
         table = self.table
         table.add(entries)
         table.keys += new_keys
