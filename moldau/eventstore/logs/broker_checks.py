@@ -21,12 +21,12 @@ class BrokerChecks:
 
     def __init__(self, topic: AsyncTopic) -> None:
         self._topic = topic
-        self._checks_versions = False
+        self.checks_versions = False
         # A cluster has both releases during an upgrade, so each new leader is asked.
         self._checks_expect: dict[int, tuple[LeaderAndEpoch | None, bool]] = {}
 
     async def require_versions(self, partition: int) -> None:
-        if not self._checks_versions:
+        if not self.checks_versions:
             await self._probe(partition)
 
     async def require_expect(self, partition: int) -> None:
@@ -54,7 +54,7 @@ class BrokerChecks:
             # POLICY_VIOLATION: the limit of streams is reached, so it tracks them.
             if not (is_supported or batch.conflict(error) or error.code is ErrorCode.POLICY_VIOLATION):
                 raise
-            self._checks_versions = True
+            self.checks_versions = True
             self._checks_expect[partition] = leader or topic.leaders[partition], is_supported
             return is_supported
         raise StoreError(f"The topic {topic.name} accepted a wrong version: it cannot hold an event store")

@@ -12,14 +12,16 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import TypeVar
 
 from moldau.client.config import Connection
 from moldau.client.diagnostics.permission_check import CODES, TOPIC, TRANSACTIONAL_ID, RequiredAcl, explanation
-from moldau.client.errors import Unreachable
+from moldau.client.errors import NotFound, Unreachable
 from moldau.client.events.async_topic import AsyncTopic
+from moldau.client.events.event_batches import encode_events
 from moldau.client.events.producer_pool import ProducerPool
 from moldau.client.events.transactional import Admit, ProducerFenced, TransactionalProducer
 from moldau.core.base.errors import KafkaError, MoldauError
@@ -30,7 +32,6 @@ from moldau.eventstore.logs.checked_batches import (
     CheckedBatch,
     CommitPlan,
     check_only_batch,
-    checked_batch,
     plan_commit,
 )
 from moldau.eventstore.logs.log import EncodedEvent, EventLog, StoredEvent, StreamQuery, StreamWrite
@@ -61,13 +62,26 @@ class CheckedWriter:
         self._warned = False
 
     async def append(self, stream: str, events: Sequence[EncodedEvent], expected: int, id: str, trace: str = "") -> int:
-        batch = checked_batch(self._log.partition_of(stream), [StreamWrite(stream, expected, events)], {}, id, trace)
+        partition, begun, failure = self._log.partition_of(stream), time.monotonic(), None
+        data = encode_events([(stream, expected, events)], id, time.time_ns() // 1_000_000, trace)
+        if self._broker.checks_versions:
+            try:  # the usual case, without the cost of the retry wrappers
+                return await self._topic.append(partition, data)
+            except (Unreachable, NotFound, KafkaError) as error:
+                failure = error
+        batch = CheckedBatch(partition, [StreamWrite(stream, expected, events)], {}, data)
+        return await self._retry_append(batch, failure, time.monotonic() - begun)
 
+    async def _retry_append(self, batch: CheckedBatch, failure: MoldauError | None, spent_s: float) -> int:
         async def attempt() -> int:
+            nonlocal failure
+            first, failure = failure, None
+            if first is not None:
+                raise (batch.conflict(first) if isinstance(first, KafkaError) else None) or first
             await self._broker.require_versions(batch.partition)
             return await self._send(batch, self._topic.append)
 
-        return await self._with_retries(attempt)
+        return await self._with_retries(attempt, spent_s)
 
     async def commit(
         self, writes: Sequence[StreamWrite], checks: Mapping[str, int], id: str, trace: str = ""
@@ -184,9 +198,9 @@ class CheckedWriter:
                 raise
             raise conflict from None
 
-    async def _with_retries(self, call: Callable[[], Awaitable[T]]) -> T:
+    async def _with_retries(self, call: Callable[[], Awaitable[T]], spent_s: float = 0) -> T:
         try:
-            return await with_retries(call, self._connection.timeout_s)
+            return await with_retries(call, self._connection.timeout_s - spent_s)
         except KafkaError as error:
             name = self._topic.name
             for right in RequiredAcl("write", TOPIC, name), RequiredAcl("write", TRANSACTIONAL_ID, name, prefix=name):
