@@ -1,0 +1,219 @@
+"""How each API is served to tenants. An API without a declaration, or with an undeclared field, is rejected.
+
+    declare(DescribeClusterRequest, plain="host rack")
+    declare(DescribeUserScramCredentialsRequest, request={"users.name": USER}, response={"results.user": USER})
+    reject(UnregisterBrokerRequest)
+
+A request passes: `outside` (the tenant's names), the mapping of fields, `inside` (stored names), the broker's handler
+with its forwarding, audit and guards. Its response returns the same way.
+"""
+
+from __future__ import annotations
+
+import importlib
+import logging
+import pkgutil
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from functools import cache
+from typing import Any
+
+from moldau.core.base.errors import ErrorCode, InvariantBroken, KafkaError
+from moldau.core.base.pending import Pending
+from moldau.core.protocol import codec
+from moldau.core.protocol.api_keys import APIS, ApiSpec
+from moldau.core.protocol.schema import schema_of
+from moldau.core.server.dispatch.api_registry import ApiEndpoint, Handler
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.dispatch.error_responses import error_response
+from moldau.core.server.network.session import CloseConnection
+from moldau.core.server.tenants import mappings
+from moldau.core.server.tenants.fields import (
+    PLAIN,
+    FieldKind,
+    MessageMapper,
+    derived_kind,
+    message_mapper,
+    textual_fields,
+)
+from moldau.core.server.tenants.scope import TenantScope
+from moldau.core.server.tenants.view import TenantView
+
+log = logging.getLogger("moldau.server")
+
+# Takes a request to the next step. Returns a response object or a Pending of one, never bytes.
+Serve = Callable[[Any], Any]
+# Called with the scope, the request and the next step. It may answer by itself, and must not modify the response of
+# the next step beyond the structs that the mapping has copied.
+Step = Callable[[TenantScope, Any, Serve], Any]
+# Adjusts a tenant's finished endpoint, given the unmapped handler: for fast paths.
+Tune = Callable[[ApiEndpoint, TenantView, Handler], None]
+
+NOT_FOR_TENANTS = "This request concerns the whole cluster and is not available to a tenant."
+
+
+@dataclass(frozen=True, slots=True)
+class ApiMapping:
+    """`request` and `response`: the kinds of fields by path. `undeclared`: the paths that have none."""
+
+    api: ApiSpec
+    rejected: bool
+    request: Mapping[str, FieldKind]
+    response: Mapping[str, FieldKind]
+    undeclared: tuple[str, ...] = ()
+    outside: Step | None = None
+    inside: Step | None = None
+    tune: Tune | None = None
+
+
+_DECLARED: dict[int, ApiMapping] = {}
+
+
+def declare(
+    message: type[Any],
+    *,
+    plain: str = "",
+    request: Mapping[str, FieldKind] | None = None,
+    response: Mapping[str, FieldKind] | None = None,
+    outside: Step | None = None,
+    inside: Step | None = None,
+    tune: Tune | None = None,
+) -> None:
+    """Serve the API of the request class `message` to tenants.
+
+    `request` and `response` give kinds by full path, and override derived ones. `plain` lists the other fields that
+    hold no name, in either message, by the end of their paths: `member_id configs.name`.
+    """
+    api = APIS[schema_of(message).key]
+    endings = plain.split()
+    kinds: list[dict[str, FieldKind]] = []
+    undeclared: list[str] = []
+    for cls, given in ((api.request, request or {}), (api.response, response or {})):
+        found: dict[str, FieldKind] = {}
+        for path, field in textual_fields(cls):
+            kind = given.get(path) or derived_kind(field)
+            if kind is None and any(f".{path}".endswith(f".{ending}") for ending in endings):
+                kind = PLAIN
+            if kind is None:
+                undeclared.append(f"{cls.__name__}.{path}")
+            else:
+                found[path] = kind
+        if unknown := given.keys() - found.keys():
+            raise InvariantBroken(f"{cls.__name__} has no field {', '.join(sorted(unknown))}")
+        kinds.append(found)
+    _add(ApiMapping(api, False, kinds[0], kinds[1], tuple(undeclared), outside, inside, tune))
+
+
+def reject(*messages: type[Any]) -> None:
+    """These APIs concern the real cluster: tenants get CLUSTER_AUTHORIZATION_FAILED."""
+    for message in messages:
+        _add(ApiMapping(APIS[schema_of(message).key], True, {}, {}))
+
+
+def _add(mapping: ApiMapping) -> None:
+    if _DECLARED.setdefault(mapping.api.key, mapping) is not mapping:
+        raise InvariantBroken(f"two tenant mappings for {mapping.api.name}")
+
+
+@cache
+def declared() -> Mapping[int, ApiMapping]:
+    """All declarations by API key."""
+    for module in pkgutil.iter_modules(mappings.__path__):
+        importlib.import_module(f"{mappings.__name__}.{module.name}")
+    return _DECLARED
+
+
+def rejection(api: ApiSpec, request: Any, version: int, code: ErrorCode, message: str | None = None) -> Any:
+    """The response that rejects a whole request. Raises CloseConnection if it has no place for an error."""
+    answer = error_response(api, request, version, code, message)
+    if answer is None or getattr(request, "acks", None) == 0:
+        raise CloseConnection(f"a tenant's {api.name} request was rejected: {message or code.name}")
+    return answer
+
+
+def then(scope: TenantScope, answer: Any, change: Callable[[Any], Any]) -> Any:
+    """`change(answer)`, now or once it is complete. A pending response keeps its weight."""
+    if not isinstance(answer, Pending):
+        return change(answer)
+    if answer.done:
+        return change(answer.value)
+    result: Pending[Any] = Pending(answer.abandon)
+    result.weight = answer.weight
+
+    def completed(value: Any) -> None:
+        try:
+            changed = change(value)
+        except Exception:  # whoever completed the response has other waiters to complete
+            log.exception("cannot map a response for tenant %s", scope.tenant.name)
+            scope.ctx.hang_up("its response could not be mapped")
+            changed = APIS[schema_of(type(scope.request)).key].response()
+        result.complete(changed)
+
+    answer.then(completed)
+    return result
+
+
+def map_endpoint(endpoint: ApiEndpoint, view: TenantView) -> None:
+    """Put the API's mapping around the handler of a tenant's endpoint."""
+    api, handler = endpoint.api, endpoint.handle
+    mapping = declared().get(api.key)
+    if mapping is None or mapping.rejected or mapping.undeclared:
+        endpoint.handle = lambda _ctx, request, version: rejection(
+            api, request, version, ErrorCode.CLUSTER_AUTHORIZATION_FAILED, NOT_FOR_TENANTS
+        )
+        return
+    endpoint.handle = _mapped_handler(mapping, endpoint.version, view, handler)
+    if mapping.tune is not None:
+        mapping.tune(endpoint, view, handler)
+
+
+@cache
+def mappers(key: int, version: int) -> tuple[MessageMapper | None, MessageMapper | None]:
+    """The mappers of an API's requests and responses, which all tenants share."""
+    mapping = declared()[key]
+    return (
+        message_mapper(mapping.api.request, version, mapping.request, inward=True),
+        message_mapper(mapping.api.response, version, mapping.response, inward=False),
+    )
+
+
+def _mapped_handler(mapping: ApiMapping, version: int, view: TenantView, handler: Handler) -> Handler:
+    api, inside, outside = mapping.api, mapping.inside, mapping.outside
+    inward, outward = mappers(api.key, version)
+    if not (inward or outward or inside or outside):
+        return handler
+
+    def decoded(answer: Any) -> Any:
+        """Forwarded and cached responses arrive encoded."""
+        return codec.decoder(api.response, version)(answer, 0, len(answer))[0] if type(answer) is bytes else answer
+
+    def own(scope: TenantScope, answer: Any) -> Any:
+        answer = decoded(answer)
+        if outward is None or type(answer) is not api.response:
+            return answer
+        mapped = outward(scope, answer)
+        if mapped is None:
+            raise InvariantBroken(f"a {api.name} response belongs to another tenant")
+        return mapped
+
+    def serve(scope: TenantScope, request: Any) -> Any:
+        try:
+            stored = request if inward is None else inward(scope, request)
+        except KafkaError as error:
+            return rejection(api, request, version, error.code, error.message)
+        try:
+            if inside is None:
+                answer = handler(scope.ctx, stored, version)
+            else:
+                answer = inside(scope, stored, lambda asked: then(scope, handler(scope.ctx, asked, version), decoded))
+        except KafkaError as error:
+            raise KafkaError(error.code, error.message and scope.own_text(error.message)) from None
+        if isinstance(answer, Pending):
+            return then(scope, answer, lambda value: own(scope, value))
+        return own(scope, answer)
+
+    def handle(ctx: RequestContext, request: Any, version: int) -> Any:
+        scope = TenantScope(ctx, view, request, version)
+        return serve(scope, request) if outside is None else outside(scope, request, lambda asked: serve(scope, asked))
+
+    return handle

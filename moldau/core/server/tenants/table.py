@@ -1,0 +1,106 @@
+"""The dispatch tables of tenants. A connection gets its tenant's at login, so that other connections pay nothing.
+
+A table exists only while a connection uses it, and its endpoints are created on first use.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from weakref import WeakValueDictionary
+
+from moldau.core.protocol.api_keys import ApiSpec
+from moldau.core.server.dispatch.api_registry import ApiEndpoint, DispatchTable, Handler
+from moldau.core.server.dispatch.services import BrokerServices
+from moldau.core.server.tenants.declarations import map_endpoint
+from moldau.core.server.tenants.view import SortedTopics, TenantView
+from moldau.security.tenants.tenant import Tenant
+
+# Wraps the handler of one API for one tenant, below the mapping: it sees stored names.
+TenantWrapper = Callable[[ApiSpec, TenantView, Handler], Handler]
+
+
+class TenantEndpoint(ApiEndpoint):
+    """A copy of the listener's endpoint, which keeps counting and sampling the requests."""
+
+    __slots__ = ("_shared",)
+
+    def __init__(self, shared: ApiEndpoint) -> None:
+        self._shared = shared
+        for name in ApiEndpoint.__slots__:
+            setattr(self, name, getattr(shared, name))
+
+    @property
+    def requests(self) -> int:
+        return self._shared.requests
+
+    @requests.setter
+    def requests(self, count: int) -> None:
+        self._shared.requests = count
+
+    @property
+    def sampling(self) -> bool:
+        return self._shared.sampling
+
+    @sampling.setter
+    def sampling(self, wanted: bool) -> None:
+        self._shared.sampling = wanted
+
+    def __copy__(self) -> ApiEndpoint:
+        """A plain endpoint, to time one request."""
+        plain = ApiEndpoint.__new__(ApiEndpoint)
+        for name in ApiEndpoint.__slots__:
+            setattr(plain, name, getattr(self, name))
+        return plain
+
+
+class TenantDispatchTable(DispatchTable):
+    __slots__ = ("__weakref__", "_everybody", "_wrappers", "view")
+
+    def __init__(self, everybody: DispatchTable, view: TenantView, wrappers: list[TenantWrapper]) -> None:
+        self._everybody = everybody
+        self._wrappers = wrappers
+        self.view = view
+        self.kind = everybody.kind
+        self.apis = everybody.apis
+        self.ready = {}
+
+    def resolve(self, key: int, version: int) -> ApiEndpoint | None:
+        shared = self._everybody.ready.get(key << 16 | version) or self._everybody.resolve(key, version)
+        if shared is None:
+            return None
+        endpoint = TenantEndpoint(shared)
+        for wrap in self._wrappers:
+            endpoint.handle = wrap(endpoint.api, self.view, endpoint.handle)
+        map_endpoint(endpoint, self.view)
+        self.ready[key << 16 | version] = endpoint
+        return endpoint
+
+
+class TenantTables:
+    """The tables of the tenants that are connected to this broker. Add `wrappers` before the listeners open."""
+
+    def __init__(self, everybody: DispatchTable, services: BrokerServices) -> None:
+        self.wrappers: list[TenantWrapper] = []
+        self._everybody = everybody
+        self._services = services
+        self._topics = SortedTopics()
+        self._tables: WeakValueDictionary[tuple[str, str], TenantDispatchTable] = WeakValueDictionary()
+        everybody.on_handler_replaced = self._forget_endpoints
+
+    def of(self, tenant: Tenant) -> TenantDispatchTable:
+        table = self._tables.get((tenant.name, tenant.id))
+        if table is None:
+            view = TenantView(self._services, tenant, self._topics)
+            table = self._tables[tenant.name, tenant.id] = TenantDispatchTable(self._everybody, view, self.wrappers)
+        return table
+
+    def update(self, tenants: Mapping[str, Tenant]) -> None:
+        """Follow a change of the committed tenants."""
+        for (name, id), table in list(self._tables.items()):
+            tenant = tenants.get(name)
+            if tenant is not None and tenant.id == id:
+                table.view.update(tenant)
+
+    def _forget_endpoints(self) -> None:
+        for table in self._tables.values():
+            table.ready.clear()
