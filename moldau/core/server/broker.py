@@ -79,6 +79,7 @@ from moldau.core.server.network.tls_listeners import TlsListeners
 from moldau.core.server.quotas.client_quotas import ClientQuotaManager
 from moldau.core.server.subprocesses.cleaner_process import CleanerProcess
 from moldau.core.server.subprocesses.recompression_pool import RecompressionPool
+from moldau.core.server.tenants.table import TenantTables
 from moldau.core.server.ticker import Ticker
 from moldau.core.server.transactions.add_partitions import AddPartitionsToTxnManager
 from moldau.core.server.transactions.marker_writer import TxnMarkerWriter
@@ -407,6 +408,8 @@ class BrokerServer:
         install_forwarding(table)
         if config.authorizer_class_name:
             install_produce_fast_path(table)
+        self.tenant_tables = TenantTables(table, services)
+        services.tenant_table = self.tenant_tables.of
         quotas = ClientQuotaManager(self.configs.quotas)
         self._connections = ConnectionManager(services, table, self._cold_reads, quotas)
         self._connections.apply_quotas(self.controller.image.quotas)
@@ -515,6 +518,10 @@ class BrokerServer:
         if self._services is not None and (image.acls is not before.acls or knows_rights):  # also on a controller
             for services in filter(None, (self._services, self.member.services)):
                 services.authorizer = create_authorizer(self.configs.broker, self._acl_image(image))
+        if self._services is not None and image.tenants is not before.tenants:
+            self.tenant_tables.update(image.tenants)
+            for connections in filter(None, (self._connections, self._controllers)):
+                connections.tenants_changed()
         if self._catching_up:
             return
         self.live.image_changed(image)

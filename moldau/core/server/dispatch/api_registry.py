@@ -158,13 +158,14 @@ def _import_handlers() -> None:
 class DispatchTable:
     """The endpoints of one listener kind by `api_key << 16 | version`, created on first use."""
 
-    __slots__ = ("_handlers", "apis", "counts", "kind", "ready")
+    __slots__ = ("_handlers", "apis", "counts", "kind", "on_handler_replaced", "ready")
 
     def __init__(self, kind: ListenerKind = ListenerKind.BROKER) -> None:
         self.kind = kind
         self.apis = load(kind)
         self._handlers = dict(_HANDLERS[kind])
         self.ready: dict[int, ApiEndpoint] = {}
+        self.on_handler_replaced: Callable[[], None] | None = None  # for tables that copy these endpoints
         self.counts = {key: FetchCounters() if key == FETCH else ResponseCounters() for key in self.apis}
 
     def resolve(self, key: int, version: int) -> ApiEndpoint | None:
@@ -199,3 +200,5 @@ class DispatchTable:
         for place, endpoint in self.ready.items():
             if place >> 16 == key:
                 endpoint.set_handler(handler)
+        if self.on_handler_replaced is not None:
+            self.on_handler_replaced()

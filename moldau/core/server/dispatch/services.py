@@ -66,6 +66,7 @@ class BrokerServices:
     logins: LoginServices | None = None  # for SASL listeners
     to_controller: ControllerChannel | None = None  # forwards requests to the active controller
     controller_table: DispatchTable | None = None  # the guarded handlers of the controller listeners
+    tenant_table: Callable[[Tenant], DispatchTable] | None = None  # for a tenant's connection
     of_clients: BrokerServices | None = None  # on controller listeners: the services for forwarded client requests
 
 

@@ -48,6 +48,9 @@ class ManagedSession(Protocol):
     def timeout_reason(self, now_ms: int) -> str:
         """Why it has timed out; empty if it has not."""
 
+    def tenants_changed(self) -> None:
+        """Close the connection if its principal has joined or left a tenant."""
+
     def quiesce(self) -> None:
         """Stop processing requests."""
 
@@ -194,6 +197,10 @@ class ConnectionManager:
     def apply_quotas(self, quotas: Mapping[QuotaEntity, Mapping[str, float]]) -> None:
         there = self._client_quotas.update(quotas)
         self.services.quotas = self._client_quotas if there else None
+
+    def tenants_changed(self) -> None:
+        for session in list(self._sessions):
+            session.tenants_changed()
 
     def serialize_requests(self, wanted: bool) -> None:
         """Whether a connection's next request waits for the previous response, as it always does in Kafka."""

@@ -95,7 +95,10 @@ class SaslSession(ClientSession):
         return super().timeout_reason(now_ms)
 
     def _open_gate(self) -> None:
-        self._table = self._connections.table
+        try:
+            self._table = self._table_of_principal()
+        except PermissionError as error:
+            self._hang_up(str(error))
 
     def _shut_gate(self) -> None:
         self._table = self._gate

@@ -23,7 +23,7 @@ from moldau.core.protocol.api_keys import API_VERSIONS_KEY
 from moldau.core.protocol.framing import HEAD, HeaderReader, parse_request_header
 from moldau.core.protocol.messages.api_versions import ApiVersion
 from moldau.core.server.audit import login_events
-from moldau.core.server.dispatch.api_registry import ApiEndpoint
+from moldau.core.server.dispatch.api_registry import ApiEndpoint, DispatchTable
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.network.response_queue import ResponseQueue
 from moldau.core.server.quotas.throttling import apply_quotas
@@ -68,6 +68,7 @@ class ClientSession(asyncio.BufferedProtocol):
         "_paused",
         "_responses",
         "_table",
+        "_tenant_id",
         "_transport",
         "_unfinished",
         "last_active_ms",
@@ -78,6 +79,7 @@ class ClientSession(asyncio.BufferedProtocol):
     def __init__(self, connections: ConnectionManager, listener_name: str) -> None:
         self._connections = connections
         self._table = connections.table
+        self._tenant_id: str | None = None  # as of the login
         self.listener_name = listener_name
         self._transport: asyncio.Transport
         self._ctx: RequestContext
@@ -130,8 +132,34 @@ class ClientSession(asyncio.BufferedProtocol):
         self._mute(self._connections.connection_delay_ms())
 
     def login_succeeded(self, principal: str) -> None:
-        """A TLS certificate authenticated the client. Raises PermissionError while the audit log blocks logins."""
+        """A TLS certificate authenticated the client. Raises PermissionError if it cannot be served."""
         login_events.tls_login_succeeded(self._ctx, principal)
+        if self._ctx.authentication is None:  # else SASL decides who the client is
+            self._table = self._table_of_principal()
+
+    def _table_of_principal(self) -> DispatchTable:
+        """The dispatch table for the principal that has just logged in. Raises PermissionError if there is none."""
+        ctx = self._ctx
+        tenant, table_of = ctx.tenant, ctx.services.tenant_table
+        if tenant is None:
+            self._tenant_id = None
+            return self._connections.table
+        if table_of is None or ctx.on_controller_listener:
+            raise PermissionError(f"{ctx.principal} belongs to a tenant, and this listener serves none")
+        if ctx.services.authorizer is None:
+            raise PermissionError(f"{ctx.principal} belongs to a tenant, and tenants need authorizer.class.name")
+        self._tenant_id = tenant.id
+        return table_of(tenant)
+
+    def tenants_changed(self) -> None:
+        """Close the connection if its principal has joined or left a tenant: its names mean other things now."""
+        authentication = self._ctx.authentication
+        if authentication is not None and not authentication.authenticated:
+            return
+        tenant = self._ctx.tenant
+        if (None if tenant is None else tenant.id) != self._tenant_id:
+            log.info("closing %s: the tenant of %s was created or deleted", self.peer_host, self._ctx.principal)
+            self.close()
 
     def login_failed(self, why: str) -> None:
         """TLS client authentication failed."""
