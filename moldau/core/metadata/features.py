@@ -21,6 +21,7 @@ KRAFT_VERSION = "kraft.version"
 GROUP_VERSION = "group.version"  # 1: consumer groups of KIP-848
 TRANSACTION_VERSION = "transaction.version"
 ELIGIBLE_REPLICAS_VERSION = "eligible.leader.replicas.version"  # 1: KIP-966
+TENANT_VERSION = "moldau.tenant.version"  # 1 while tenants exist; only the controller changes it
 
 # 4.3-IV0, the format every record is written in.
 METADATA_LEVEL = 30
@@ -34,6 +35,9 @@ SUPPORTED = {
     TRANSACTION_VERSION: FeatureRange(0, TRANSACTION_LEVEL),
     ELIGIBLE_REPLICAS_VERSION: FeatureRange(0, 1),
 }
+
+# What a node registers with.
+NODE_FEATURES = {**SUPPORTED, TENANT_VERSION: FeatureRange(0, 1)}
 
 UNSUPPORTED_FEATURES = ("share.version", "streams.version")  # Apache Kafka's other features
 
@@ -111,6 +115,8 @@ def _update_problem(image: MetadataImage, update: FeatureUpdate, node_id: int) -
         return "The controller does not support the given upgrade type."
     if level < 0:
         return "A feature version cannot be less than 0."
+    if name == TENANT_VERSION:
+        return "It follows from whether tenants exist: use `moldau tenant create` or `moldau tenant delete`."
     supported = SUPPORTED.get(name)
     if supported is None:
         return (
@@ -148,7 +154,7 @@ def _other_nodes(image: MetadataImage, node_id: int) -> Iterator[tuple[str, Mapp
 
 def unsupported_features(levels: Mapping[str, int]) -> dict[str, int]:
     """The features whose level this release does not support, each with the highest level that it does."""
-    ranges = {name: SUPPORTED.get(name, DISABLED_RANGE) for name in sorted(levels)}
+    ranges = {name: NODE_FEATURES.get(name, DISABLED_RANGE) for name in sorted(levels)}
     return {name: high for name, (low, high) in ranges.items() if not low <= levels[name] <= high}
 
 

@@ -366,7 +366,7 @@ class BrokerServer:
         online = self.directories.online_ids
         cordoned = self.directories.cordon(config.cordoned_log_dirs)
         return LocalRegistration(
-            config.node_id, self._random(16), endpoints, features.SUPPORTED, online, rack, cordoned
+            config.node_id, self._random(16), endpoints, features.NODE_FEATURES, online, rack, cordoned
         )
 
     def _assemble(self) -> None:

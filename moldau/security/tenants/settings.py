@@ -2,6 +2,7 @@
 
 id                    set by the controller
 suspended             true or false
+deleting              true once its deletion has begun; it is then suspended
 admins                principals as the tenant sees them, one per line (a certificate's name contains commas)
 max.partitions, ...   the limits in `LIMITS`
 topic.min.KEY         bounds on a numeric topic setting; also `topic.max.KEY`
@@ -13,16 +14,19 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.security.tenants.tenant import Tenant, TenantLimits
 
 TENANT_RESOURCE = 127  # a ConfigResource.Type that Apache Kafka does not use: its own are powers of two
 
 ID = "id"
 SUSPENDED = "suspended"
+DELETING = "deleting"
 ADMINS = "admins"
 TOPIC_MIN = "topic.min."
 TOPIC_MAX = "topic.max."
 SHARE = "share."
+USAGE = "usage."  # read-only entries of DescribeConfigs, which are not stored
 
 # The fields of `TenantLimits` by setting.
 LIMITS = {
@@ -48,8 +52,16 @@ def tenant_from(name: str, settings: Mapping[str, str]) -> Tenant:
         suspended=settings.get(SUSPENDED) == "true",
         admins=frozenset(filter(None, settings.get(ADMINS, "").split("\n"))),
         limits=TenantLimits(topic_bounds=bounds, **numbers),
-        shares=_below(settings, SHARE),
+        shares=shares_in(settings),
     )
+
+
+def shares_in(settings: Mapping[str, str]) -> dict[str, str]:
+    return _below(settings, SHARE)
+
+
+def unknown_tenant(name: str) -> Refusal:
+    return Refusal(ErrorCode.RESOURCE_NOT_FOUND, f"Tenant {name} does not exist.")
 
 
 def _below(settings: Mapping[str, str], prefix: str) -> dict[str, str]:

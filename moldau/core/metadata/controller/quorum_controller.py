@@ -34,6 +34,7 @@ from moldau.core.metadata.partitions import (
 from moldau.core.metadata.partitions.leader_elections import ElectionPartitions, ElectionResults, ElectionType
 from moldau.core.metadata.partitions.partition_change import TopicConfigLookup, default_settings
 from moldau.core.metadata.security import acls, client_quotas, scram
+from moldau.core.metadata.tenants import shares, tenant_alteration
 from moldau.core.metadata.topics import partition_creation, topic_creation, topic_records
 from moldau.core.metadata.topics.partition_creation import NewPartitions, PartitionCreationResults
 from moldau.core.metadata.topics.replica_placer import usable_brokers
@@ -48,6 +49,7 @@ from moldau.core.metadata.topics.topic_records import TopicDeletionResult, Topic
 from moldau.core.net.node_client import ControllerChannel
 from moldau.core.quorum.driver import QuorumDriver
 from moldau.security.acl import AclBinding, AclFilter
+from moldau.security.tenants.settings import TENANT_RESOURCE
 
 log = logging.getLogger("moldau.metadata")
 
@@ -199,6 +201,7 @@ class QuorumController:
         decision = topic_records.decide_deletion(self.latest, doomed, admit)
         if not decision.records and not self.writer.active:  # unknown topics need no active controller
             return _completed(decision.answer)
+        decision.records.extend(shares.ended_shares(self.latest, decision.records))
         return self.writer.submit(decision, timeout_ms)
 
     def ensure_topic(self, name: str) -> Pending[Refusal | bool]:
@@ -279,7 +282,15 @@ class QuorumController:
         self, alterations: Sequence[ConfigAlteration], brokers: Mapping[str, Option], *, validate_only: bool = False
     ) -> Pending[list[AlterConfigResult] | Refusal]:
         """Alter configs, with one result per resource. `brokers` has the broker options by key."""
-        decision = decide_alterations(self.latest, alterations, brokers, self._settings.group_limits)
+        of_tenants = [each.resource_type == TENANT_RESOURCE for each in alterations]
+        if not any(of_tenants):
+            decision = decide_alterations(self.latest, alterations, brokers, self._settings.group_limits)
+        elif all(of_tenants):
+            voters = set(self.quorum.voters.ids) - {self.quorum.me.id}
+            around = tenant_alteration.Surroundings(voters, self._random)
+            decision = tenant_alteration.decide_tenants(self.latest, alterations, around)
+        else:
+            return _completed(Refusal(ErrorCode.INVALID_REQUEST, "Tenants and other resources need separate requests."))
         if validate_only:
             decision = Decision([], decision.answer)
         return self.writer.submit(decision, COMMIT_TIMEOUT_MS)

@@ -1,7 +1,7 @@
 """DescribeConfigs v1-4. v3: types and documentation. v4: flexible.
 
-Topics, this broker and all brokers at once, this broker's loggers, groups, client metrics subscriptions. Null or no
-keys mean all; unknown keys are left out.
+Topics, this broker and all brokers at once, this broker's loggers, groups, client metrics subscriptions, tenants.
+Null or no keys mean all; unknown keys are left out.
 
 Deviations: an unknown resource type fails its own entry, where Kafka fails every one of the request. Settings that
 are accepted but not acted on say so in their documentation. Of Kafka's broker settings, those that Moldau has no row
@@ -16,6 +16,7 @@ from moldau.core.base.errors import ErrorCode, Refusal, invalid_request
 from moldau.core.metadata.configs import resource_entries
 from moldau.core.metadata.configs.config_view import ConfigEntry, ConfigSource
 from moldau.core.metadata.image.metadata_image import CLUSTER_DEFAULT, ResourceType
+from moldau.core.metadata.tenants.tenant_settings import tenant_entries
 from moldau.core.metadata.topics.topic_names import topic_name_problem
 from moldau.core.protocol.messages.describe_configs import (
     DAMAGED_REPLICAS,
@@ -29,6 +30,7 @@ from moldau.core.protocol.messages.describe_configs import (
 from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.monitoring import log_levels
+from moldau.security.tenants.settings import TENANT_RESOURCE, unknown_tenant
 
 STRING_MAX = 32_767  # the protocol's limit
 
@@ -77,6 +79,8 @@ def _rows(ctx: RequestContext, resource: DescribeConfigsResource) -> list[Config
     if kind == ResourceType.BROKER_LOGGER:
         return _logger_rows(ctx, name)
     own = ctx.image.config(kind, name)
+    if kind == TENANT_RESOURCE:
+        return tenant_entries(own) if own else unknown_tenant(name)
     if kind == ResourceType.CLIENT_METRICS:
         if not name:
             return invalid_request("Client metrics subscription name must not be empty")

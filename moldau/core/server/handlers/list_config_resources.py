@@ -1,6 +1,7 @@
 """ListConfigResources v0-1 (KIP-1142). v0: client metrics subscriptions only. v1: kinds to choose from, none means all.
 
 Topics, brokers and broker loggers are always listed; groups and subscriptions only if they have settings.
+Tenants are listed only on request, because Kafka's clients do not know their type.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from moldau.core.protocol.messages.list_config_resources import (
 )
 from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
+from moldau.security.tenants.settings import TENANT_RESOURCE
 
 
 @handles(ListConfigResourcesRequest)
@@ -23,7 +25,7 @@ def list_config_resources(
     ctx: RequestContext, request: ListConfigResourcesRequest, version: int
 ) -> ListConfigResourcesResponse:
     kinds = set(request.resource_types) if version else {int(ResourceType.CLIENT_METRICS)}
-    if not kinds <= set(ResourceType):
+    if not kinds <= {*ResourceType, TENANT_RESOURCE}:
         return ListConfigResourcesResponse(error_code=ErrorCode.UNSUPPORTED_VERSION)
     image = ctx.image
     found = [
@@ -32,6 +34,8 @@ def list_config_resources(
         if kind in kinds or not kinds
         for name in sorted(_names(image, kind))
     ]
+    if TENANT_RESOURCE in kinds:
+        found += [ConfigResource(name, TENANT_RESOURCE) for name in sorted(image.tenants)]
     return ListConfigResourcesResponse(config_resources=found)
 
 

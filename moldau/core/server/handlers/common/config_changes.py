@@ -20,14 +20,21 @@ from moldau.core.metadata.configs.config_alteration import (
 )
 from moldau.core.metadata.configs.config_records import ineffective_configs
 from moldau.core.metadata.image.metadata_image import ResourceType
+from moldau.core.metadata.tenants.tenant_alteration import is_creation
+from moldau.core.metadata.tenants.tenant_resources import overlap_refusal
 from moldau.core.server.config import dynamic_config
+from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER, parse_super_users
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.dispatch.forwarding import forward_to_controller, is_active_controller
 from moldau.core.server.monitoring import log_levels
+from moldau.security.tenants.settings import TENANT_RESOURCE
+from moldau.security.tenants.tenant import Tenant
 
 log = logging.getLogger("moldau.server")
 
-_PERSISTED = frozenset({ResourceType.TOPIC, ResourceType.BROKER, ResourceType.CLIENT_METRICS, ResourceType.GROUP})
+_PERSISTED = frozenset(
+    {ResourceType.TOPIC, ResourceType.BROKER, ResourceType.CLIENT_METRICS, ResourceType.GROUP, TENANT_RESOURCE}
+)
 
 
 def alter(
@@ -96,9 +103,28 @@ def _validate_locally(ctx: RequestContext, alteration: ConfigAlteration, *, vali
         if problem is not None:
             return Refusal(ErrorCode.INVALID_REQUEST, problem)
         return log_levels.alter(alteration.changes, validate_only=validate_only)
+    if kind == TENANT_RESOURCE:
+        return _tenant_problem(ctx, alteration)
     if kind not in _PERSISTED:
         return Refusal(ErrorCode.INVALID_REQUEST, f"Unknown resource type {kind}")
     return None
+
+
+def _tenant_problem(ctx: RequestContext, alteration: ConfigAlteration) -> AlterConfigResult:
+    """The checks that need a node's own configuration. The client's broker and the active controller both run them."""
+    if ctx.tenant is not None:
+        return Refusal(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "Only the cluster's operators can change tenants.")
+    if not is_creation(alteration) or alteration.name in ctx.image.tenants:
+        return None
+    if not ctx.config.authorizer_class_name:
+        text = f"Tenants need an authorizer: set authorizer.class.name={STANDARD_AUTHORIZER} on every node."
+        return Refusal(ErrorCode.SECURITY_DISABLED, text)
+    tenant = Tenant(name=alteration.name)
+    found = [each for each in sorted(parse_super_users(ctx.config.super_users)) if tenant.own_principal(each)]
+    labels = [f"super user {each}" for each in found]
+    if not found and tenant.own_principal(ctx.principal):
+        labels.append(f"your own principal {ctx.principal}")
+    return overlap_refusal(tenant.name, labels) if labels else None
 
 
 def _warn_about_ignored(ctx: RequestContext, alteration: ConfigAlteration) -> None:

@@ -1,0 +1,223 @@
+"""Create, change, list and share between tenants. Rejections are raised as KafkaError, an unknown tenant as NotFound.
+
+Settings are those of `moldau.security.tenants.settings`. A change returns once every reachable broker has applied it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import TypeVar
+
+from moldau.client.admin.configs import alter_configs, describe_configs
+from moldau.client.admin.propagation import read_until
+from moldau.client.config import Connection
+from moldau.client.errors import NotFound, Unreachable, UnsupportedApi, raise_for_error
+from moldau.client.net.broker_connection import BrokerConnection
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
+from moldau.core.protocol.messages.list_config_resources import ListConfigResourcesRequest, ListConfigResourcesResponse
+from moldau.core.protocol.messages.list_groups import ListGroupsRequest, ListGroupsResponse
+from moldau.core.protocol.messages.list_transactions import ListTransactionsRequest, ListTransactionsResponse
+from moldau.security.tenants.ownership import overlap_text
+from moldau.security.tenants.settings import DELETING, ID, SHARE, SUSPENDED, TENANT_RESOURCE, USAGE, tenant_from
+from moldau.security.tenants.tenant import Tenant, tenant_name_problem
+
+Listing = TypeVar("Listing", ListGroupsResponse, ListTransactionsResponse)
+
+NO_SETTINGS: Mapping[str, str] = {}
+
+
+class TenantsUnsupported(MoldauError):
+    def __init__(self) -> None:
+        super().__init__("this cluster does not support tenants: it runs Apache Kafka or an earlier release of Moldau")
+
+
+@dataclass(frozen=True, slots=True)
+class TenantDescription:
+    """`usage`: the read-only `usage.*` entries, without that prefix."""
+
+    name: str
+    settings: Mapping[str, str]
+    usage: Mapping[str, str]
+
+    @property
+    def tenant(self) -> Tenant:
+        return tenant_from(self.name, self.settings)
+
+    @property
+    def state(self) -> str:
+        return next((key for key in (DELETING, SUSPENDED) if self.settings.get(key) == "true"), "active")
+
+
+def tenant_names(connection: Connection) -> list[str]:
+    """Raises TenantsUnsupported."""
+    with BrokerPool(connection) as brokers:
+        return _names(brokers.any)
+
+
+def _names(link: BrokerConnection) -> list[str]:
+    try:
+        response = link.ask(ListConfigResourcesRequest([TENANT_RESOURCE]), ListConfigResourcesResponse)
+    except UnsupportedApi:
+        raise TenantsUnsupported from None
+    if response.error_code == ErrorCode.UNSUPPORTED_VERSION:
+        raise TenantsUnsupported
+    raise_for_error(response.error_code)
+    return sorted(each.resource_name for each in response.config_resources if each.resource_type == TENANT_RESOURCE)
+
+
+def list_tenants(connection: Connection) -> list[TenantDescription]:
+    """All tenants, sorted by name. Raises TenantsUnsupported."""
+    with BrokerPool(connection) as brokers:
+        names = _names(brokers.any)
+        return _describe(brokers.any, names) if names else []
+
+
+def describe_tenant(connection: Connection, name: str) -> TenantDescription:
+    with BrokerPool(connection) as brokers:
+        found = _describe(brokers.any, [name])
+    if not found:
+        raise NotFound(f"tenant {name} does not exist")
+    return found[0]
+
+
+def _describe(
+    link: BrokerConnection, names: Sequence[str], keys: Sequence[str] | None = None
+) -> list[TenantDescription]:
+    """Those of the named tenants that exist."""
+    found = []
+    for result in describe_configs(link, TENANT_RESOURCE, names, keys):
+        if result.error_code == ErrorCode.RESOURCE_NOT_FOUND:
+            continue
+        if result.error_code in (ErrorCode.INVALID_REQUEST, ErrorCode.UNKNOWN_SERVER_ERROR):
+            _names(link)  # tells a broker without tenants
+        raise_for_error(result.error_code, result.error_message)
+        values = {each.name: each.value or "" for each in result.configs}
+        settings = {key: value for key, value in values.items() if not key.startswith(USAGE)}
+        usage = {key.removeprefix(USAGE): value for key, value in values.items() if key.startswith(USAGE)}
+        found.append(TenantDescription(result.resource_name, settings, usage))
+    return found
+
+
+def create_tenant(
+    connection: Connection, name: str, settings: Mapping[str, str] = NO_SETTINGS, *, validate_only: bool = False
+) -> None:
+    """The controller checks the metadata for overlapping names. Groups and transactional ids are checked here."""
+    problem = tenant_name_problem(name)
+    if problem is not None:
+        raise KafkaError(ErrorCode.INVALID_REQUEST, problem)
+    wanted = {**settings, ID: ""}
+    with BrokerPool(connection) as brokers:
+        _names(brokers.any)
+        alter_configs(brokers.any, TENANT_RESOURCE, name, wanted, (), validate_only=True)
+        found = [f"group {group}" for group in groups_of(connection, name)]
+        found += [f"transactional id {id}" for id in transactional_ids_of(connection, name)]
+        if found:
+            raise KafkaError(ErrorCode.POLICY_VIOLATION, overlap_text(name, found))
+        if not validate_only:
+            alter_configs(brokers.any, TENANT_RESOURCE, name, wanted, ())
+            await_brokers(brokers, name, [ID], bool, connection.timeout_s)
+
+
+def alter_tenant(
+    connection: Connection,
+    name: str,
+    setting: Mapping[str, str] = NO_SETTINGS,
+    removing: Iterable[str] = (),
+    *,
+    validate_only: bool = False,
+) -> None:
+    """Set some settings of a tenant and delete others, atomically."""
+    removed = list(removing)
+    keys = [*setting, *removed]
+    if ID in keys:
+        raise KafkaError(ErrorCode.INVALID_CONFIG, "a tenant's id cannot be changed")
+    with BrokerPool(connection) as brokers:
+        try:
+            alter_configs(brokers.any, TENANT_RESOURCE, name, setting, removed, validate_only=validate_only)
+        except KafkaError as error:
+            if error.code == ErrorCode.RESOURCE_NOT_FOUND:
+                raise NotFound(f"tenant {name} does not exist") from None
+            if error.code == ErrorCode.INVALID_REQUEST:
+                _names(brokers.any)
+            raise
+        if keys and not validate_only:
+            await_brokers(brokers, name, keys, lambda found: found == setting, connection.timeout_s)
+
+
+def await_brokers(
+    brokers: BrokerPool,
+    name: str,
+    keys: Sequence[str],
+    is_current: Callable[[Mapping[str, str]], bool],
+    timeout_s: float,
+) -> None:
+    """Wait until these settings of a tenant are current on every broker. The change is committed either way."""
+
+    def read(node: int) -> Mapping[str, str]:
+        return next((each.settings for each in _describe(brokers.node(node), [name], keys)), NO_SETTINGS)
+
+    for node in brokers.nodes():
+        with suppress(Unreachable):
+            read_until(partial(read, node), is_current, timeout_s)
+
+
+def suspend_tenant(connection: Connection, name: str) -> None:
+    """Close the tenant's connections and reject its logins. Its data stays."""
+    alter_tenant(connection, name, {SUSPENDED: "true"})
+
+
+def resume_tenant(connection: Connection, name: str) -> None:
+    """Also cancels an interrupted deletion; the tenant keeps what that has left."""
+    alter_tenant(connection, name, removing=[SUSPENDED, DELETING])
+
+
+def share_topic(connection: Connection, owner: str, topic: str, reader: str, alias: str | None = None) -> None:
+    """Let `reader` read a topic of `owner` as `alias`, by default under the same name."""
+    stored = describe_tenant(connection, owner).tenant.stored_name(topic)
+    alter_tenant(connection, reader, {SHARE + (topic if alias is None else alias): stored})
+
+
+def unshare_topic(connection: Connection, owner: str, topic: str, reader: str) -> str:
+    """End a share, and return the name that the topic had for the reader."""
+    alias = describe_tenant(connection, reader).tenant.aliases.get(Tenant(name=owner).stored_name(topic))
+    if alias is None:
+        raise NotFound(f"tenant {owner} does not share {topic} with {reader}")
+    alter_tenant(connection, reader, removing=[SHARE + alias])
+    return alias
+
+
+def groups_of(connection: Connection, name: str) -> list[str]:
+    """The stored names of the groups of any type under a tenant's prefix."""
+    responses = _ask_coordinators(connection, ListGroupsRequest(), ListGroupsResponse)
+    return _under(name, (each.group_id for response in responses for each in response.groups))
+
+
+def transactional_ids_of(connection: Connection, name: str) -> list[str]:
+    """The stored transactional ids under a tenant's prefix."""
+    responses = _ask_coordinators(connection, ListTransactionsRequest(), ListTransactionsResponse)
+    return _under(name, (each.transactional_id for response in responses for each in response.transaction_states))
+
+
+def _under(name: str, stored: Iterable[str]) -> list[str]:
+    prefix = Tenant(name=name).prefix
+    return sorted({each for each in stored if each.startswith(prefix)})
+
+
+def _ask_coordinators(connection: Connection, request: object, kind: type[Listing]) -> list[Listing]:
+    """Every broker's response, once it has loaded its state."""
+    with BrokerPool(connection) as brokers:
+        found = [
+            read_until(
+                partial(brokers.node(node).ask, request, kind),
+                lambda response: response.error_code != ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+                connection.timeout_s,
+            )
+            for node in brokers.nodes()
+        ]
+    for response in found:
+        raise_for_error(response.error_code)
+    return found

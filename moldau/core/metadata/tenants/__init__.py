@@ -1,0 +1,1 @@
+"""Tenants in the controller: their creation, settings, shares and removal. Pure."""

@@ -1,0 +1,148 @@
+"""IncrementalAlterConfigs on tenants: create one, change its settings, delete it. Pure.
+
+Setting `id` to the empty string creates a tenant, and deleting `id` deletes it. The feature `moldau.tenant.version` is
+finalized exactly while tenants exist, which keeps out the nodes that would serve a tenant's client without a mapping.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import NamedTuple
+
+from moldau.core.base.errors import ErrorCode, Refusal, invalid_request
+from moldau.core.base.ids import random_uuid, uuid_text
+from moldau.core.metadata.configs.config_alteration import (
+    AlterConfigOp,
+    AlterConfigResult,
+    ConfigAlteration,
+    apply_alteration,
+)
+from moldau.core.metadata.decision import Decision, MetadataRecord
+from moldau.core.metadata.features import TENANT_VERSION
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.metadata.image.verbatim_records import registered_controllers
+from moldau.core.metadata.tenants import shares, tenant_resources
+from moldau.core.metadata.tenants.tenant_settings import settings_problem
+from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX
+from moldau.core.protocol.stored.metadata import ConfigRecord, FeatureLevelRecord
+from moldau.security.tenants.settings import DELETING, ID, TENANT_RESOURCE, unknown_tenant
+from moldau.security.tenants.tenant import some_of, tenant_name_problem
+
+
+class Surroundings(NamedTuple):
+    """`other_voters`: the ids of the quorum's voters, without this controller."""
+
+    other_voters: Collection[int]
+    random: Callable[[int], bytes]
+
+
+def decide_tenants(
+    image: MetadataImage, alterations: Sequence[ConfigAlteration], around: Surroundings
+) -> Decision[list[AlterConfigResult]]:
+    """Alter distinct tenants, with one result each."""
+    if len(alterations) == 1 and is_deletion(alterations[0]):
+        return _decide_deletion(image, alterations[0].name)
+    records: list[MetadataRecord] = []
+    outcomes: list[AlterConfigResult] = []
+    for each in alterations:
+        new = _alter(image, each, around)
+        outcomes.append(new if isinstance(new, Refusal) else None)
+        records += [] if isinstance(new, Refusal) else new
+    if len(records) > OPERATIONS_MAX:
+        too_many = Refusal(ErrorCode.POLICY_VIOLATION, "Unable to perform excessively large batch operation.")
+        return Decision([], [too_many] * len(outcomes))
+    if records and not image.features.get(TENANT_VERSION):
+        records.insert(0, FeatureLevelRecord(name=TENANT_VERSION, feature_level=1))
+    return Decision(records, outcomes)
+
+
+def is_creation(alteration: ConfigAlteration) -> bool:
+    return any(change.name == ID and change.op == AlterConfigOp.SET for change in alteration.changes)
+
+
+def is_deletion(alteration: ConfigAlteration) -> bool:
+    return [change[:2] for change in alteration.changes] == [(ID, AlterConfigOp.DELETE)]
+
+
+def _alter(image: MetadataImage, alteration: ConfigAlteration, around: Surroundings) -> list[MetadataRecord] | Refusal:
+    name = alteration.name
+    if alteration.whole:
+        return invalid_request("Tenants are changed with IncrementalAlterConfigs.")
+    before = image.config(TENANT_RESOURCE, name)
+    after = apply_alteration(before, alteration, {})
+    if isinstance(after, Refusal):
+        return after
+    if is_creation(alteration):
+        refused = _creation_problem(image, name, after[ID], around.other_voters)
+        if refused is not None:
+            return refused
+        after[ID] = uuid_text(random_uuid(around.random(16)))
+    elif not before:
+        return unknown_tenant(name)
+    elif ID not in after:
+        return invalid_request("The deletion of a tenant must be the only change in its request.")
+    problem = settings_problem(after, before) or shares.shares_problem(image, name, after)
+    if problem is not None:
+        return Refusal(ErrorCode.INVALID_CONFIG, problem)
+    return _changes(name, before, after)
+
+
+def _changes(name: str, before: Mapping[str, str], after: Mapping[str, str]) -> list[MetadataRecord]:
+    keys = sorted(key for key in before.keys() | after.keys() if before.get(key) != after.get(key))
+    return [
+        ConfigRecord(resource_type=TENANT_RESOURCE, resource_name=name, name=key, value=after.get(key)) for key in keys
+    ]
+
+
+def _creation_problem(image: MetadataImage, name: str, id: str, voters: Collection[int]) -> AlterConfigResult:
+    problem = tenant_name_problem(name)
+    if problem is not None:
+        return invalid_request(problem)
+    if id:
+        return Refusal(ErrorCode.INVALID_CONFIG, "The controller chooses a tenant's id: set it to the empty string.")
+    if name in image.tenants:
+        return Refusal(ErrorCode.DUPLICATE_RESOURCE, f"Tenant {name} already exists.")
+    if nodes := _nodes_without_tenants(image, voters):
+        text = (
+            f"Tenants need a release of Moldau that supports them on every node. These run Apache Kafka or an earlier "
+            f"release, or have not registered yet: {some_of(nodes)}. Upgrade or remove them first."
+        )
+        return Refusal(ErrorCode.UNSUPPORTED_VERSION, text)
+    if found := tenant_resources.overlaps(image, name):
+        return tenant_resources.overlap_refusal(name, found)
+    return None
+
+
+def _nodes_without_tenants(image: MetadataImage, voters: Collection[int]) -> list[str]:
+    """Stopped brokers count, because they can return. The registration of a removed voter stays, and does not count."""
+    able = {
+        controller.controller_id
+        for controller in registered_controllers(image)
+        if any(feature.name == TENANT_VERSION for feature in controller.features)
+    }
+    brokers = [f"broker {id}" for id, broker in sorted(image.brokers.items()) if TENANT_VERSION not in broker.features]
+    return brokers + [f"controller {id}" for id in sorted(voters) if id not in able]
+
+
+def _decide_deletion(image: MetadataImage, name: str) -> Decision[list[AlterConfigResult]]:
+    """Remove a tenant with all that the metadata holds of it, once its topics are gone.
+
+    What does not fit one batch is removed by repeated requests. The tenant itself goes last.
+    """
+    settings = image.config(TENANT_RESOURCE, name)
+    if not settings:
+        return Decision([], [unknown_tenant(name)])
+    if settings.get(DELETING) != "true":
+        text = f"Tenant {name} must be suspended and marked with {DELETING}=true first: use `moldau tenant delete`."
+        return Decision([], [Refusal(ErrorCode.POLICY_VIOLATION, text)])
+    if topics := tenant_resources.topics(image, name):
+        text = f"Tenant {name} still has topics: {some_of(topics)}. Delete them first."
+        return Decision([], [Refusal(ErrorCode.POLICY_VIOLATION, text)])
+    records = [each.removal for each in tenant_resources.belongings(image, name)]
+    if len(records) > OPERATIONS_MAX:
+        text = f"Tenant {name} is too large for one request: repeat it."
+        return Decision(records[:OPERATIONS_MAX], [Refusal(ErrorCode.THROTTLING_QUOTA_EXCEEDED, text)])
+    records += _changes(name, settings, {})
+    if len(image.tenants) == 1:
+        records.append(FeatureLevelRecord(name=TENANT_VERSION, feature_level=0))
+    return Decision(records, [None])

@@ -1,0 +1,28 @@
+"""Which ACLs concern a tenant. The controller and `moldau tenant delete` must agree on this."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from moldau.security.acl import AclBinding, AclResourceType, PatternType
+from moldau.security.tenants.tenant import Tenant, some_of
+
+_NAMED = (AclResourceType.TOPIC, AclResourceType.GROUP, AclResourceType.TRANSACTIONAL_ID)
+
+
+def is_tenants_acl(tenant: Tenant, acl: AclBinding) -> bool:
+    """Whether an ACL is for a principal of the tenant, or on resources that are all the tenant's."""
+    if tenant.own_principal(acl.principal) is not None:
+        return True
+    if acl.resource == AclResourceType.USER:
+        return tenant.own_principal(acl.name) is not None or tenant.own_user(acl.name) is not None
+    return acl.resource in _NAMED and acl.name.startswith(tenant.prefix)
+
+
+def covers_tenant(tenant: Tenant, acl: AclBinding) -> bool:
+    """Whether a prefixed ACL, such as one on `re` for the tenant `red`, applies to the tenant's names among others."""
+    return acl.resource in _NAMED and acl.pattern == PatternType.PREFIXED and tenant.name.startswith(acl.name)
+
+
+def overlap_text(name: str, found: Sequence[str]) -> str:
+    return f"The name {name} overlaps what exists: {some_of(found)}. Remove that, or choose another tenant name."
