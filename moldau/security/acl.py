@@ -15,6 +15,7 @@ ANY_NAME = "*"
 ANY_HOST = "*"
 ANY_USER = "User:*"
 CLUSTER_NAME = "kafka-cluster"
+NO_GROUPS: frozenset[str] = frozenset()
 CACHE_MAX = 50_000  # cached decisions; a full cache is cleared
 CACHED_NAME_MAX = 500  # longer names are not cached: a request can contain names of any length
 
@@ -164,10 +165,29 @@ class AuthorizationResult(NamedTuple):
     why: str
 
 
-class Authorizer:
-    """Authorizes against one fixed set of ACLs and caches its decisions. It is replaced when they change."""
+# Principal, host, operation, resource type, name (None: some resource), groups.
+_Question = tuple[str, str, int, int, str | None, frozenset[str]]
 
-    __slots__ = ("_cache", "_literal", "_of_type", "_prefix_sizes", "_prefixed", "allow_without_acl", "super_users")
+
+class Authorizer:
+    """Authorizes against one fixed set of ACLs and caches its decisions. It is replaced when they change.
+
+    `groups` are further principals of the same client ("Group:devs"). `everyone` is the principal that matches all.
+    `probe` is the name that `allows_any_resource` tries first.
+    """
+
+    __slots__ = (
+        "_cache",
+        "_cache_max",
+        "_everyone",
+        "_literal",
+        "_of_type",
+        "_prefix_sizes",
+        "_prefixed",
+        "_probe",
+        "allow_without_acl",
+        "super_users",
+    )
 
     def __init__(
         self,
@@ -175,7 +195,13 @@ class Authorizer:
         *,
         super_users: frozenset[str] = frozenset(),
         allow_without_acl: bool = False,
+        everyone: str = ANY_USER,
+        cache_max: int | None = None,
+        probe: str = "hardcode",
     ) -> None:
+        self._everyone = everyone
+        self._cache_max = cache_max
+        self._probe = probe
         self.super_users = super_users
         self.allow_without_acl = allow_without_acl
         self._literal: dict[tuple[int, str], list[AclBinding]] = {}
@@ -190,11 +216,13 @@ class Authorizer:
                 self._prefixed.setdefault((acl.resource, acl.name), []).append(acl)
                 sizes.setdefault(acl.resource, set()).add(len(acl.name))
         self._prefix_sizes = {resource: sorted(found) for resource, found in sizes.items()}
-        self._cache: dict[tuple[str, str, int, int, str | None], bool] = {}  # without a name: for some resource
+        self._cache: dict[_Question, bool] = {}
 
-    def allows(self, principal: str, host: str, operation: int, resource: int, name: str) -> bool:
+    def allows(
+        self, principal: str, host: str, operation: int, resource: int, name: str, groups: frozenset[str] = NO_GROUPS
+    ) -> bool:
         """Whether `principal` ("User:alice"), coming from `host`, may do it."""
-        key = (principal, host, operation, resource, name)
+        key = (principal, host, operation, resource, name, groups)
         known = self._cache.get(key)
         if known is None:
             known = self.explain(*key).allowed
@@ -202,20 +230,35 @@ class Authorizer:
                 self._remember(key, known)
         return known
 
-    def _remember(self, key: tuple[str, str, int, int, str | None], allowed: bool) -> None:
-        if len(self._cache) >= CACHE_MAX:
+    def _remember(self, key: _Question, allowed: bool) -> None:
+        if len(self._cache) >= (self._cache_max or CACHE_MAX):
             self._cache.clear()
         self._cache[key] = allowed
 
-    def explain(self, principal: str, host: str, operation: int, resource: int, name: str) -> AuthorizationResult:
+    def is_super_user(self, principal: str, groups: frozenset[str] = NO_GROUPS) -> bool:
+        users = self.super_users
+        # As in Kafka, `User:*` in super.users is no wildcard. Among a tenant's administrators it is.
+        return (
+            principal in users
+            or not users.isdisjoint(groups)
+            or (self._everyone != ANY_USER and self._everyone in users)
+        )
+
+    def reaches(self, principal: str, operation: int, resource: int, name: str) -> bool:  # noqa: ARG002
+        """Whether a right on the cluster can extend to this resource. For a tenant's principal, not all can."""
+        return True
+
+    def explain(
+        self, principal: str, host: str, operation: int, resource: int, name: str, groups: frozenset[str] = NO_GROUPS
+    ) -> AuthorizationResult:
         """Like `allows`, with the reason."""
-        if principal in self.super_users:
+        if self.is_super_user(principal, groups):
             return AuthorizationResult(True, None, f"{principal} is a super user")
         allowing: AclBinding | None = None
         found = False
         for acl in self._acls_for(resource, name):
             found = True
-            if acl.principal not in (principal, ANY_USER) or acl.host not in (host, ANY_HOST):
+            if not self._applies(acl, principal, host, groups):
                 continue
             if acl.permission == AclPermissionType.DENY:
                 if acl.operation in (operation, AclOperation.ALL):
@@ -232,26 +275,28 @@ class Authorizer:
             )
         return AuthorizationResult(False, None, "the resource has no entries")
 
-    def allows_any_resource(self, principal: str, host: str, operation: int, resource: int) -> bool:
+    def allows_any_resource(
+        self, principal: str, host: str, operation: int, resource: int, groups: frozenset[str] = NO_GROUPS
+    ) -> bool:
         """Whether `principal` may do this on at least one resource of this type (Kafka's rules, KIP-679).
 
         Implied operations do not count here, as in Kafka.
         """
-        key = (principal, host, operation, resource, None)
+        key = (principal, host, operation, resource, None, groups)
         known = self._cache.get(key)
         if known is None:
-            known = self._allows_any(principal, host, operation, resource)
+            known = self._allows_any(principal, host, operation, resource, groups)
             self._remember(key, known)
         return known
 
-    def _allows_any(self, principal: str, host: str, operation: int, resource: int) -> bool:
+    def _allows_any(self, principal: str, host: str, operation: int, resource: int, groups: frozenset[str]) -> bool:
         # Kafka first checks a dummy name, so that super users and open clusters pass whatever is denied.
-        if self.allows(principal, host, operation, resource, "hardcode"):
+        if self.allows(principal, host, operation, resource, self._probe, groups):
             return True
         allowed: list[AclBinding] = []
         denied: set[tuple[int, str]] = set()
         for acl in self._of_type.get(resource, ()):
-            if acl.principal not in (principal, ANY_USER) or acl.host not in (host, ANY_HOST):
+            if not self._applies(acl, principal, host, groups):
                 continue
             if acl.operation not in (operation, AclOperation.ALL):
                 continue
@@ -265,12 +310,20 @@ class Authorizer:
             return True
         return any(not _covered(acl, denied) for acl in allowed)
 
-    def operations(self, principal: str, host: str, resource: AclResourceType, name: str) -> int:
+    def operations(
+        self, principal: str, host: str, resource: AclResourceType, name: str, groups: frozenset[str] = NO_GROUPS
+    ) -> int:
         """The authorized operations, as a bit per operation number."""
         return sum(
             1 << operation
             for operation in OPERATIONS[resource]
-            if self.allows(principal, host, operation, resource, name)
+            if self.allows(principal, host, operation, resource, name, groups)
+        )
+
+    def _applies(self, acl: AclBinding, principal: str, host: str, groups: frozenset[str]) -> bool:
+        return (acl.principal in (principal, self._everyone) or acl.principal in groups) and acl.host in (
+            host,
+            ANY_HOST,
         )
 
     def _acls_for(self, resource: int, name: str) -> Iterator[AclBinding]:

@@ -515,9 +515,11 @@ class BrokerServer:
 
     def _image_changed(self, image: MetadataImage, before: MetadataImage) -> None:
         knows_rights = self._stored is not None and image.offset >= self._stored.offset
-        if self._services is not None and (image.acls is not before.acls or knows_rights):  # also on a controller
+        rights_changed = image.acls is not before.acls or image.tenants is not before.tenants or knows_rights
+        if self._services is not None and rights_changed:  # also on a controller
+            authorizer = create_authorizer(self.configs.broker, self._acl_image(image), self._services.authorizer)
             for services in filter(None, (self._services, self.member.services)):
-                services.authorizer = create_authorizer(self.configs.broker, self._acl_image(image))
+                services.authorizer = authorizer
         if self._services is not None and image.tenants is not before.tenants:
             self.tenant_tables.update(image.tenants)
             for connections in filter(None, (self._connections, self._controllers)):

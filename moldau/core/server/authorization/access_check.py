@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+from collections.abc import Iterable
 from functools import lru_cache
 
 from moldau.core.base.errors import ErrorCode, InvariantBroken, KafkaError
@@ -20,7 +21,7 @@ DENIED: dict[AclResourceType, ErrorCode] = {
 class AccessCheck:
     """Checks permissions and records denials for the audit log."""
 
-    __slots__ = ("_authorizer", "_denials", "_host", "_principal")
+    __slots__ = ("_authorizer", "_denials", "_groups", "_host", "_principal")
 
     def __init__(self, ctx: RequestContext) -> None:
         authorizer = ctx.services.authorizer
@@ -28,11 +29,12 @@ class AccessCheck:
             raise InvariantBroken("guarded without an authorizer")
         self._authorizer = authorizer
         self._principal = ctx.principal
+        self._groups = ctx.principal_groups
         self._host = java_host(ctx.client_host)
         self._denials = ctx.denials
 
     def may(self, operation: AclOperation, resource: AclResourceType, name: str) -> bool:
-        allowed = self._authorizer.allows(self._principal, self._host, operation, resource, name)
+        allowed = self._authorizer.allows(self._principal, self._host, operation, resource, name, self._groups)
         if not allowed and self._denials is not None:
             self._denials.append((operation, resource, name))
         return allowed
@@ -46,13 +48,29 @@ class AccessCheck:
     def cluster(self, operation: AclOperation) -> bool:
         return self.may(operation, AclResourceType.CLUSTER, CLUSTER_NAME)
 
+    def reaches(self, operation: AclOperation, resource: AclResourceType, name: str) -> bool:
+        """Whether a right on the cluster extends to this resource: for a tenant, only to its own."""
+        return self._authorizer.reaches(self._principal, operation, resource, name)
+
+    def uncreatable(self, topics: Iterable[str]) -> list[str]:
+        """The topics that neither CREATE on the cluster nor CREATE on the topic allows."""
+        create = AclOperation.CREATE
+        everywhere = self.cluster(create)
+        return [
+            name
+            for name in topics
+            if not (everywhere and self.reaches(create, AclResourceType.TOPIC, name)) and not self.topic(create, name)
+        ]
+
     def any_topic(self, operation: AclOperation) -> bool:
         """Whether the operation may be allowed on at least one topic."""
-        return self._authorizer.allows_any_resource(self._principal, self._host, operation, AclResourceType.TOPIC)
+        return self._authorizer.allows_any_resource(
+            self._principal, self._host, operation, AclResourceType.TOPIC, self._groups
+        )
 
     def operations(self, resource: AclResourceType, name: str) -> int:
         """`authorized_operations` of a resource."""
-        return self._authorizer.operations(self._principal, self._host, resource, name)
+        return self._authorizer.operations(self._principal, self._host, resource, name, self._groups)
 
     def cluster_operations(self) -> int:
         """`authorized_operations` of the cluster; none without DESCRIBE on it, as in Kafka."""

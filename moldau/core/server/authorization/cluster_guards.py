@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from moldau.core.base.errors import ErrorCode
+from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.coordinators.pending_results import map_pending
 from moldau.core.metadata.image.metadata_image import ResourceType
 from moldau.core.protocol.api_keys import APIS
@@ -26,6 +26,8 @@ from moldau.core.server.dispatch.api_registry import Handler, HandlerWrapper
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.handlers.alter_replica_log_dirs import answer_all
 from moldau.security.acl import CLUSTER_NAME, AclOperation, AclResourceType
+from moldau.security.tenants.settings import TENANT_RESOURCE
+from moldau.security.tenants.tenant import Tenant
 
 CLUSTER_DENIED = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
 CLUSTER_DENIED_TEXT = "Cluster authorization failed."
@@ -48,6 +50,24 @@ def cluster(operation: AclOperation) -> HandlerWrapper:
         return guarded
 
     return guard
+
+
+def real_cluster(operation: AclOperation) -> HandlerWrapper:
+    """Like `cluster`, for an API that a right on a tenant's virtual cluster must not open."""
+
+    def guard(handler: Handler) -> Handler:
+        def guarded(ctx: RequestContext, request: Any, version: int) -> Any:
+            if not may_on_real_cluster(ctx, operation):
+                raise KafkaError(CLUSTER_DENIED)
+            return handler(ctx, request, version)
+
+        return guarded
+
+    return guard
+
+
+def may_on_real_cluster(ctx: RequestContext, operation: AclOperation) -> bool:
+    return AccessCheck(ctx).cluster(operation) and ctx.tenant is None
 
 
 def create_acls(handler: Handler) -> Handler:
@@ -103,7 +123,7 @@ def alter_replica_log_dirs(handler: Handler) -> Handler:
     """ALTER on the cluster. The response has only per-partition errors."""
 
     def guarded(ctx: RequestContext, request: AlterReplicaLogDirsRequest, version: int) -> Any:
-        if AccessCheck(ctx).cluster(AclOperation.ALTER):
+        if may_on_real_cluster(ctx, AclOperation.ALTER):
             return handler(ctx, request, version)
         return answer_all(request, CLUSTER_DENIED)
 
@@ -114,7 +134,7 @@ def elect_leaders(handler: Handler) -> Handler:
     """ALTER on the cluster."""
 
     def guarded(ctx: RequestContext, request: ElectLeadersRequest, version: int) -> Any:
-        if AccessCheck(ctx).cluster(AclOperation.ALTER):
+        if may_on_real_cluster(ctx, AclOperation.ALTER):
             return handler(ctx, request, version)
         answer = ElectLeadersResponse()
         if version >= ELECTION_ERROR_SINCE:
@@ -138,7 +158,10 @@ def configs(operation: AclOperation) -> HandlerWrapper:
             for each in request.resources:
                 kind = _resource_of(each.resource_type)
                 name = CLUSTER_NAME if kind == AclResourceType.CLUSTER else each.resource_name
-                (kept if ask.may(operation, kind, name) else refused).append(each)
+                allowed = ask.may(operation, kind, name)
+                if allowed and kind == AclResourceType.CLUSTER:
+                    allowed = _open_to(ctx.tenant, operation, each)
+                (kept if allowed else refused).append(each)
             if not refused:
                 return handler(ctx, request, version)
             request.resources = kept
@@ -162,6 +185,15 @@ def configs(operation: AclOperation) -> HandlerWrapper:
         return guarded
 
     return guard
+
+
+def _open_to(tenant: Tenant | None, operation: AclOperation, resource: Any) -> bool:
+    """Beyond topics and groups, a tenant changes no configs, and of all tenants it describes only itself."""
+    if tenant is None:
+        return True
+    return operation == AclOperation.DESCRIBE_CONFIGS and (
+        resource.resource_type != TENANT_RESOURCE or resource.resource_name == tenant.name
+    )
 
 
 _TEXTS = {

@@ -191,12 +191,18 @@ def list_groups(handler: Handler) -> Handler:
     def guarded(ctx: RequestContext, request: ListGroupsRequest, version: int) -> Any:
         ask = AccessCheck(ctx)
 
+        everywhere = ask.cluster(AclOperation.DESCRIBE)
+
+        def listed(name: str) -> bool:
+            inside = ask.reaches(AclOperation.DESCRIBE, AclResourceType.GROUP, name)
+            return inside and (everywhere or ask.group(AclOperation.DESCRIBE, name))
+
         def narrow(answer: ListGroupsResponse) -> ListGroupsResponse:
-            answer.groups = [each for each in answer.groups if ask.group(AclOperation.DESCRIBE, each.group_id)]
+            answer.groups = [each for each in answer.groups if listed(each.group_id)]
             return answer
 
         answer = handler(ctx, request, version)
-        return answer if ask.cluster(AclOperation.DESCRIBE) else map_pending(answer, narrow)
+        return answer if everywhere and ctx.tenant is None else map_pending(answer, narrow)
 
     return guarded
 

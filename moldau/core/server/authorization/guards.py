@@ -15,13 +15,14 @@ from moldau.core.server.authorization import (
     transaction_guards,
     user_guards,
 )
-from moldau.core.server.authorization.cluster_guards import cluster, configs, unguarded
+from moldau.core.server.authorization.cluster_guards import cluster, configs, real_cluster, unguarded
 from moldau.core.server.authorization.group_guards import group
 from moldau.core.server.authorization.redaction import with_redaction
 from moldau.core.server.authorization.topic_guards import topics
 from moldau.core.server.config.broker_config import BrokerConfig, parse_super_users
 from moldau.core.server.dispatch.api_registry import DispatchTable, HandlerWrapper
 from moldau.security.acl import AclOperation, Authorizer
+from moldau.security.tenants.authorizer import TenantAuthorizer
 
 log = logging.getLogger("moldau.server")
 
@@ -67,7 +68,7 @@ GUARDS: dict[int, HandlerWrapper] = {
     42: group_guards.delete_groups,
     43: cluster_guards.elect_leaders,
     44: configs(AclOperation.ALTER_CONFIGS),
-    45: cluster(AclOperation.ALTER),  # AlterPartitionReassignments
+    45: real_cluster(AclOperation.ALTER),  # AlterPartitionReassignments
     46: cluster(AclOperation.DESCRIBE),  # ListPartitionReassignments
     47: group_guards.offset_delete,
     48: cluster(AclOperation.DESCRIBE_CONFIGS),  # DescribeClientQuotas
@@ -79,14 +80,14 @@ GUARDS: dict[int, HandlerWrapper] = {
     54: cluster(AclOperation.CLUSTER_ACTION),  # EndQuorumEpoch
     55: cluster(AclOperation.DESCRIBE),  # DescribeQuorum
     56: cluster(AclOperation.CLUSTER_ACTION),  # AlterPartition
-    57: cluster(AclOperation.ALTER),  # UpdateFeatures
+    57: real_cluster(AclOperation.ALTER),  # UpdateFeatures
     58: cluster(AclOperation.CLUSTER_ACTION),  # Envelope; the enclosed request has its own guard
     59: cluster(AclOperation.CLUSTER_ACTION),  # FetchSnapshot
     60: cluster_guards.describe_cluster,
     61: topics(AclOperation.READ),  # DescribeProducers
     62: cluster(AclOperation.CLUSTER_ACTION),  # BrokerRegistration
     63: cluster(AclOperation.CLUSTER_ACTION),  # BrokerHeartbeat
-    64: cluster(AclOperation.ALTER),  # UnregisterBroker
+    64: real_cluster(AclOperation.ALTER),  # UnregisterBroker
     65: transaction_guards.describe,
     66: transaction_guards.list_all,
     67: cluster(AclOperation.CLUSTER_ACTION),  # AllocateProducerIds
@@ -96,8 +97,8 @@ GUARDS: dict[int, HandlerWrapper] = {
     73: cluster(AclOperation.CLUSTER_ACTION),  # AssignReplicasToDirs
     74: cluster(AclOperation.DESCRIBE_CONFIGS),  # ListConfigResources
     75: metadata_guards.describe_topic_partitions,
-    80: cluster(AclOperation.ALTER),  # AddRaftVoter
-    81: cluster(AclOperation.ALTER),  # RemoveRaftVoter
+    80: real_cluster(AclOperation.ALTER),  # AddRaftVoter
+    81: real_cluster(AclOperation.ALTER),  # RemoveRaftVoter
     82: cluster(AclOperation.CLUSTER_ACTION),  # UpdateRaftVoter
 }
 
@@ -105,7 +106,7 @@ GUARDS: dict[int, HandlerWrapper] = {
 CONTROLLER_GUARDS: dict[int, HandlerWrapper] = {
     1: cluster(AclOperation.CLUSTER_ACTION),  # Fetch, of the metadata
     # Only administrators may list the controllers.
-    60: lambda handler: cluster(AclOperation.ALTER)(cluster_guards.describe_cluster(handler)),
+    60: lambda handler: real_cluster(AclOperation.ALTER)(cluster_guards.describe_cluster(handler)),
 }
 
 
@@ -120,12 +121,15 @@ def install_guards(table: DispatchTable) -> None:
             table.remove(key)
 
 
-def create_authorizer(config: BrokerConfig, image: MetadataImage) -> Authorizer | None:
-    """The authorizer for the ACLs in `image`; None if none is configured."""
+def create_authorizer(
+    config: BrokerConfig, image: MetadataImage, previous: Authorizer | None = None
+) -> Authorizer | None:
+    """The authorizer for the ACLs and tenants in `image`; None if none is configured. It replaces `previous`."""
     if not config.authorizer_class_name:
         return None
-    return Authorizer(
-        image.acls.values(),
-        super_users=parse_super_users(config.super_users),
-        allow_without_acl=config.allow_everyone_without_acl,
+    users, open_to_all = parse_super_users(config.super_users), config.allow_everyone_without_acl
+    if not image.tenants:
+        return Authorizer(image.acls.values(), super_users=users, allow_without_acl=open_to_all)
+    return TenantAuthorizer(
+        image.acls, image.tenants, super_users=users, allow_without_acl=open_to_all, previous=previous
     )

@@ -47,8 +47,8 @@ def metadata(_handler: Handler) -> Handler:
             return _all_visible_topics(ctx, ask, request, version)
         denied = _remove_denied(ctx, ask, request)
         missing = metadata_handler.to_create(ctx, request)
-        if missing and not ask.cluster(AclOperation.CREATE):
-            uncreatable = {name for name in missing if not ask.topic(AclOperation.CREATE, name)}
+        if missing:
+            uncreatable = set(ask.uncreatable(missing))
             denied += [_denied(name, ZERO_UUID) for name in missing if name in uncreatable]
             request.topics = [topic for topic in request.topics or () if topic.name not in uncreatable]
             missing = [name for name in missing if name not in uncreatable]
@@ -77,7 +77,15 @@ def _all_visible_topics(
 ) -> MetadataResponse | RedactedResponse:
     """Every topic that the sender may describe."""
     image, cache = ctx.image, ctx.services.answer_cache
-    own = (MetadataRequest, ctx.principal, ctx.client_host, version, ctx.listener_name, ctx.advertised_host())
+    own = (
+        MetadataRequest,
+        ctx.principal,
+        ctx.principal_groups,
+        ctx.client_host,
+        version,
+        ctx.listener_name,
+        ctx.advertised_host(),
+    )
     keeps = not _wants_authorized_operations(request)
     known = cache.get(image, ctx.services.authorizer, own) if keeps else None
     if known is not None:

@@ -184,10 +184,7 @@ def create_topics(handler: Handler) -> Handler:
 
     def guarded(ctx: RequestContext, request: CreateTopicsRequest, version: int) -> Any:
         ask = AccessCheck(ctx)
-        everywhere = ask.cluster(AclOperation.CREATE)
-        refused = [
-            topic.name for topic in request.topics if not everywhere and not ask.topic(AclOperation.CREATE, topic.name)
-        ]
+        refused = ask.uncreatable(topic.name for topic in request.topics)
         denied = set(refused)
         request.topics = [topic for topic in request.topics if topic.name not in denied]
 
@@ -215,7 +212,8 @@ def delete_topics(handler: Handler) -> Handler:
 
     def guarded(ctx: RequestContext, request: DeleteTopicsRequest, version: int) -> Any:
         ask = AccessCheck(ctx)
-        if ask.cluster(AclOperation.DELETE):
+        everywhere = ask.cluster(AclOperation.DELETE)
+        if everywhere and ctx.tenant is None:
             return handler(ctx, request, version)
         rows: list[DeletableTopicResult] = []
 
@@ -224,7 +222,7 @@ def delete_topics(handler: Handler) -> Handler:
             image = ctx.image.topics_by_id.get(topic.topic_id) if by_id else ctx.image.topics_by_name.get(name or "")
             if by_id and image is not None:
                 name = image.name
-            if name is None:
+            if name is None or (everywhere and ask.reaches(AclOperation.DELETE, AclResourceType.TOPIC, name)):
                 return True
             described = ask.topic(AclOperation.DESCRIBE, name)
             # A client with DESCRIBE may learn that the topic does not exist.

@@ -104,7 +104,7 @@ def write_markers(handler: Handler) -> Handler:
 
     def guarded(ctx: RequestContext, request: Any, version: int) -> Any:
         ask = AccessCheck(ctx)
-        if not ask.cluster(AclOperation.ALTER):
+        if ctx.tenant is not None or not ask.cluster(AclOperation.ALTER):
             ask.require_cluster(AclOperation.CLUSTER_ACTION)
         return handler(ctx, request, version)
 

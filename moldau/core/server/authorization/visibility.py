@@ -1,7 +1,7 @@
 """Decides which names a client may see, in responses and in metrics.
 
 A topic, group or transactional id is visible with DESCRIBE on it, or with DESCRIBE or DESCRIBE_CONFIGS on the cluster,
-because Kafka's listings for administrators contain everything.
+because Kafka's listings for administrators contain everything. A tenant's cluster contains only its own.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 from moldau.core.protocol.schema import EntityType
 from moldau.core.server.authorization.access_check import java_host
 from moldau.core.server.dispatch.context import RequestContext
-from moldau.security.acl import CLUSTER_NAME, AclOperation, AclResourceType, Authorizer
+from moldau.security.acl import CLUSTER_NAME, NO_GROUPS, AclOperation, AclResourceType, Authorizer
 
 # The resource type for each entity type of a message field.
 ENTITIES: dict[EntityType, AclResourceType] = {
@@ -22,24 +22,32 @@ ENTITIES: dict[EntityType, AclResourceType] = {
 class NameVisibility:
     """What one reader may see."""
 
-    __slots__ = ("_authorizer", "_host", "_principal")
+    __slots__ = ("_authorizer", "_groups", "_host", "_principal")
 
-    def __init__(self, authorizer: Authorizer, principal: str, host: str) -> None:
+    def __init__(self, authorizer: Authorizer, principal: str, host: str, groups: frozenset[str] = NO_GROUPS) -> None:
+        self._groups = groups
         self._authorizer = authorizer
         self._principal = principal
         self._host = host
 
     def sees(self, kind: AclResourceType, name: str) -> bool:
         """Whether the client may learn that this resource exists."""
-        allows = self._authorizer.allows
-        return (
-            allows(self._principal, self._host, AclOperation.DESCRIBE, kind, name)
-            or allows(self._principal, self._host, AclOperation.DESCRIBE, AclResourceType.CLUSTER, CLUSTER_NAME)
-            or allows(self._principal, self._host, AclOperation.DESCRIBE_CONFIGS, AclResourceType.CLUSTER, CLUSTER_NAME)
+        if self._may(AclOperation.DESCRIBE, kind, name):
+            return True
+        return self._authorizer.reaches(self._principal, AclOperation.DESCRIBE, kind, name) and (
+            self._may(AclOperation.DESCRIBE, AclResourceType.CLUSTER, CLUSTER_NAME)
+            or self._may(AclOperation.DESCRIBE_CONFIGS, AclResourceType.CLUSTER, CLUSTER_NAME)
         )
+
+    def _may(self, operation: AclOperation, kind: AclResourceType, name: str) -> bool:
+        return self._authorizer.allows(self._principal, self._host, operation, kind, name, self._groups)
 
 
 def visibility_for(ctx: RequestContext) -> NameVisibility | None:
     """What the sender of a request may see; None without an authorizer, when everything is visible."""
     authorizer = ctx.services.authorizer
-    return None if authorizer is None else NameVisibility(authorizer, ctx.principal, java_host(ctx.client_host))
+    return (
+        None
+        if authorizer is None
+        else NameVisibility(authorizer, ctx.principal, java_host(ctx.client_host), ctx.principal_groups)
+    )

@@ -73,7 +73,7 @@ class BrokerServices:
 class ClientIdentity:
     """`client_id` is updated for each request, `principal` by authentication."""
 
-    __slots__ = ("client_host", "client_id", "listener_name", "principal", "services")
+    __slots__ = ("client_host", "client_id", "listener_name", "principal", "principal_groups", "services")
 
     def __init__(self, services: BrokerServices, listener_name: str, client_host: str) -> None:
         self.services = services
@@ -81,6 +81,7 @@ class ClientIdentity:
         self.client_host = client_host
         self.client_id: str | None = None
         self.principal = ANONYMOUS  # as Kafka writes principals: "User:alice"
+        self.principal_groups: frozenset[str] = frozenset()  # from an OAuth token: "Group:devs"
 
     @property
     def clock(self) -> Clock:
