@@ -1,0 +1,79 @@
+"""What a tenant uses on one broker or in the whole cluster. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import msgspec
+
+USAGE = "usage."  # the prefix of a tenant's read-only config entries
+
+
+class TenantUsage(msgspec.Struct, omit_defaults=True):
+    """Counters run from the start of each broker. The other fields are current, and named as in `TenantLimits`.
+
+    On one broker, `partitions` and `storage_bytes` cover the partitions that it leads, the latter with all their
+    replicas. `rejections` and `throttle_ms` are keyed by the limit's setting, such as `max.partitions`.
+    """
+
+    partitions: int = 0
+    storage_bytes: int = 0
+    connections: int = 0
+    groups: int = 0
+    issued_producer_ids: int = 0  # by InitProducerId: recent idempotent producers, and all transactional ids
+    writing_producer_ids: int = 0  # in recent batches; for a cluster, those of the broker with the most
+    produce_bytes_per_second: int = 0
+    fetch_bytes_per_second: int = 0
+    request_percentage: float = 0.0
+    bytes_in: int = 0
+    bytes_out: int = 0
+    request_time_ns: int = 0
+    rejections: dict[str, int] = {}
+    throttle_ms: dict[str, int] = {}
+
+    @property
+    def producer_ids(self) -> int:
+        return max(self.issued_producer_ids, self.writing_producer_ids)
+
+
+def total_usage(parts: Iterable[TenantUsage]) -> TenantUsage:
+    """The usage of a cluster, from that of its brokers."""
+    total = TenantUsage()
+    for part in parts:
+        total.partitions += part.partitions
+        total.storage_bytes += part.storage_bytes
+        total.connections += part.connections
+        total.groups += part.groups
+        total.issued_producer_ids += part.issued_producer_ids
+        # A producer writes to several brokers with one id.
+        total.writing_producer_ids = max(total.writing_producer_ids, part.writing_producer_ids)
+        total.produce_bytes_per_second += part.produce_bytes_per_second
+        total.fetch_bytes_per_second += part.fetch_bytes_per_second
+        total.request_percentage += part.request_percentage
+        total.bytes_in += part.bytes_in
+        total.bytes_out += part.bytes_out
+        total.request_time_ns += part.request_time_ns
+        for sums, counts in ((total.rejections, part.rejections), (total.throttle_ms, part.throttle_ms)):
+            for limit, count in counts.items():
+                sums[limit] = sums.get(limit, 0) + count
+    return total
+
+
+def usage_entries(usage: TenantUsage) -> dict[str, str]:
+    """The `usage.*` entries of a tenant's config resource. `usage.X` is what the limit `max.X` applies to."""
+    values = {
+        "partitions": usage.partitions,
+        "storage.bytes": usage.storage_bytes,
+        "produce.bytes.per.second": usage.produce_bytes_per_second,
+        "fetch.bytes.per.second": usage.fetch_bytes_per_second,
+        "request.percentage": round(usage.request_percentage, 1),
+        "connections": usage.connections,
+        "groups": usage.groups,
+        "producer.ids": usage.producer_ids,
+        "bytes.in": usage.bytes_in,
+        "bytes.out": usage.bytes_out,
+        "request.time.ms": usage.request_time_ns // 1_000_000,
+        **{f"rejections.{limit}": count for limit, count in usage.rejections.items()},
+        **{f"throttle.ms.{limit}": count for limit, count in usage.throttle_ms.items()},
+    }
+    return {USAGE + key: str(value) for key, value in values.items()}
