@@ -11,7 +11,7 @@ from moldau.client.diagnostics.permission_check import CODES, RequiredAcl, expla
 from moldau.client.errors import NotFound
 from moldau.client.events.async_topic import TopicIdChanged
 from moldau.client.events.transactional import ProducerFenced, TransactionalProducer
-from moldau.core.base.errors import KafkaError
+from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.eventstore.logs.kafka import turns
 from moldau.eventstore.logs.kafka.guarded_topic import GuardedTopic
 from moldau.eventstore.logs.kafka.intent_writer import Interrupted
@@ -72,6 +72,8 @@ class QueuedTransactions:
         except ProducerFenced as error:
             raise Interrupted(f"the transaction took too long, and was aborted ({error})") from None
         except KafkaError as error:
+            if error.code is ErrorCode.UNKNOWN_SERVER_ERROR:  # Kafka's response to an EndTxn that races with a fence
+                raise Interrupted(str(error)) from None
             if error.code not in CODES.values():
                 raise
             raise KafkaError(error.code, explanation(self._connection, await self._missing_rights())) from None
