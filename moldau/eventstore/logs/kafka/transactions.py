@@ -82,7 +82,7 @@ class QueuedTransactions:
         """All that a writer needs, if the cluster does not reveal which are missing."""
         queue = self._queue
         rights = [
-            RequiredAcl("write", "transactional-id", queue.transactional_id, prefix=queue.id_prefix),
+            RequiredAcl("write", "transactional-id", queue.transactional_id, prefix=self._topic.name),
             RequiredAcl("read,write,create", "topic", queue.name),
             RequiredAcl("read,write", "topic", self._topic.name),
         ]

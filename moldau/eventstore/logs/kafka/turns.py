@@ -48,6 +48,7 @@ class TurnQueue(AsyncTopic):
         self.patience_s = _PATIENCE * self.timeout_ms / 1000
         self.id_prefix = f"{event_topic}-writer-"
         self.transactional_id = self.id_prefix + secrets.token_hex(8)
+        self._last_turn = -2
 
     def ticket(self) -> bytes:
         return bytes(build_batch([Record(0, time.time_ns() // 1_000_000, self.transactional_id.encode(), b"")]))
@@ -57,7 +58,8 @@ class TurnQueue(AsyncTopic):
         clock = asyncio.get_running_loop().time
         started = since = clock()
         head, patience_s = -1, self.patience_s
-        while ticket and not await self._is_stable(ticket - 1):
+        is_first = ticket in (0, self._last_turn + 2)  # only the marker of its own last transaction is between them
+        while not is_first and not await self._is_stable(ticket - 1):
             if clock() - started > self.timeout_ms / 1000:
                 raise Interrupted(f"other processes kept their turn in {self.name} for {clock() - started:.0f} s")
             if head != (stable := await self.end(0)):
@@ -65,6 +67,7 @@ class TurnQueue(AsyncTopic):
             elif head < ticket and clock() - since >= patience_s:
                 await self.evict(head)
                 since, patience_s = clock(), self.patience_s * _NEXT_PATIENCE
+        self._last_turn = ticket
 
     async def _is_stable(self, offset: int) -> bool:
         try:
