@@ -1,26 +1,28 @@
-"""A store on Apache Kafka says that it cannot be, whether its topic is there or not."""
+"""`moldau eventstore` works on Apache Kafka."""
 
 from __future__ import annotations
 
-import asyncio
+import json
 
 import pytest
 
-from moldau.eventstore import Store, StoreError
-from tests.support.apps.accounts import EVENTS
+from moldau.cli.main import run
 from tests.support.brokers.process import BrokerProcess
-from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.peer
 
 
-def test_apache_kafka_is_refused_at_the_start(apache_kafka: BrokerProcess) -> None:
-    make_topic(apache_kafka.bootstrap, "there", 1, {})
+def test_events_are_appended_and_read(apache_kafka: BrokerProcess, capsys: pytest.CaptureFixture[str]) -> None:
+    def eventstore(*words: str) -> int:
+        capsys.readouterr()
+        return run(["eventstore", *words, "-b", apache_kafka.bootstrap])
 
-    async def open_store(topic: str) -> None:
-        with pytest.raises(StoreError, match=f"{topic} cannot hold an event store: .*Apache Kafka is not supported"):
-            async with Store(topic, EVENTS, bootstrap_servers=apache_kafka.bootstrap):
-                pass
-
-    for topic in ("there", "new"):
-        asyncio.run(open_store(topic))
+    assert eventstore("create", "ledger", "--partitions", "2") == 0
+    assert eventstore("append", "ledger", "a", '{"type": "opened"}', "--expected", "0") == 0
+    assert eventstore("append", "ledger", "a", '{"type": "closed"}', "--expected", "0") != 0
+    assert "is at version 1" in capsys.readouterr().err
+    for words in (["read", "ledger", "a"], ["read", "ledger"], ["streams", "ledger"]):
+        assert eventstore(*words, "--output", "ndjson") == 0
+        assert [(row["stream"], row["version"]) for row in map(json.loads, capsys.readouterr().out.splitlines())] == [
+            ("a", 1)
+        ]
