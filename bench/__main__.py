@@ -25,13 +25,16 @@ from bench.figures import Rounds, table, write_results
 from bench.many_topics import many_topics_rows
 from bench.memory import Filler
 from bench.platform_start import PlatformStart
+from bench.projections import projection_rows
 from bench.rows import Row, Scale, all_rows
 from bench.side_by_side import side_by_side_rows
 from bench.sides import ClientFailed, Side
+from bench.stream_index import stream_index_rows
 from bench.stream_peers import PeerRow, stream_peer_rows
 from bench.streams import streams_rows
 from bench.syslog import syslog_rows
 from bench.transactional import transactional_rows
+from bench.transfers import transfer_rows
 from bench.transforms import transform_rows
 from tests.support import peer
 from tests.support.brokers.process import StartFailed
@@ -48,6 +51,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
         *transactional_rows(),
         *side_by_side_rows(),
         *eventstore_rows(),
+        *transfer_rows(),
+        *projection_rows(),
+        *stream_index_rows(),
         *streams_rows(),
         *stream_peer_rows(),
         *connect_rows(),
