@@ -1,82 +1,77 @@
-"""Orders and payments: what can happen, and what may be done. No database, no network: try it in a test."""
+"""An order: its events, commands and rules. There is no I/O here."""
 
-from __future__ import annotations
+from typing import Annotated
 
-import msgspec
+from pydantic import BaseModel, Field
 
-from moldau.eventstore import Decider
+from moldau.eventstore import Decider, Personal
 
+FORGOTTEN = "(forgotten)"
 
-class Placed(msgspec.Struct, frozen=True, tag="order-placed"):
-    customer: str
-    cents: int
-
-
-class Paid(msgspec.Struct, frozen=True, tag="order-paid"):
-    cents: int
-
-
-class Cancelled(msgspec.Struct, frozen=True, tag="order-cancelled"):
-    reason: str
-
-
-EVENTS = [Placed, Paid, Cancelled]
-Event = Placed | Paid | Cancelled
-
-
-class Place(msgspec.Struct):
-    customer: str
-    cents: int
-
-
-class Pay(msgspec.Struct):
-    cents: int
-
-
-class Cancel(msgspec.Struct):
-    reason: str = ""
-
-
-class Order(msgspec.Struct, frozen=True):
-    status: str = "none"
-    customer: str = ""
-    cents: int = 0
-    paid: int = 0
+# Ids become part of stream names, which are never encrypted: an id must not be a name or an address.
+Id = Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{1,50}$")]
+Quantity = Annotated[int, Field(gt=0, le=1_000_000)]
 
 
 class NotAllowed(Exception):
-    """What the rules forbid."""
+    """A command that the rules reject."""
 
 
-def decide(command: Place | Pay | Cancel, order: Order) -> list[Event]:
-    match command:
-        case Place(customer=customer, cents=cents):
-            if order.status != "none":
-                raise NotAllowed("this order was placed already")
-            if cents <= 0:
-                raise NotAllowed("an order costs something")
-            return [Placed(customer, cents)]
-        case Pay(cents=cents):
-            if order.status != "open":
-                raise NotAllowed(f"this order takes no payments: {order.status}")
-            if not 0 < cents <= order.cents - order.paid:
-                raise NotAllowed(f"{order.cents - order.paid} cents are to be paid, not {cents}")
-            return [Paid(cents)]
-        case Cancel(reason=reason):
-            if order.status != "open":
-                raise NotAllowed(f"this order cannot be cancelled: {order.status}")
-            return [Cancelled(reason)]
+class Placed(BaseModel, frozen=True):
+    customer: str
+    email: Annotated[str, Personal(mask=FORGOTTEN, subject="customer")]  # encrypted with the customer's key
+    sku: str
+    quantity: int
 
 
-def evolve(order: Order, event: Event) -> Order:
-    match event:
-        case Placed(customer=customer, cents=cents):
-            return Order("open", customer, cents)
-        case Paid(cents=cents):
-            paid = order.paid + cents
-            return Order("paid" if paid == order.cents else "open", order.customer, order.cents, paid)
-        case Cancelled():
-            return Order("cancelled", order.customer, order.cents, order.paid)
+class Paid(BaseModel, frozen=True):
+    reference: str
+
+
+class Cancelled(BaseModel, frozen=True):
+    reason: str
+
+
+class Place(BaseModel):
+    customer: Id
+    email: Annotated[str, Field(pattern=r"^[^@\s]+@[^@\s]+$", max_length=200)]
+    sku: Id
+    quantity: Quantity
+
+
+class Pay(BaseModel):
+    reference: Id
+
+
+class Cancel(BaseModel):
+    """The customer's request."""
+
+
+class Expire(BaseModel):
+    """The time to pay is over."""
+
+
+class Order(BaseModel, frozen=True):
+    status: str = "not placed"
+
+
+def decide(command: Place | Pay | Cancel | Expire, order: Order) -> list[Placed | Paid | Cancelled]:
+    match command, order.status:
+        case Place(), "not placed":
+            return [Placed(**command.model_dump())]
+        case Pay(reference=reference), "open":
+            return [Paid(reference=reference)]
+        case Cancel(), "open":
+            return [Cancelled(reason="by the customer")]
+        case Expire(), "open":
+            return [Cancelled(reason="not paid in time")]
+        case Expire(), _:  # paid or cancelled at the last moment
+            return []
+    raise NotAllowed(f"the order is {order.status}")
+
+
+def evolve(_order: Order, event: Placed | Paid | Cancelled) -> Order:
+    return Order(status={Placed: "open", Paid: "paid", Cancelled: "cancelled"}[type(event)])
 
 
 ORDERS = Decider(Order, decide, evolve)

@@ -1,73 +1,100 @@
-"""The orders example keeps what it answered, whenever it is killed."""
+"""The orders example does what its README says, also across a restart."""
 
 from __future__ import annotations
 
 import json
 import subprocess
 import sys
+import uuid
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
-from urllib.parse import quote
 from urllib.request import Request, urlopen
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
-COMMAND = [sys.executable, str(ROOT / "examples" / "orders" / "run.py"), "--port", "0", "--data-dir"]
+from tests.support.brokers.ports import free_port
+from tests.support.cli.projects import running
+from tests.support.clients.group_members import wait_until
+
+EXAMPLE = Path(__file__).parents[2] / "examples" / "orders"
+ANN = {"customer": "c1", "email": "ann@example.com", "sku": "tea", "quantity": 2}
+BO = {**ANN, "customer": "c2", "email": "bo@example.com"}
 
 pytestmark = pytest.mark.interop
 
 
+class Service:
+    def __init__(self) -> None:
+        self.port = free_port()
+
+    def __call__(self, method: str, path: str, body: Any = None, key: str = "") -> tuple[int, Any]:
+        headers = {"Content-Type": "application/json", **({"Idempotency-Key": key} if key else {})}
+        data = None if body is None else json.dumps(body).encode()
+        try:
+            response = urlopen(Request(f"http://127.0.0.1:{self.port}{path}", data, headers, method=method), timeout=60)
+        except HTTPError as error:
+            response = error
+        with response:
+            return response.status, json.load(response)
+
+    def is_up(self) -> bool:
+        with suppress(OSError):
+            return self("GET", "/stock/tea")[0] == 200
+        return False
+
+    def available(self) -> int:
+        return int(self("GET", "/stock/tea")[1]["available"])
+
+
 @contextmanager
-def service(directory: Path) -> Iterator[tuple[str, subprocess.Popen[str]]]:
-    process = subprocess.Popen([*COMMAND, str(directory)], stdout=subprocess.PIPE, text=True)
-    try:
-        assert process.stdout is not None
-        told = process.stdout.readline()
-        yield told.split()[2].rstrip(","), process
-    finally:
-        process.kill()
-        process.communicate()
+def started(data: Path, payment_s: int) -> Iterator[Service]:
+    service = Service()
+    variables = {"PLATFORM_DATA": str(data), "ORDERS_PORT": str(service.port), "ORDERS_PAYMENT_SECONDS": str(payment_s)}
+    with running([sys.executable, "-m", "moldau", "up", "--without=console"], EXAMPLE, data, variables):
+        wait_until("the service responds", service.is_up, 100)
+        yield service
 
 
-def ask(url: str, body: dict[str, Any] | None = None, key: str = "") -> Any:
-    data = None if body is None else json.dumps(body).encode()
-    with urlopen(Request(url, data, {"Idempotency-Key": key} if key else {}), timeout=30) as answer:
-        return json.load(answer)
+def test_its_own_tests_pass() -> None:
+    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "test_rules.py"]
+    done = subprocess.run(command, cwd=EXAMPLE, capture_output=True, text=True, timeout=100)
+    assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_once_without_orders_says_so(tmp_path: Path) -> None:
-    done = subprocess.run([*COMMAND, str(tmp_path), "--once"], capture_output=True, text=True, timeout=100)
-    assert (done.returncode, done.stdout.partition(";")[0]) == (0, "no orders yet"), done.stderr
+@pytest.mark.timeout(300)
+def test_orders_are_reserved_confirmed_forgotten_and_expired(tmp_path: Path) -> None:
+    data, key = tmp_path / "data", str(uuid.uuid4())
+    with started(data, payment_s=900) as ask:
+        assert ask("POST", "/stock/tea", {"quantity": 3})[0] == 200
+        status, placed = ask("POST", "/orders/1", ANN, key)
+        assert status == 200
+        assert ask("GET", f"/customers/c1/orders?after={placed['position']}")[1] == [
+            {"id": "1", "status": "open", **ANN}
+        ]
+        assert ask("POST", "/orders/2", BO) == (409, {"detail": "only 1 in stock"})
+        assert ask("GET", "/orders/2")[0] == 404
+        assert ask("POST", "/orders/2", {**BO, "quantity": -1})[0] == 422
+        for position in ("nonsense", "1,2", f"1@{'f' * 32}"):
+            assert ask("GET", f"/customers/c1/orders?after={position}")[0] == 422, position
+        assert ask("POST", "/orders/1/payment", {"reference": "p1"})[0] == 200
+        assert ask("POST", "/orders/1/cancellation") == (409, {"detail": "the order is paid"})
+        mail = data / "outbox" / "c1.order-1@1.txt"
+        wait_until("the mail", lambda: mail.exists() and "To: ann@example.com" in mail.read_text(), 100)
+        assert not [path for path in (data / "broker").rglob("*.log") if b"ann@example" in path.read_bytes()]
 
+    with started(data, payment_s=1) as ask:
+        assert ask("POST", "/orders/1", ANN, key)[0] == 200
+        assert ask.available() == 1
+        position = ask("DELETE", "/customers/c1")[1]["position"]
+        (row,) = ask("GET", f"/customers/c1/orders?after={position}")[1]
+        assert (row["email"], row["status"]) == ("(forgotten)", "paid")
+        assert ask("POST", "/orders/3", {**ANN, "quantity": 1})[0] == 409
+        wait_until("the mail is deleted", lambda: not mail.exists(), 100)
 
-def test_killed_and_started_it_goes_on(tmp_path: Path) -> None:
-    for round in range(3):
-        with service(tmp_path) as (orders, process):
-            if round:
-                assert ask(f"{orders}/{round - 1}")["paid"] == 200
-                # The client that got no answer sends it again.
-                assert ask(f"{orders}/{round - 1}/payments", {"cents": 200}, "p-1")["version"] == 2
-                assert ask(f"{orders}/{round - 1}")["paid"] == 200
-            assert ask(f"{orders}/{round}", {"customer": "Ann", "cents": 500})["version"] == 1
-            assert ask(f"{orders}/{round}/payments", {"cents": 200}, "p-1")["version"] == 2
-            with pytest.raises(HTTPError) as refused:
-                ask(f"{orders}/{round}/payments", {"cents": 301})
-            assert refused.value.code == 409
-            refused.value.close()
-            with pytest.raises(HTTPError) as refused:
-                ask(f"{orders}/{round}/payments", {"cents": 1}, "long" * 10)
-            assert refused.value.code == 400
-            refused.value.close()
-            process.kill()
-    with service(tmp_path) as (orders, _):
-        assert ask(f"{orders}/{quote('Ž 1')}", {"customer": "Bo", "cents": 1})["order"] == "Ž 1"
-        assert ask(f"{orders}/{quote('Ž 1')}/cancellation", {})["version"] == 2
-    done = subprocess.run([*COMMAND, str(tmp_path), "--once"], capture_output=True, text=True, timeout=100)
-    assert done.returncode == 0, done.stderr
-    rows = [json.loads(line) for line in done.stdout.splitlines()]
-    ann = [{"id": str(number), "customer": "Ann", "status": "open", "due": 300} for number in range(3)]
-    assert rows == [*ann, {"id": "Ž 1", "customer": "Bo", "status": "cancelled", "due": 0}]
+        assert ask("POST", "/orders/2", {**BO, "quantity": 1})[0] == 200
+        wait_until("the stock is released", lambda: ask.available() == 1, 100)
+        assert ask("GET", "/orders/2")[1] == {"status": "cancelled"}
+        assert ask("POST", "/orders/2/payment", {"reference": "p2"})[0] == 409
