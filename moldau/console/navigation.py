@@ -15,6 +15,7 @@ from moldau.console.pages import (
     schemas,
 )
 from moldau.console.pages.access import acls, audit, quotas, users
+from moldau.console.pages.events import stores, streams, subscriptions
 from moldau.console.pages.topics import (
     bulk_delete,
     consumers,
@@ -45,6 +46,9 @@ PAGES: tuple[ConsolePage, ...] = (
     group.PAGE,
     connectors.PAGE,
     programs.PAGE,
+    stores.PAGE,
+    streams.PAGE,
+    subscriptions.PAGE,
     schemas.PAGE,
     brokers.PAGE,
     reassignment.PAGE,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from starlette.responses import Response
 
 from moldau.client.pipeline.model import NodeKind, node_id
+from moldau.console.events.event_topics import owner_of
 from moldau.console.monitoring.cluster_monitor import latest_snapshot, observe
 from moldau.console.monitoring.findings import Severity
 from moldau.console.monitoring.pipeline import pipeline_graph
@@ -13,6 +14,7 @@ from moldau.console.pages.overview import all_findings
 from moldau.console.pipeline_map.labels import compact
 from moldau.console.pipeline_map.selection import MapFilter, with_internal_topics
 from moldau.console.pipeline_map.view import NodeCard, PipelineMap
+from moldau.eventstore.subscriptions.parking import PARKED_SUFFIX
 
 ERRORS_SHOWN = 20
 LOOSE_TOPICS_SHOWN = 60
@@ -31,11 +33,17 @@ def show(context: PageContext) -> Response:
     findings = [each for each in all_findings(context) if each.severity > Severity.NOTE]
     lagging = {each.query["group"] for each in findings if "group" in each.query}
     options = context.site.options
+    names = {each.name for each in topics}
+    # Every subscription registers itself in the parking topic of its store.
+    stores = {each.name for each in topics if f"{each.name}-{PARKED_SUFFIX}" in names and "READ" in each.may}
+    internal = [
+        each.name for each in topics if each.internal or each.name.startswith("_") or owner_of(each.name, stores)
+    ]
     shown = PipelineMap(
         graph,
         wanted,
-        lambda node: NodeCard(node, context.url, node.group in lagging, has_worker=bool(options.connect)),
-        internal={node_id(NodeKind.TOPIC, each.name) for each in topics if each.internal or each.name.startswith("_")},
+        lambda node: NodeCard(node, context.url, node.group in lagging, bool(options.connect), stores),
+        internal={node_id(NodeKind.TOPIC, name) for name in internal},
         nodes_max=options.map_nodes_max,
     )
     return context.page(

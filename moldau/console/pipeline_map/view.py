@@ -12,6 +12,7 @@ from moldau.client.pipeline.model import NodeKind, NodeState, PipelineError, Pip
 from moldau.console.pipeline_map.labels import KIND_TITLES, compact, node_label
 from moldau.console.pipeline_map.layout import Drawing, Line, layout
 from moldau.console.pipeline_map.selection import MapFilter, select
+from moldau.eventstore.subscriptions.parking import group_id
 
 Url = Callable[..., str]
 
@@ -24,20 +25,28 @@ class NodeCard:
     """A node with its texts and links.
 
     `lagging`: its consumer group is behind and does not catch up. Without a Connect worker, connectors have no page.
+    `event_topics`: those whose subscriptions the user may see.
     """
 
     node: PipelineNode
     url: Url
     lagging: bool = False
     has_worker: bool = True
+    event_topics: Collection[str] = ()
+
+    @cached_property
+    def subscription(self) -> tuple[str, str] | None:
+        """The topic and the name, if it is the consumer group of a subscription or a process manager."""
+        topic, _, name = self.node.name.partition(group_id("", ""))
+        return (topic, name) if self.node.kind is NodeKind.GROUP and name and topic in self.event_topics else None
 
     @cached_property
     def label(self) -> tuple[str, int]:
-        return node_label(self.node.name)
+        return node_label(self.subscription[1] if self.subscription else self.node.name)
 
     @property
     def kind_title(self) -> str:
-        return KIND_TITLES[self.node.kind]
+        return "Subscription" if self.subscription else KIND_TITLES[self.node.kind]
 
     @property
     def tone(self) -> str:
@@ -62,6 +71,8 @@ class NodeCard:
     def address(self) -> str:
         """The URL of its page."""
         name = self.node.name
+        if self.subscription:
+            return self.url("topics", self.subscription[0], "subscriptions")
         match self.node.kind:
             case NodeKind.TOPIC if self.node.state is NodeState.MISSING:
                 return self.url("topics", q=name)

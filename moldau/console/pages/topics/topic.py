@@ -8,9 +8,11 @@ from starlette.responses import Response
 
 from moldau.client.errors import NotFound
 from moldau.client.model import TopicDescription
+from moldau.console.events.event_topics import is_event_topic
 from moldau.console.page import ConsolePage, PageContext, get
 from moldau.console.pages.topics.listing import TopicListing, load_topics, unhealthy_partitions
 from moldau.console.rendering.tables import paginate
+from moldau.core.base.errors import MoldauError
 
 COLUMNS = ("id", "leader", "start", "end", "records")
 
@@ -30,6 +32,8 @@ def find(context: PageContext) -> tuple[TopicDescription, TopicListing, float, s
 # key, title, path suffix, and the operation that the user must be allowed
 TABS = (
     ("messages", "Messages", "", "READ"),
+    ("streams", "Streams", "streams", "READ"),
+    ("subscriptions", "Subscriptions", "subscriptions", "READ"),
     ("produce", "Produce", "produce", "WRITE"),
     ("schemas", "Schemas", "schemas", "DESCRIBE"),
     ("partitions", "Partitions", "partitions", "DESCRIBE"),
@@ -40,12 +44,17 @@ TABS = (
 
 def topic_page(context: PageContext, template: str, tab: str, *, topic: TopicDescription, **values: Any) -> Response:
     """Render a topic's tab, adding the values that all tabs share."""
+    found, sum_age_s, problem = context.login.cached_with_brokers("topics", load_topics)
+    hidden = set() if context.registry else {"schemas"}
+    if problem or not _has_events(context, topic):  # do not wait again for a cluster that does not respond
+        hidden |= {"streams", "subscriptions"}
+    if context.site.options.masking.of(topic.name).key:
+        hidden.add("streams")
     tabs = [
         (key, title, context.url("topics", topic.name, *filter(None, [path])))
         for key, title, path, needed in TABS
-        if (needed in topic.may and (context.registry or key != "schemas")) or key == tab
+        if (needed in topic.may and key not in hidden) or key == tab
     ]
-    found, sum_age_s, _ = context.login.cached_with_brokers("topics", load_topics)
     return context.page(
         template,
         tab=tab,
@@ -57,6 +66,13 @@ def topic_page(context: PageContext, template: str, tab: str, *, topic: TopicDes
         trouble=unhealthy_partitions(topic),
         **values,
     )
+
+
+def _has_events(context: PageContext, topic: TopicDescription) -> bool:
+    try:
+        return is_event_topic(context.login, topic)
+    except MoldauError:  # the other tabs work without the answer
+        return False
 
 
 def show_partitions(context: PageContext) -> Response:

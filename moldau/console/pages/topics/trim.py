@@ -8,6 +8,7 @@ from moldau.client.admin.configs import describe_topic_configs
 from moldau.client.admin.offsets import delete_records, topic_offsets
 from moldau.client.model import EARLIEST, LATEST, PartitionKey, TopicDescription
 from moldau.console.errors import PageError
+from moldau.console.events.event_topics import is_event_topic
 from moldau.console.page import ConsolePage, PageContext, post
 from moldau.console.pages.topics.topic import find, topic_page
 from moldau.console.records.record_query import int_field
@@ -58,7 +59,8 @@ def event_warning(context: PageContext, topic: TopicDescription) -> str:
         return MAYBE_EVENTS
     with context.login.brokers() as brokers:
         found = describe_topic_configs(brokers, topic.name)
-    return EVENTS if any(each.name == APPEND_CONDITION and each.value != "none" for each in found) else ""
+    is_conditional = any(each.name == APPEND_CONDITION and each.value != "none" for each in found)
+    return EVENTS if is_conditional or is_event_topic(context.login, topic) else ""
 
 
 def _chosen(context: PageContext, topic: TopicDescription) -> list[PartitionKey]:

@@ -1,0 +1,1 @@
+"""Reads event topics for the pages of the event store, within bounds."""

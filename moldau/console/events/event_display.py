@@ -1,0 +1,136 @@
+"""Turns stored events into what pages show. Masking rules apply to them as to the records that they are."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+import msgspec
+
+from moldau.client.events.event_batches import METADATA_HEADER, TYPE_HEADER
+from moldau.console.records.display import DisplayDecoder, json_text
+from moldau.console.records.masking import TopicMask
+from moldau.console.rendering.filters import plain
+from moldau.console.rendering.json_markup import highlighted
+from moldau.core.protocol.batch import Record
+from moldau.core.protocol.event_records import ID_HEADER
+from moldau.eventstore.events.personal import ENVELOPE
+from moldau.eventstore.logs.log import StoredEvent
+from moldau.eventstore.records import CAUSATION_ID, CORRELATION_ID
+
+SHOWN_MAX = 2000  # characters; the record's page has the rest
+_UNREADABLE = (msgspec.MsgspecError, ValueError, RecursionError)
+
+
+class _Encrypted(msgspec.Struct):
+    masks: list[tuple[list[Any], msgspec.Raw]]
+
+
+class DisplayEvent(NamedTuple):
+    """`data` and `metadata` are markup. `cause` is the stream and version of the event that caused it, if one did.
+
+    `encrypted` has the paths of the personal fields; it is None if there are none.
+    """
+
+    stream: str
+    version: int
+    partition: int
+    offset: int
+    time_ms: int
+    type: str
+    data: str
+    is_truncated: bool
+    encrypted: list[str] | None
+    metadata: str
+    correlation: str
+    causation: str
+    cause: tuple[str, int] | None
+
+
+class EventDisplay:
+    """For a topic whose keys, which are the names of its streams, are not masked; `type_of` works for any."""
+
+    def __init__(self, topic: str, mask: TopicMask) -> None:
+        self._mask = mask
+        self._decoder = DisplayDecoder(topic, mask)
+        self._hidden_metadata = self._replacement(METADATA_HEADER)
+        self._hides_id = self._replacement(ID_HEADER) is not None
+
+    def _replacement(self, header: bytes) -> str | None:
+        return self._mask.headers.get(header.decode()) if self._mask.headers else None
+
+    def type_of(self, type: str) -> str:
+        hidden = self._replacement(TYPE_HEADER)
+        return type if hidden is None else hidden
+
+    def correlation_of(self, event: StoredEvent) -> str:
+        """Empty if it is masked."""
+        return self._ids(event, _object(event.metadata))[0]
+
+    def _ids(self, event: StoredEvent, metadata: dict[str, msgspec.Raw] | None) -> tuple[str, str]:
+        # The ids of other events are copied into the metadata.
+        if self._hides_id or self._hidden_metadata is not None:
+            return "", ""
+        own, stored = event.id or f"{event.stream}@{event.version}", metadata or {}
+        correlation, causation = (
+            _text(stored[key]) if key in stored else own for key in (CORRELATION_ID, CAUSATION_ID)
+        )
+        return correlation, causation
+
+    def shown(self, event: StoredEvent) -> DisplayEvent:
+        data, encrypted = _without_envelope(event.data)
+        if encrypted and self._mask.value:
+            encrypted = []  # a path may contain a key of a masked mapping
+        value = self._decoder.shown(event.partition, Record(event.offset, event.time_ms, None, data)).value
+        members = _object(event.metadata)
+        correlation, causation = self._ids(event, members)
+        if members is None:
+            metadata = event.metadata.decode(errors="replace")
+        else:
+            rest = {key: each for key, each in members.items() if key not in (CORRELATION_ID, CAUSATION_ID)}
+            metadata = msgspec.json.encode(rest).decode(errors="replace") if rest else ""
+        if event.metadata and self._hidden_metadata is not None:
+            metadata = self._hidden_metadata
+        return DisplayEvent(
+            event.stream,
+            event.version,
+            event.partition,
+            event.offset,
+            event.time_ms,
+            self.type_of(event.type),
+            (highlighted if value.structured else plain)(value.text[:SHOWN_MAX]),
+            max(len(value.text), len(metadata)) > SHOWN_MAX,
+            encrypted,
+            highlighted(metadata[:SHOWN_MAX]),
+            correlation,
+            causation,
+            _cause(causation) if members and CAUSATION_ID in members else None,
+        )
+
+
+def _object(data: bytes) -> dict[str, msgspec.Raw] | None:
+    """The members of a JSON object, each as it was written."""
+    with suppress(*_UNREADABLE):
+        return msgspec.json.decode(data or b"{}", type=dict[str, msgspec.Raw])
+    return None
+
+
+def _text(value: msgspec.Raw) -> str:
+    with suppress(*_UNREADABLE):
+        return json_text(msgspec.json.decode(value))
+    return ""
+
+
+def _without_envelope(data: bytes) -> tuple[bytes, list[str] | None]:
+    """The event without its ciphertext, and the paths of its encrypted fields."""
+    if ENVELOPE.encode() in data and (members := _object(data)) and ENVELOPE in members:
+        with suppress(*_UNREADABLE):
+            entries = msgspec.json.decode(members.pop(ENVELOPE), type=list[_Encrypted])
+            paths = [".".join(map(str, path)) for entry in entries for path, _ in entry.masks]
+            return msgspec.json.encode(members), paths
+    return data, None
+
+
+def _cause(event_id: str) -> tuple[str, int] | None:
+    stream, _, version = event_id.rpartition("@")
+    return (stream, int(version)) if stream and version.isascii() and version.isdigit() and len(version) < 19 else None

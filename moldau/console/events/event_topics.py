@@ -1,0 +1,102 @@
+"""Recognizes event topics, and opens their logs with a login's permissions."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Iterable
+from enum import Enum
+from typing import NamedTuple, TypeVar
+
+from moldau.client.admin.configs import TOPIC_RESOURCE, describe_configs
+from moldau.client.errors import NotFound, Unreachable
+from moldau.client.model import TopicDescription
+from moldau.console.auth.sessions import ClusterLogin
+from moldau.core.base.errors import CorruptData
+from moldau.eventstore.errors import StoreError
+from moldau.eventstore.logs.kafka.guarded_topic import CONDITION, KEY_VERSION
+from moldau.eventstore.logs.log import EventLog
+from moldau.eventstore.logs.recent_streams import recent_streams
+from moldau.eventstore.logs.topic_log import TopicLog
+
+T = TypeVar("T")
+
+SECONDS_MAX = 20.0
+PROBES_MAX = 20  # topics whose records are read for one request
+SIBLINGS = frozenset({"keys", "parked", "processes", "snapshots"})
+
+_KEY = "event-topics"
+_SETTINGS = (CONDITION, "retention.ms", "cleanup.policy")
+
+
+class TopicKind(Enum):
+    INDEXED = "the broker serves single streams"
+    SCANNED = "it holds events, but the broker has no index of its streams"
+    OTHER = "no event topic"
+
+
+class TopicKinds(NamedTuple):
+    """`unchecked`: how many topics are left for a later request."""
+
+    kinds: dict[str, TopicKind]
+    unchecked: int
+
+
+def topic_kinds(login: ClusterLogin, topics: Iterable[TopicDescription], empty: Collection[str] = ()) -> TopicKinds:
+    """A topic is left out if the user may not find out, or if it is empty and no setting tells."""
+    known: dict[tuple[str, str], TopicKind] = login.store.setdefault(_KEY, {})
+    visible = {each.name: each for each in topics if not each.internal and "DESCRIBE_CONFIGS" in each.may}
+    candidates = []
+    if new := [name for name, each in visible.items() if (name, each.id) not in known]:
+        with login.brokers() as brokers:
+            results = describe_configs(brokers.any, TOPIC_RESOURCE, new, _SETTINGS)
+        for result in (each for each in results if not each.error_code):
+            topic, values = visible[result.resource_name], {each.name: each.value for each in result.configs}
+            if values.get(CONDITION) == KEY_VERSION:
+                known[topic.name, topic.id] = TopicKind.INDEXED
+            elif values.get("retention.ms") != "-1" or values.get("cleanup.policy") != "delete":
+                known[topic.name, topic.id] = TopicKind.OTHER
+            elif "READ" in topic.may and topic.name not in empty:
+                candidates.append(topic)
+    for topic in candidates[:PROBES_MAX]:
+        if kind := _probe(login, topic.name):
+            known[topic.name, topic.id] = kind
+    kinds = {name: known[name, each.id] for name, each in visible.items() if (name, each.id) in known}
+    return TopicKinds(kinds, max(0, len(candidates) - PROBES_MAX))
+
+
+def is_event_topic(login: ClusterLogin, topic: TopicDescription) -> bool:
+    return topic_kinds(login, [topic]).kinds.get(topic.name, TopicKind.OTHER) is not TopicKind.OTHER
+
+
+def _probe(login: ClusterLogin, topic: str) -> TopicKind | None:
+    """Apache Kafka has no setting for event topics, so the records must tell."""
+    try:
+        streams = with_log(login, topic, lambda log: recent_streams(log, 1)).streams
+    except (StoreError, CorruptData, NotFound):
+        return TopicKind.OTHER
+    if not streams:
+        return None
+    return TopicKind.SCANNED if streams[0].version else TopicKind.OTHER
+
+
+def owner_of(name: str, topics: Collection[str]) -> str:
+    """The topic among `topics` beside which a store would create `name`; empty if there is none."""
+    owner, _, suffix = name.rpartition("-")
+    return owner if suffix in SIBLINGS and owner in topics else ""
+
+
+def with_log(login: ClusterLogin, topic: str, use: Callable[[EventLog], Awaitable[T]]) -> T:
+    """Open an existing event topic and await `use`. Raises StoreError, Unreachable."""
+
+    async def work() -> T:
+        log = TopicLog(login.connection, topic, partitions=0)
+        try:
+            async with asyncio.timeout(SECONDS_MAX):
+                await log.open()
+                return await use(log)
+        except TimeoutError:
+            raise Unreachable(f"The events of {topic} could not be read in {SECONDS_MAX:.0f} s. Try again.") from None
+        finally:
+            await log.close()
+
+    return asyncio.run(work())

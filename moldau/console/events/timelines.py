@@ -1,0 +1,118 @@
+"""Reads a page of one stream, or the events with one correlation id. No read grows with the size of the topic."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import NamedTuple
+
+from moldau.eventstore.logs.log import EventLog, StoredEvent, StreamQuery
+
+PAGE = 50
+SCAN_OFFSETS = 50_000
+SCAN_BYTES = 64 << 20
+
+_FIRST_WINDOW, _LARGEST_WINDOW = 256, 4096
+
+
+class Timeline(NamedTuple):
+    """`events` are newest first. `version` is None if it is not known.
+
+    `resume`: after a scan that has not reached the start of the stream, the offset before which the next one goes on.
+    """
+
+    events: list[StoredEvent]
+    version: int | None
+    has_older: bool
+    resume: int | None = None
+
+
+async def indexed_page(log: EventLog, stream: str, upto: int | None) -> Timeline:
+    """The newest events up to a version, from the broker's index. Large events make a page shorter."""
+    (page,) = await log.read_streams([StreamQuery(stream, upto=upto, limit=PAGE, backwards=True)])
+    events = list(page.events)
+    return Timeline(events, page.version, bool(events) and events[-1].version > 1)
+
+
+async def scanned_page(log: EventLog, stream: str, upto: int | None, before: int | None) -> Timeline:
+    """The same without an index: searches the stream's partition backwards, from the offset `before` or its end."""
+    partition = log.partition_of(stream)
+    end = await log.end(partition)
+    high = end if before is None else min(before, end)
+    scan = _Scan(log, lambda event: event.stream == stream and (upto is None or event.version <= upto))
+    events: list[StoredEvent] = []
+    lowest, window = high - SCAN_OFFSETS, _FIRST_WINDOW
+    while high > max(lowest, scan.start_offset) and len(events) < PAGE and scan.bytes_read < SCAN_BYTES:
+        low = max(high - window, lowest, scan.start_offset)
+        # A window must be read to its end, so only as many events are kept as a page can show.
+        events += reversed(await scan.between(partition, low, high, keep=PAGE))
+        # Large events would let one window exceed the bound many times.
+        high, window = low, min(window * 2, _LARGEST_WINDOW) if scan.bytes_read < SCAN_BYTES // 8 else window
+        if events and events[-1].version <= 1:
+            break
+    if len(events) >= PAGE:
+        del events[PAGE:]
+        high = events[-1].offset
+    version = events[0].version if events and upto is None and before is None else None
+    has_older = high > scan.start_offset and not (events and events[-1].version <= 1)
+    return Timeline(events, version, has_older, high if has_older else None)
+
+
+class Related(NamedTuple):
+    """`events` are oldest first. `is_complete`: the whole topic was searched, and nothing is left out."""
+
+    events: list[StoredEvent]
+    is_complete: bool
+
+
+async def events_around(
+    log: EventLog, offsets: Mapping[int, int], is_wanted: Callable[[StoredEvent], bool], limit: int
+) -> Related:
+    """Search each partition on both sides of its offset, or before its end if it has none."""
+    reach = max(1, SCAN_OFFSETS // log.partitions // 2)
+    events: list[StoredEvent] = []
+    is_complete = True
+    for partition in range(log.partitions):
+        end = await log.end(partition)
+        middle = min(offsets.get(partition, end), end)
+        scan = _Scan(log, is_wanted)
+        low = high = middle
+        window, found = _FIRST_WINDOW, 0
+        while low > scan.start_offset or high < end:
+            if (
+                max(middle - low, high - middle) >= reach
+                or scan.bytes_read * log.partitions > SCAN_BYTES
+                or found > limit
+            ):
+                is_complete = False
+                break
+            lower, higher = max(low - window, middle - reach, 0), min(high + window, middle + reach, end)
+            for first, stop in ((lower, low), (high, higher)):
+                more = await scan.between(partition, first, stop, keep=limit + 1)
+                events += more
+                found += len(more)
+            low, high, window = lower, higher, min(window * 2, _LARGEST_WINDOW)
+    # Within a partition the offsets decide, because the clocks of writers differ.
+    events.sort(key=lambda each: (each.time_ms if log.partitions > 1 else 0, each.partition, each.offset))
+    return Related(events[:limit], is_complete and len(events) <= limit)
+
+
+class _Scan:
+    def __init__(self, log: EventLog, is_wanted: Callable[[StoredEvent], bool]) -> None:
+        self.bytes_read = 0
+        self.start_offset = 0
+        self._log = log
+        self._is_wanted = is_wanted
+
+    async def between(self, partition: int, offset: int, stop: int, *, keep: int) -> list[StoredEvent]:
+        """The last `keep` wanted events from `offset` up to `stop`, oldest first."""
+        found: list[StoredEvent] = []
+        while offset < stop:
+            page = await self._log.fetch(partition, offset)
+            self.start_offset = page.start_offset
+            self.bytes_read += sum(len(each.data) + len(each.metadata) for each in page.events)
+            found += [each for each in page.events if each.offset < stop and self._is_wanted(each)]
+            del found[:-keep]
+            if max(page.next_offset, page.start_offset) <= offset:
+                break
+            offset = max(page.next_offset, page.start_offset)
+        return found

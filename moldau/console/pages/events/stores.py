@@ -1,0 +1,40 @@
+"""The list of event stores."""
+
+from __future__ import annotations
+
+from starlette.responses import Response
+
+from moldau.console.events.event_topics import TopicKind, owner_of, topic_kinds
+from moldau.console.page import ConsolePage, PageContext, get
+from moldau.console.pages.topics.listing import load_topics
+from moldau.console.rendering.tables import paginate
+
+COLUMNS = ("name", "partitions", "records")
+
+
+def show(context: PageContext) -> Response:
+    """The topics that a store creates beside its own are listed in its row."""
+    found, age_s, problem = context.login.cached_with_brokers("topics", load_topics)
+    empty = {name for name, topic in found.topics.items() if not found.records(topic)}
+    kinds, unchecked = topic_kinds(context.login, found.topics.values(), empty)
+    stores = {name for name, kind in kinds.items() if kind is not TopicKind.OTHER}
+    beside: dict[str, list[str]] = {}
+    for name in sorted(found.topics):
+        beside.setdefault(owner_of(name, stores), []).append(name)
+    wanted = context.query.get("q", "").strip()
+    rows = [
+        {
+            "name": name,
+            "partitions": len(topic.partitions),
+            "records": found.records(topic),
+            "beside": beside.get(name, []),
+            "may_read": "READ" in topic.may,
+        }
+        for name, topic in found.topics.items()
+        if name in stores and not owner_of(name, stores) and wanted.lower() in name.lower()
+    ]
+    page = paginate(rows, context.query, "name", COLUMNS)
+    return context.page("event_stores.html", page=page, q=wanted, unchecked=unchecked, age_s=age_s, problem=problem)
+
+
+PAGE = ConsolePage("/event-stores", "Event stores", [get("/event-stores", show)])

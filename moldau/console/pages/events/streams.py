@@ -1,0 +1,123 @@
+"""An event topic's streams: the recently written ones, one stream's timeline, and the events of one correlation id."""
+
+from __future__ import annotations
+
+from starlette.responses import Response
+
+from moldau.client.admin.offsets import topic_offsets
+from moldau.client.model import TopicDescription
+from moldau.console.errors import PageError
+from moldau.console.events import timelines
+from moldau.console.events.event_display import EventDisplay
+from moldau.console.events.event_topics import TopicKind, topic_kinds, with_log
+from moldau.console.page import ConsolePage, PageContext, get
+from moldau.console.pages.topics.topic import find, topic_page
+from moldau.console.records.record_query import int_field
+from moldau.core.base.options import LONG_MAX
+from moldau.core.protocol.event_records import RECEIPT_PREFIX
+from moldau.eventstore.logs.log import StoredEvent
+from moldau.eventstore.logs.recent_streams import SCAN_OFFSETS, recent_streams
+
+STREAMS_SHOWN = 100
+RELATED_SHOWN = 200
+
+
+def event_topic(context: PageContext) -> tuple[TopicDescription, TopicKind]:
+    """The topic that the path selects, if the user may read its events. Raises PageError, NotFound."""
+    topic = find(context)[0]
+    if missing := sorted({"READ", "DESCRIBE_CONFIGS"} - topic.may):
+        raise PageError(f"Reading the events of {topic.name} needs {' and '.join(missing)} on that topic.", 403)
+    kind = topic_kinds(context.login, [topic]).kinds.get(topic.name, TopicKind.OTHER)
+    if kind is TopicKind.OTHER:
+        raise PageError(f"{topic.name} is not the topic of an event store, or has no events yet.", 404)
+    return topic, kind
+
+
+def _display(context: PageContext, topic: TopicDescription) -> EventDisplay:
+    """Raises PageError if the keys are masked: a lookup would tell which names exist."""
+    mask = context.site.options.masking.of(topic.name)
+    if mask.key:
+        raise PageError(f"The keys of {topic.name} are masked, and they name its streams. Use its Messages tab.", 403)
+    return EventDisplay(topic.name, mask)
+
+
+def show_streams(context: PageContext) -> Response:
+    topic, _ = event_topic(context)
+    display, prefix = _display(context, topic), context.query.get("prefix", "")
+    found = with_log(context.login, topic.name, lambda log: recent_streams(log, STREAMS_SHOWN, prefix=prefix))
+    rows = [each._replace(type=display.type_of(each.type)) for each in found.streams]
+    return topic_page(
+        context, "event_streams.html", "streams", topic=topic, rows=rows, found=found, prefix=prefix, scan=SCAN_OFFSETS
+    )
+
+
+def show_stream(context: PageContext) -> Response:
+    """The name is in the query, where slashes and dots survive proxies."""
+    topic, kind = event_topic(context)
+    display, stream = _display(context, topic), context.query.get("name", "")
+    if not stream:
+        raise PageError("Type the name of a stream.")
+    upto, before = _optional(context, "upto"), _optional(context, "before")
+    if kind is TopicKind.INDEXED:
+        found = with_log(context.login, topic.name, lambda log: timelines.indexed_page(log, stream, upto))
+    else:
+        found = with_log(context.login, topic.name, lambda log: timelines.scanned_page(log, stream, upto, before))
+    return topic_page(
+        context,
+        "event_stream.html",
+        "streams",
+        topic=topic,
+        stream=stream,
+        found=found,
+        events=[display.shown(each) for each in found.events],
+        upto=upto,
+        is_latest=upto is None and before is None,
+        scan=timelines.SCAN_OFFSETS,
+    )
+
+
+def show_correlation(context: PageContext) -> Response:
+    """Correlation ids have no index, so the records around the time `at` are searched."""
+    topic, _ = event_topic(context)
+    display, wanted, at = _display(context, topic), context.query.get("id", ""), _optional(context, "at")
+    if not wanted:
+        raise PageError("A correlation id is needed.")
+    offsets = {}
+    if at is not None:
+        with context.login.brokers() as brokers:
+            offsets = {key[1]: offset for key, offset in topic_offsets(brokers, [topic], at).items() if offset >= 0}
+
+    def is_wanted(event: StoredEvent) -> bool:
+        return not event.stream.startswith(RECEIPT_PREFIX) and display.correlation_of(event) == wanted
+
+    found = with_log(
+        context.login, topic.name, lambda log: timelines.events_around(log, offsets, is_wanted, RELATED_SHOWN)
+    )
+    return topic_page(
+        context,
+        "event_correlation.html",
+        "streams",
+        topic=topic,
+        id=wanted,
+        at=at,
+        events=[display.shown(each) for each in found.events],
+        is_complete=found.is_complete,
+        scan=timelines.SCAN_OFFSETS,
+        most=RELATED_SHOWN,
+    )
+
+
+def _optional(context: PageContext, name: str) -> int | None:
+    value = int_field(context.query, name, -1, LONG_MAX)
+    return None if value < 0 else value
+
+
+PAGE = ConsolePage(
+    "/event-stores",
+    "",
+    [
+        get("/topics/{topic}/streams", show_streams),
+        get("/topics/{topic}/timeline", show_stream),
+        get("/topics/{topic}/correlation", show_correlation),
+    ],
+)

@@ -1,0 +1,136 @@
+"""An event topic's subscriptions and projections with their lag, and a subscription's parked events."""
+
+from __future__ import annotations
+
+import hmac
+import secrets
+from functools import partial
+from typing import Any
+
+from starlette.responses import Response
+
+from moldau.client.model import TopicDescription
+from moldau.client.pipeline.model import NodeKind
+from moldau.console.errors import PageError, describe_error
+from moldau.console.events.event_display import EventDisplay
+from moldau.console.monitoring.pipeline import pipeline_view
+from moldau.console.page import ConsolePage, PageContext, get, post
+from moldau.console.pages.events.streams import event_topic
+from moldau.console.pages.topics.listing import load_topics
+from moldau.console.pages.topics.topic import topic_page
+from moldau.console.records.masking import HIDDEN
+from moldau.console.rendering.tables import paginate
+from moldau.core.base.errors import KafkaError
+from moldau.eventstore.subscriptions.overview import parked_events, request_parked, subscriptions_of
+from moldau.eventstore.subscriptions.parking import PARKED_SUFFIX, Parked, Request
+
+COLUMNS = ("name", "kind", "lag", "parked")
+MASKED = "The message is hidden: it may quote an event that has masked fields."
+
+_ACTIONS: dict[str, Request] = {"replay": "replay", "discard": "discard"}
+_TOKEN_KEY = secrets.token_bytes(32)
+
+
+def show(context: PageContext) -> Response:
+    topic, _ = event_topic(context)
+    view, age_s, problem = pipeline_view(context)
+    names = {part.name for part in view.sample.projections if part.report and part.report.topic == topic.name}
+    rows: list[dict[str, Any]] = [
+        {"name": node.name, "kind": "projection", "state": node.state, "lag": node.lag, "parked": None, "group": ""}
+        for node in view.graph.nodes
+        if node.kind is NodeKind.PROJECTION and node.name in names
+    ]
+    denied = ""
+    try:
+        found = context.login.cached(f"subscriptions:{topic.name}", partial(subscriptions_of, topic=topic.name))
+    except KafkaError as error:
+        if (describe_error(error) or (0, ""))[0] != 403:
+            raise
+        denied = f"{topic.name}-{PARKED_SUFFIX}"
+    else:
+        age_s, problem = max(age_s, found.age_s), problem or found.problem
+        rows += [{**each._asdict(), "state": "running" if each.members else "stopped"} for each in found.value]
+    page = paginate(rows, context.query, "name", COLUMNS)
+    return topic_page(
+        context,
+        "event_subscriptions.html",
+        "subscriptions",
+        topic=topic,
+        page=page,
+        denied=denied,
+        age_s=age_s,
+        problem=problem,
+    )
+
+
+def show_parked(context: PageContext) -> Response:
+    topic, _ = event_topic(context)
+    name = context.query.get("subscription", "")
+    mask = context.site.options.masking.of(topic.name)
+    display = EventDisplay(topic.name, mask)
+    rows = [
+        {
+            "time": each.time_ms,
+            "entry": each,
+            "token": _token(each),
+            "stream": HIDDEN if mask.key else each.stream,
+            "type": display.type_of(each.type),
+            "error": MASKED if mask else each.error,
+        }
+        for each in parked_events(context.login.connection, topic.name, name)
+    ]
+    return topic_page(
+        context,
+        "event_parked.html",
+        "subscriptions",
+        topic=topic,
+        name=name,
+        page=paginate(rows, context.query, "time", ("time",)),
+        hides_streams=bool(mask.key),
+        may_write=_may_write(context, topic),
+    )
+
+
+def request(context: PageContext) -> Response:
+    """Ask the subscription to replay or discard one parked event, or all."""
+    topic, _ = event_topic(context)
+    name, token = context.form.get("subscription", ""), context.form.get("event", "")
+    action = _ACTIONS.get(context.form.get("action", ""))
+    if action is None:
+        raise PageError("action must be replay or discard")
+    if not _may_write(context, topic):
+        raise PageError(f"This needs WRITE on topic {topic.name}-{PARKED_SUFFIX}.", 403)
+    connection = context.login.connection
+    if token == "all":
+        count = request_parked(connection, topic.name, name, action)
+    else:
+        entry = next((each for each in parked_events(connection, topic.name, name) if _token(each) == token), None)
+        count = request_parked(connection, topic.name, name, action, entry.stream, entry.version) if entry else 0
+    if not count:
+        raise PageError("Nothing was changed: that event is no longer parked, or the page is out of date.", 404)
+    text = f"{name} will {action} {count} event{'' if count == 1 else 's'}, now or when it runs next."
+    return context.done(text, context.url("topics", topic.name, "parked", subscription=name))
+
+
+def _token(entry: Parked) -> str:
+    """Stands for an entry in forms. Its stream's name may be masked, and browsers change line ends in fields."""
+    return hmac.new(_TOKEN_KEY, entry.key.encode(), "sha256").hexdigest()[:32]
+
+
+def _may_write(context: PageContext, topic: TopicDescription) -> bool:
+    name = f"{topic.name}-{PARKED_SUFFIX}"
+    if name not in context.login.cached_with_brokers("topics", load_topics).value.topics:
+        context.login.forget()  # it may be newer than the cached list
+    parking = context.login.cached_with_brokers("topics", load_topics).value.topics.get(name)
+    return parking is not None and "WRITE" in parking.may
+
+
+PAGE = ConsolePage(
+    "/event-stores",
+    "",
+    [
+        get("/topics/{topic}/subscriptions", show),
+        get("/topics/{topic}/parked", show_parked),
+        post("/topics/{topic}/parked", request),
+    ],
+)

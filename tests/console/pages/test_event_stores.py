@@ -1,0 +1,274 @@
+"""The pages of event stores: what they show, to whom, on Apache Kafka, and in a browser."""
+
+from __future__ import annotations
+
+import asyncio
+import html
+import re
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Annotated
+from urllib.parse import urlencode
+
+import msgspec
+import pytest
+from playwright.sync_api import expect
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.console.events import timelines
+from moldau.console.records import masking
+from moldau.console.site import ConsoleOptions
+from moldau.eventstore import MemoryLog, Personal, Recorded, Store, Subscription, event_context
+from tests.support import peer, requirements
+from tests.support.apps.event_store_connections import connection_to
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.console.asgi_client import Answer, Web
+from tests.support.console.browser import DESKTOP, LOOKS, Chromium, Console
+from tests.support.console.browser_user import Visitor
+from tests.support.security.limited_user import Team, team_in
+
+ODD = "../a/Ž@1 <img src=x>&name=b#\r\n\u202e'\""
+
+
+class Joined(msgspec.Struct, tag="joined"):
+    member: str
+    email: Annotated[str, Personal(mask="-", subject="member")]
+
+
+class Noted(msgspec.Struct, tag="noted"):
+    text: str
+    number: int = 0
+
+
+def run(work: Coroutine[None, None, None]) -> None:
+    """In a thread, because the browser's event loop may be running in this one."""
+    with ThreadPoolExecutor(1) as thread:
+        thread.submit(asyncio.run, work).result()
+
+
+def with_store(connection: Connection, topic: str, work: Callable[[Store], Awaitable[None]], keys: str = "") -> None:
+    async def main() -> None:
+        store = Store(topic, [Noted, Joined] if keys else [Noted], keys=keys or None, partitions=2)
+        store.connect(connection)
+        async with store:
+            await work(store)
+
+    run(main())
+
+
+def mailer(delivered: list[str] | None = None) -> Subscription:
+    """Without a list, it fails on the texts that start with "bad"."""
+    subscription = Subscription("mailer", retries=0)
+
+    @subscription.on(Noted)
+    async def send(recorded: Recorded) -> None:
+        if delivered is not None:
+            delivered.append(recorded.event.text)
+        elif recorded.event.text.startswith("bad"):
+            raise ValueError(f"cannot send {recorded.event.text}")
+
+    return subscription
+
+
+async def fill(store: Store) -> None:
+    await store.append("long", [Noted("line", number) for number in range(1, 121)])
+    await store.append(ODD, [Noted("bad <img src=x>", 2**63 - 1)], id="first-command", metadata={"user": "<img src=x>"})
+    async for cause in store.read(ODD):
+        with event_context(cause):
+            await store.append("effect", [Noted("bad effect")])
+    await mailer().run(store, once=True)
+
+
+@pytest.fixture(scope="module")
+def team(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Team]:
+    directory = tmp_path_factory.mktemp("events")
+
+    async def join(store: Store) -> None:
+        await store.append("club", [Joined("member-7", "ann@example.com")])
+
+    with team_in(directory / "data") as it:
+        it.create("plain")
+        with_store(it.admin, "notes", fill)
+        with_store(it.admin, "members", join, f"sqlite:///{directory}/keys.db")
+        yield it
+
+
+def console(team: Team, user: str = "alice", rules: str = "") -> Web:
+    options = ConsoleOptions(masking=masking.read(rules)) if rules else ConsoleOptions()
+    web = Web({"here": team.admin}, options)
+    login = {"user": user, "password": "secret" if user == "alice" else "b", "next": "/c/here/topics"}
+    assert web.post("/login", login).status == 200
+    return web
+
+
+def stream(name: str, topic: str = "notes") -> str:
+    return f"/topics/{topic}/timeline?{urlencode({'name': name})}"
+
+
+def follow(web: Web, page: Answer, text: str) -> Answer:
+    """Open the first link whose text starts so."""
+    found = re.search(rf'href="/c/here([^"]+)"[^>]*>(?:<[^>]+>)*{re.escape(text)}', page.source)
+    assert found is not None, page.text
+    return web.get(html.unescape(found[1]))
+
+
+def versions(page: Answer) -> list[int]:
+    return [int(each) for each in re.findall(r'"badge">version (\d+)', page.source)]
+
+
+def check_browsing(web: Web) -> None:
+    stores = web.get("/event-stores")
+    assert "notes-parked" in stores.text
+    assert ("plain" in stores.text, "/notes-parked/streams" in stores.source) == (False, False)
+    assert "Streams" not in web.get("/topics/plain/partitions").text
+    assert web.get("/topics/plain/streams").status == 404
+
+    streams = follow(web, web.get("/topics/notes/partitions"), "Streams")
+    assert "long 120 noted" in streams.text
+    assert "long" not in web.get("/topics/notes/streams?prefix=eff").text
+    page, seen = follow(web, streams, "long"), []
+    while "Older" in page.text:
+        seen += versions(page)
+        page = follow(web, page, "Older")
+    assert (len(seen), seen + versions(page)) == (100, list(range(120, 0, -1)))
+    assert versions(web.get(f"{stream('long')}&upto=2")) == [2, 1]
+    assert "This stream has no events" in web.get(stream("nobody")).text
+
+    cause = follow(web, web.get(stream("effect")), "../a/Ž@1")
+    assert ('"number":9223372036854775807' in cause.text, '{"user":"<img src=x>"}' in cause.text) == (True, True)
+    related = follow(web, cause, "first-command")
+    assert ("effect @1" in related.text, "bad <img" in related.text, "long" in related.text) == (True, True, False)
+    assert "There may be more" not in related.text
+
+    subscriptions = web.get("/topics/notes/subscriptions")
+    assert "mailer subscription stopped 0 2 parked" in subscriptions.text
+    parked = follow(web, subscriptions, "2 parked")
+    assert "cannot send bad <img src=x>" in parked.text
+    for each in (streams, cause, related, parked):
+        assert ("<img" in each.source, "\u202e" in re.sub("<[^>]*>", "", each.source)) == (False, False)
+
+
+@pytest.mark.slow
+def test_streams_timelines_and_parked_events(team: Team) -> None:
+    with console(team) as web:
+        check_browsing(web)
+        for query in ("", "name=long&upto=-1", f"name=long&upto={'9' * 30}"):
+            assert web.get(f"/topics/notes/timeline?{query}").status == 400
+        assert web.get("/topics/notes/parked?subscription=nobody").status == 404
+
+        text = web.get(stream("club", "members")).text
+        assert ('"email":"(encrypted)"' in text, "Encrypted email" in text) == (True, True)
+        assert ("ann@" in text, "moldau.personal" in text) == (False, False)
+
+        drawn = web.get("/map")
+        assert "Subscription mailer" in drawn.text
+        assert ("/topics/notes/subscriptions" in drawn.source, "notes-parked" in drawn.text) == (True, False)
+
+
+@pytest.mark.slow
+def test_masking_rules_apply(team: Team, tmp_path: Path) -> None:
+    rules = tmp_path / "rules"
+    rules.write_text('[[mask]]\ntopics = ["*"]\nvalue = ["text", "member"]\nheaders = ["moldau.metadata"]\n')
+    with console(team, rules=str(rules)) as web:
+        pages = [stream(ODD), stream("effect"), stream("club", "members"), "/topics/notes/parked?subscription=mailer"]
+        source = "".join(web.get(each).source for each in pages)
+        assert [each for each in ("bad ", "member-7", "first-command", '"user"') if each in source] == []
+        assert '"text":"•••"' in web.get(stream("effect")).text
+        assert "No event with this" in web.get("/topics/notes/correlation?id=first-command").text
+    rules.write_text('[[mask]]\ntopics = ["notes"]\nkey = true\n')
+    with console(team, rules=str(rules)) as web:
+        assert (web.get("/topics/notes/streams").status, web.get(stream("effect")).status) == (403, 403)
+        parked = web.get("/topics/notes/parked?subscription=mailer")
+        assert ("•••@1" in parked.text, "effect" in parked.source) == (True, False)
+
+
+@pytest.mark.slow
+def test_acls_decide_who_reads_replays_and_discards(team: Team) -> None:
+    with_store(team.admin, "jobs", fill)
+    address = "/topics/jobs/parked?subscription=mailer"
+
+    def as_bob(path: str, **fields: str) -> Answer:
+        with console(team, "bob") as web:
+            return web.post(path, {"subscription": "mailer", **fields}) if fields else web.get(path)
+
+    assert ("jobs" in as_bob("/event-stores").text, as_bob(stream("long", "jobs")).status) == (False, 404)
+    team.allow("describe,describe-configs on topic jobs", "read,describe-configs on topic jobs-parked")
+    assert (as_bob(stream("long", "jobs")).status, as_bob(address).status) == (403, 403)
+    team.allow("read on topic jobs")
+    assert "Subscriptions are not shown" in as_bob("/topics/jobs/subscriptions").text
+    assert ("cannot send" in as_bob(address).text, "Replay" in as_bob(address).text) == (True, False)
+    assert as_bob("/topics/jobs/parked", action="discard", event="all").status == 403
+
+    team.allow("write on topic jobs-parked")
+    odd_token = re.findall(r'name="event" value="(\w{32})"', as_bob(address).source.partition("../a/Ž")[2])[0]
+    assert as_bob("/topics/jobs/parked", action="replay", event="stale").status == 404
+    assert "will discard 2 events" in as_bob("/topics/jobs/parked", action="discard", event="all").text
+    assert "will replay 1 event," in as_bob("/topics/jobs/parked", action="replay", event=odd_token).text
+    delivered: list[str] = []
+    with_store(team.admin, "jobs", lambda store: mailer(delivered).run(store, once=True))
+    assert delivered == ["bad <img src=x>"]
+    assert "No event is parked" in as_bob(address).text
+
+
+def test_a_scan_is_bounded_and_can_be_continued(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(timelines, "SCAN_OFFSETS", 300)
+
+    async def main() -> None:
+        log = MemoryLog()
+        async with Store("notes", [Noted], log=log) as store:
+            for count in (70, 1, 2):
+                await store.append("rare", [Noted("")] * count)
+                await store.append("busy", [Noted("")] * 700)
+            pages = [await timelines.scanned_page(log, "rare", None, None)]
+            while pages[-1].has_older:
+                pages.append(await timelines.scanned_page(log, "rare", None, pages[-1].resume))
+            assert pages[0].events == []
+            assert [event.version for page in pages for event in page.events] == list(range(73, 0, -1))
+            near = await timelines.events_around(log, {0: 800}, lambda event: event.stream == "rare", 10)
+            assert ([event.version for event in near.events], near.is_complete) == ([71], False)
+
+    run(main())
+
+
+@pytest.mark.prove
+@pytest.mark.peer
+def test_on_apache_kafka(tmp_path: Path) -> None:
+    requirements.need_peer()
+    with peer.ApacheKafka(tmp_path) as kafka:
+        connection = connection_to(kafka.port)
+        Admin(connection).create_topic("plain", 1, 1, {"retention.ms": "-1"})
+        producer = connection.producer({})
+        producer.produce("plain", b"no event")
+        assert producer.flush(60) == 0
+        with_store(connection, "notes", fill)
+        with Web({"here": connection}) as web:
+            check_browsing(web)
+            assert "This is an event topic" in web.post("/topics/notes/trim", {}).text
+            replay = {"subscription": "mailer", "action": "replay", "event": "all"}
+            assert "will replay 2 events" in web.post("/topics/notes/parked", replay).text
+
+
+@pytest.mark.interop
+def test_in_a_browser(chromium: Chromium, tmp_path: Path) -> None:
+    with (
+        InProcessBroker(tmp_path / "data", {"group.initial.rebalance.delay.ms": "0"}) as broker,
+        Console(tmp_path, ["-b", f"127.0.0.1:{broker.port}"]) as running,
+        chromium.tab() as tab,
+    ):
+        with_store(connection_to(broker.port), "notes", fill)
+        page = tab.page
+        page.goto(running.url)
+        for link in ("Event stores", "notes"):
+            page.get_by_role("link", name=link, exact=True).click()
+            tab.look_at()
+        page.get_by_label("A stream's full name").fill("effect")
+        page.keyboard.press("Enter")
+        expect(page.get_by_role("heading", name="Stream effect")).to_be_visible()
+        tab.look_at(looks=LOOKS)
+        for link in ("first-command", "Subscriptions", "2 parked"):
+            page.get_by_role("link", name=link, exact=True).first.click()
+            tab.look_at()
+        Visitor(tab, DESKTOP, "").act("Replay", "Replay", "will replay 1 event", within=".timeline")
+        expect(page.locator(".timeline")).to_contain_text("replay requested")
