@@ -260,6 +260,11 @@ class FetchSessionCache:
                 session.waiter.answer()
             session.close()
 
+    def remove_owned(self, by: Callable[[str], bool]) -> None:
+        """Close the sessions whose owners match."""
+        for session in [each for each in self._sessions.values() if by(each.owner)]:
+            self.remove(session.id)
+
     def create(self, places: list[RequestedPartition], now_ms: int, *, by_id: bool) -> FetchSession | None:
         """Create a session of these distinct partitions, in this order; None if the cache is full."""
         size = len(places)

@@ -41,6 +41,7 @@ class ApiEndpoint:
     __slots__ = (
         "_has_throttle",
         "api",
+        "counts",
         "decode",
         "encode",
         "encode_chunks",
@@ -69,6 +70,7 @@ class ApiEndpoint:
         self._has_throttle = "throttle_time_ms" in places
         self.request_flexible = api.flexible_request(version)
         self.response_flexible = api.flexible_response(version)
+        self.counts: ResponseCounters | None = None
         self.requests = 0
         self.sampling = False  # the next request is to be timed
         self.times: deque[int] = deque(maxlen=0)
@@ -79,7 +81,7 @@ class ApiEndpoint:
 
     def count(self, counts: ResponseCounters) -> None:
         """Count responses in `counts` as they are encoded. Produce errors are counted by the partitions."""
-        self.times = counts.times
+        self.counts, self.times = counts, counts.times
         if isinstance(counts, FetchCounters):
             self.encode_chunks = counts.counting_chunks(self.encode_chunks, by_id=self.version >= FETCH_BY_ID_SINCE)
         elif self.encode is not None and self.api.key != PRODUCE:

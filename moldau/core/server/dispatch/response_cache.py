@@ -1,7 +1,7 @@
 """Caches encoded responses, so that a thousand clients that reconnect at once do not stall the event loop.
 
-Entries stay valid while the committed topics, brokers and ACLs are unchanged. These are compared by identity, so
-unrelated metadata changes (a producer id block, a group config) do not invalidate the cache.
+Entries stay valid while the committed topics, brokers, tenants and ACLs are unchanged. These are compared by identity,
+so unrelated metadata changes (a producer id block, a group config) do not invalidate the cache.
 """
 
 from __future__ import annotations
@@ -20,13 +20,14 @@ BYTES_MAX = 32 * MIB
 class ResponseCache:
     """Encoded responses by request key, all for the same topics, brokers and ACLs."""
 
-    __slots__ = ("_answers", "_authorizer", "_brokers", "_bytes", "_topics")
+    __slots__ = ("_answers", "_authorizer", "_brokers", "_bytes", "_tenants", "_topics")
 
     def __init__(self) -> None:
         self._answers: dict[Hashable, bytes] = {}
         self._bytes = 0
         self._topics: object = None
         self._brokers: object = None
+        self._tenants: object = None
         self._authorizer: object = None
 
     def __len__(self) -> int:
@@ -37,10 +38,12 @@ class ResponseCache:
         if (
             image.topics_by_id is not self._topics
             or image.brokers is not self._brokers
+            or image.tenants is not self._tenants
             or authorizer is not self._authorizer
         ):
             self.clear()
             self._topics, self._brokers, self._authorizer = image.topics_by_id, image.brokers, authorizer
+            self._tenants = image.tenants
             return None
         return self._answers.get(question)
 

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from copy import copy
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from msgspec.structs import force_setattr
 
 from moldau.core.protocol.schema import FieldSpec, schema_of
 from moldau.core.server.tenants.scope import TenantScope, fitting
+
+T = TypeVar("T")
 
 # Called with the scope, a value that is not null, and the unmapped struct that holds it.
 Convert = Callable[[TenantScope, Any, Any], Any]
@@ -62,6 +64,14 @@ def depending_on(sibling: str, kinds: Mapping[Any, FieldKind], otherwise: FieldK
         lambda scope, value, holder: kinds.get(getattr(holder, sibling), otherwise).inward(scope, value, holder),
         lambda scope, value, holder: kinds.get(getattr(holder, sibling), otherwise).outward(scope, value, holder),
     )
+
+
+def changed(message: T, **values: Any) -> T:
+    """A shallow copy of a message or struct with other values."""
+    result = copy(message)
+    for name, value in values.items():
+        force_setattr(result, name, value)
+    return result
 
 
 _TEXTUAL = frozenset({"string", "bytes", "uuid"})
@@ -124,13 +134,13 @@ def _struct_mapper(steps: tuple[tuple[str, bool, Convert], ...]) -> MessageMappe
             value = getattr(given, name)
             if value is None:
                 continue
-            changed = convert(scope, value, given)
-            if changed is not value:
-                if changed is None and identifies:
+            converted = convert(scope, value, given)
+            if converted is not value:
+                if converted is None and identifies:
                     return None
                 if result is given:
-                    result = copy(given)
-                force_setattr(result, name, changed)
+                    result = given.__copy__()
+                force_setattr(result, name, converted)
         return result
 
     return mapped

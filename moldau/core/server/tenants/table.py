@@ -75,6 +75,15 @@ class TenantDispatchTable(DispatchTable):
         self.ready[key << 16 | version] = endpoint
         return endpoint
 
+    def update(self, tenant: Tenant) -> None:
+        """Endpoints and fetch sessions hold names that were mapped with the old shares, so they start over."""
+        view = self.view
+        before, view.tenant = view.tenant, tenant
+        if tenant.shares != before.shares:
+            view.former_aliases = before.aliases
+            self.ready.clear()
+            view.services.fetch_sessions.remove_owned(lambda owner: tenant.own_principal(owner) is not None)
+
 
 class TenantTables:
     """The tables of the tenants that are connected to this broker. Add `wrappers` before the listeners open."""
@@ -99,7 +108,7 @@ class TenantTables:
         for (name, id), table in list(self._tables.items()):
             tenant = tenants.get(name)
             if tenant is not None and tenant.id == id:
-                table.view.update(tenant)
+                table.update(tenant)
 
     def _forget_endpoints(self) -> None:
         for table in self._tables.values():

@@ -30,24 +30,15 @@ class SortedTopics:
 
 
 class TenantView:
-    """`tenant` follows the committed metadata. `shares_version` is replaced whenever its shares change."""
+    """`tenant` follows the committed metadata."""
 
-    __slots__ = ("_sorted", "former_aliases", "services", "shares_version", "tenant", "writable")
+    __slots__ = ("_sorted", "former_aliases", "services", "tenant")
 
     def __init__(self, services: BrokerServices, tenant: Tenant, topics: SortedTopics) -> None:
         self.services = services
         self.tenant = tenant
-        self.shares_version = object()
-        self.former_aliases: dict[str, str] = {}  # before the last change, for fetches that were waiting then
-        self.writable: dict[bytes, str] = {}  # the Produce fast path's stored names, by name or id on the wire
+        self.former_aliases: Mapping[str, str] = {}  # before the last change, for fetches that were waiting then
         self._sorted = topics
-
-    def update(self, tenant: Tenant) -> None:
-        if tenant.shares != self.tenant.shares:
-            self.shares_version = object()
-            self.former_aliases = dict(self.tenant.aliases)
-            self.writable.clear()
-        self.tenant = tenant
 
     def topics(self) -> list[str]:
         """The stored names of the topics that the tenant can see, shared ones last."""

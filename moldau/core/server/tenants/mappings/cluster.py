@@ -2,14 +2,55 @@
 
 from __future__ import annotations
 
+from typing import Any
+
+from moldau.core.protocol.messages.add_raft_voter import AddRaftVoterRequest
+from moldau.core.protocol.messages.alter_partition_reassignments import AlterPartitionReassignmentsRequest
+from moldau.core.protocol.messages.alter_replica_log_dirs import AlterReplicaLogDirsRequest
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest
 from moldau.core.protocol.messages.describe_cluster import DescribeClusterRequest
+from moldau.core.protocol.messages.describe_log_dirs import DescribeLogDirsRequest, DescribeLogDirsResponse
+from moldau.core.protocol.messages.describe_quorum import DescribeQuorumRequest
+from moldau.core.protocol.messages.elect_leaders import ElectLeadersRequest
+from moldau.core.protocol.messages.list_partition_reassignments import ListPartitionReassignmentsRequest
+from moldau.core.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest
 from moldau.core.protocol.messages.sasl_authenticate import SaslAuthenticateRequest
 from moldau.core.protocol.messages.sasl_handshake import SaslHandshakeRequest
-from moldau.core.server.tenants.declarations import declare
-from moldau.core.server.tenants.fields import PLAIN
+from moldau.core.protocol.messages.unregister_broker import UnregisterBrokerRequest
+from moldau.core.protocol.messages.update_features import UpdateFeaturesRequest
+from moldau.core.protocol.messages.write_txn_markers import WriteTxnMarkersRequest
+from moldau.core.server.tenants.declarations import Serve, declare, reject, then
+from moldau.core.server.tenants.fields import PLAIN, changed
+from moldau.core.server.tenants.scope import TenantScope
+
+UNKNOWN_BYTES = -1
+
+
+def _without_disk_space(scope: TenantScope, request: DescribeLogDirsRequest, serve: Serve) -> Any:
+    """The free space of a disk would show what other tenants write."""
+
+    def hide(answer: DescribeLogDirsResponse) -> DescribeLogDirsResponse:
+        results = [changed(each, total_bytes=UNKNOWN_BYTES, usable_bytes=UNKNOWN_BYTES) for each in answer.results]
+        return changed(answer, results=results)
+
+    return then(scope, serve(request), hide)
+
 
 declare(ApiVersionsRequest, plain="client_software_name client_software_version name")
 declare(SaslHandshakeRequest, plain="mechanism mechanisms")
-declare(SaslAuthenticateRequest, plain="auth_bytes", response={"error_message": PLAIN})
+declare(SaslAuthenticateRequest, plain="auth_bytes", response={"error_message": PLAIN})  # logins use full names
 declare(DescribeClusterRequest, plain="host rack")
+declare(DescribeLogDirsRequest, plain="log_dir", outside=_without_disk_space)
+declare(ListPartitionReassignmentsRequest)
+
+reject(
+    AddRaftVoterRequest,
+    AlterPartitionReassignmentsRequest,
+    AlterReplicaLogDirsRequest,
+    DescribeQuorumRequest,
+    ElectLeadersRequest,
+    RemoveRaftVoterRequest,
+    UnregisterBrokerRequest,
+    UpdateFeaturesRequest,
+    WriteTxnMarkersRequest,
+)

@@ -1,0 +1,112 @@
+"""Fetch. Requests are mapped in place, and responses only as they are encoded.
+
+Sessions, quotas and counters therefore see stored names, and a fetch that waited is checked against the shares of that
+moment. Topic ids pass unchanged, because sessions keep them: the authorizer denies a foreign one, and the response
+reports it as unknown.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.protocol import codec
+from moldau.core.protocol.messages.fetch import FetchableTopicResponse, FetchRequest, FetchResponse
+from moldau.core.replication.fetch_sessions import NO_SESSION
+from moldau.core.server.dispatch.api_registry import ApiEndpoint, Handler
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.fetch_reader import TOPIC_IDS_SINCE, partition_error
+from moldau.core.server.metrics.counters import FetchCounters
+from moldau.core.server.tenants.declarations import declare, rejection
+from moldau.core.server.tenants.scope import own_topic, stored_topic
+from moldau.core.server.tenants.view import TenantView
+
+DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+
+
+def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> None:
+    api, by_id = endpoint.api, endpoint.version >= TOPIC_IDS_SINCE
+
+    def fetch(ctx: RequestContext, request: FetchRequest, version: int) -> Any:
+        if not by_id:
+            tenant = view.tenant
+            for topic in request.topics:
+                topic.topic = stored_topic(tenant, topic.topic)
+            for forgotten in request.forgotten_topics_data:
+                forgotten.topic = stored_topic(tenant, forgotten.topic)
+        if request.replica_id >= 0 or request.replica_state.replica_id >= 0:  # it would touch a follower's sessions
+            return rejection(api, request, version, DENIED)
+        return handler(ctx, request, version)
+
+    endpoint.decode = codec.decoder(FetchRequest, endpoint.version)  # the fast path is for followers
+    endpoint.handle = fetch
+    (_encode_by_id if by_id else _encode_by_name)(endpoint, view)
+
+
+def _encode_by_id(endpoint: ApiEndpoint, view: TenantView) -> None:
+    encode, controller = endpoint.encode_chunks, view.services.controller
+
+    def checked(answer: FetchResponse) -> list[Any]:
+        for topic in answer.responses:
+            known = controller.image.topics_by_id.get(topic.topic_id)
+            if known is None:
+                # A session remembers the name of a deleted topic, and is denied a foreign one.
+                visible = not any(part.error_code == DENIED for part in topic.partitions)
+            else:
+                visible = known.name.startswith(view.tenant.prefix) or known.name in view.tenant.aliases
+            if not visible:
+                _fail(answer, topic, ErrorCode.UNKNOWN_TOPIC_ID)
+        return encode(answer)
+
+    endpoint.encode_chunks = checked
+
+
+def _encode_by_name(endpoint: ApiEndpoint, view: TenantView) -> None:
+    encode = codec.chunk_encoder(FetchResponse, endpoint.version)
+
+    def renamed(answer: FetchResponse) -> list[Any]:
+        tenant = view.tenant
+        for topic in answer.responses:
+            name = own_topic(tenant, topic.topic)
+            if name is None or (tenant.shares and stored_topic(tenant, name) != topic.topic):
+                # The shares have changed since the client named this topic.
+                if name is None:
+                    name = view.former_aliases.get(topic.topic)
+                if name is None or answer.session_id != NO_SESSION:
+                    return encode(_start_over(answer))
+                _fail(answer, topic, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+            topic.topic = name
+        return encode(answer)
+
+    assert isinstance(endpoint.counts, FetchCounters)
+    endpoint.encode_chunks = endpoint.counts.counting_chunks(renamed, by_id=False)
+
+
+def _release(topic: FetchableTopicResponse) -> None:
+    for part in topic.partitions:
+        if part.records:
+            part.records.release()
+
+
+def _fail(answer: FetchResponse, topic: FetchableTopicResponse, code: ErrorCode) -> None:
+    """Report a topic exactly as the handler reports one that does not exist."""
+    answer.stream_results = []
+    _release(topic)
+    topic.partitions = [
+        partition_error(part.partition_index, code, part.aborted_transactions if part.error_code else [])
+        for part in topic.partitions
+    ]
+
+
+def _start_over(answer: FetchResponse) -> FetchResponse:
+    """The error after which a client closes its session and names all partitions again."""
+    for topic in answer.responses:
+        _release(topic)
+    return FetchResponse(error_code=ErrorCode.INVALID_FETCH_SESSION_EPOCH)
+
+
+declare(
+    FetchRequest,
+    plain="replica_directory_id rack_id stream_queries.key stream_queries.id host rack",
+    tune=_map_in_place,
+)

@@ -1,0 +1,121 @@
+"""Metadata and DescribeTopicPartitions. A request for all topics becomes one for the tenant's topics."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.base.ids import ZERO_UUID
+from moldau.core.protocol import codec
+from moldau.core.protocol.messages.describe_topic_partitions import (
+    DescribeTopicPartitionsRequest,
+    DescribeTopicPartitionsResponse,
+    NextCursor,
+    TopicRequest,
+)
+from moldau.core.protocol.messages.metadata import (
+    MetadataRequest,
+    MetadataRequestTopic,
+    MetadataResponse,
+    MetadataResponseTopic,
+)
+from moldau.core.server.authorization.access_check import AccessCheck
+from moldau.core.server.handlers.metadata import CACHED_TOPICS_MAX
+from moldau.core.server.tenants.declarations import Serve, declare, then
+from moldau.core.server.tenants.fields import changed
+from moldau.core.server.tenants.scope import TenantScope
+from moldau.security.acl import AclOperation
+
+
+def _describable(scope: TenantScope) -> list[str]:
+    """The tenant's names of the topics that the client may describe, in order."""
+    ask, own = AccessCheck(scope.ctx), scope.tenant.own_topic
+    return sorted(own(name) or "" for name in scope.view.topics() if ask.topic(AclOperation.DESCRIBE, name))
+
+
+def _cached_metadata(scope: TenantScope, request: MetadataRequest, serve: Serve) -> Any:
+    """Responses are cached in the tenant's names. One with an error is not: it may be audited, or create a topic."""
+    ctx, version, topics = scope.ctx, scope.version, request.topics
+    asks_for_all = topics is None or (version == 0 and not topics)
+    if not asks_for_all and len(topics) > CACHED_TOPICS_MAX:
+        return _requested_topics(scope, request, serve)
+    question = None if asks_for_all else tuple([(topic.name, topic.topic_id) for topic in topics])
+    operations = (request.include_cluster_authorized_operations, request.include_topic_authorized_operations)
+    client = (ctx.principal, ctx.client_host, ctx.listener_name, ctx.advertised_host())
+    key = (scope.tenant.id, client, version, operations, question)
+    cache = ctx.services.answer_cache
+    encoded = cache.get(ctx.image, ctx.services.authorizer, key)
+    if encoded is not None:
+        return encoded
+    answer = (_all_topics if asks_for_all else _requested_topics)(scope, request, serve)
+    if type(answer) is not MetadataResponse or answer.error_code or any(topic.error_code for topic in answer.topics):
+        return answer
+    encoded = codec.encoder(MetadataResponse, version)(answer)
+    cache.put(key, encoded, popular=asks_for_all)
+    return encoded
+
+
+def _all_topics(scope: TenantScope, request: MetadataRequest, serve: Serve) -> Any:
+    topics = [MetadataRequestTopic(ZERO_UUID, name) for name in _describable(scope)]
+    return _only(scope, changed(request, topics=topics), serve, [])
+
+
+def _requested_topics(scope: TenantScope, request: MetadataRequest, serve: Serve) -> Any:
+    """A shared topic that its owner has deleted must not be created again by its reader."""
+    shares, known = scope.tenant.shares, scope.ctx.image.topics_by_name
+    gone = {topic.name: None for topic in request.topics if topic.name in shares and shares[topic.name] not in known}
+    if not gone:
+        return serve(request)
+    rows = [MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, name) for name in gone]
+    topics = [topic for topic in request.topics if topic.name not in gone]
+    return _only(scope, changed(request, topics=topics), serve, rows)
+
+
+def _only(scope: TenantScope, request: MetadataRequest, serve: Serve, rows: list[MetadataResponseTopic]) -> Any:
+    """The response for exactly the listed topics, and then `rows`. In version 0 an empty list would mean all."""
+    return then(
+        scope, serve(request), lambda given: changed(given, topics=(given.topics if request.topics else []) + rows)
+    )
+
+
+def _pages_in_own_order(scope: TenantScope, request: DescribeTopicPartitionsRequest, serve: Serve) -> Any:
+    """Topics and cursors follow the order of the tenant's names, which for shared topics is not the stored one."""
+    cursor, asked = request.cursor, {topic.name for topic in request.topics}
+    if cursor is not None and (cursor.partition_index < 0 or (asked and cursor.topic_name not in asked)):
+        return serve(request)  # the handler rejects the invalid cursor
+    first = "" if cursor is None else cursor.topic_name
+    names = [name for name in sorted(asked) or _describable(scope) if name >= first]
+    left = max(1, min(request.response_partition_limit, scope.ctx.config.request_partitions_max))
+    response = DescribeTopicPartitionsResponse()
+    for run in _ascending_runs(scope, names):
+        if not left:
+            response.next_cursor = NextCursor(run[0], 0)
+            break
+        topics, start = [TopicRequest(name) for name in run], cursor if run[0] == first else None
+        page = serve(changed(request, topics=topics, response_partition_limit=left, cursor=start))
+        response.topics += page.topics
+        response.next_cursor = page.next_cursor
+        if page.next_cursor is not None:
+            break
+        left -= sum(len(topic.partitions) for topic in page.topics)
+    return response
+
+
+def _ascending_runs(scope: TenantScope, names: list[str]) -> Iterator[list[str]]:
+    """Split sorted names into runs whose stored names are sorted too."""
+    run: list[str] = []
+    last = ""
+    for name in names:
+        stored = scope.tenant.stored_topic(name)
+        if stored < last:
+            yield run
+            run = []
+        run.append(name)
+        last = stored
+    if run:
+        yield run
+
+
+declare(MetadataRequest, plain="host rack", outside=_cached_metadata)
+declare(DescribeTopicPartitionsRequest, outside=_pages_in_own_order)

@@ -1,0 +1,78 @@
+"""Creating and deleting topics, and the requests about their partitions other than Produce and Fetch.
+
+The authorizer denies changes to a shared topic. Creation and deletion are checked here too, because a right on the
+tenant's virtual cluster allows them without a look at the topic.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.base.ids import ZERO_UUID
+from moldau.core.protocol.messages.create_partitions import CreatePartitionsRequest
+from moldau.core.protocol.messages.create_topics import CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse
+from moldau.core.protocol.messages.delete_records import DeleteRecordsRequest
+from moldau.core.protocol.messages.delete_topics import (
+    DeletableTopicResult,
+    DeleteTopicsRequest,
+    DeleteTopicsResponse,
+    DeleteTopicState,
+)
+from moldau.core.protocol.messages.describe_producers import DescribeProducersRequest
+from moldau.core.protocol.messages.list_offsets import ListOffsetsRequest
+from moldau.core.protocol.messages.offset_for_leader_epoch import OffsetForLeaderEpochRequest
+from moldau.core.server.tenants.declarations import Serve, declare, then
+from moldau.core.server.tenants.fields import changed
+from moldau.core.server.tenants.scope import TenantScope
+
+CONSUMER = -1  # as a replica id
+READ_ONLY = "Topic '{}' is shared by another tenant and can only be read."
+
+
+def _create_unless_shared(scope: TenantScope, request: CreateTopicsRequest, serve: Serve) -> Any:
+    shares = scope.tenant.shares
+    shared = dict.fromkeys(topic.name for topic in request.topics if topic.name in shares)
+    if not shared:
+        return serve(request)
+    code = ErrorCode.TOPIC_ALREADY_EXISTS
+    rows = [CreatableTopicResult(name, error_code=code, error_message=READ_ONLY.format(name)) for name in shared]
+    own = [topic for topic in request.topics if topic.name not in shares]
+    answer = serve(changed(request, topics=own)) if own else CreateTopicsResponse()
+    return then(scope, answer, lambda given: changed(given, topics=given.topics + rows))
+
+
+def _delete_unless_shared(scope: TenantScope, request: DeleteTopicsRequest, serve: Serve) -> Any:
+    tenant, by_id = scope.tenant, scope.ctx.image.topics_by_id
+    rows: list[DeletableTopicResult] = []
+
+    def passes(topic: DeleteTopicState) -> bool:
+        name, known = topic.name, by_id.get(topic.topic_id)
+        if name is None and known is not None:
+            name = tenant.aliases.get(known.name)
+        if name is None or name not in tenant.shares:
+            return True
+        code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+        rows.append(DeletableTopicResult(name, topic.topic_id, code, READ_ONLY.format(name)))
+        return False
+
+    topics = [topic for topic in request.topics if passes(topic)]
+    names = [name for name in request.topic_names if passes(DeleteTopicState(name, ZERO_UUID))]
+    if not rows:
+        return serve(request)
+    answer = serve(changed(request, topics=topics, topic_names=names)) if topics or names else DeleteTopicsResponse()
+    return then(scope, answer, lambda given: changed(given, responses=given.responses + rows))
+
+
+def _as_consumer(_scope: TenantScope, request: Any, serve: Serve) -> Any:
+    """A broker's replica id would show offsets that are not committed yet."""
+    return serve(changed(request, replica_id=CONSUMER) if request.replica_id >= 0 else request)
+
+
+declare(CreateTopicsRequest, plain="configs.name configs.value", outside=_create_unless_shared)
+declare(DeleteTopicsRequest, outside=_delete_unless_shared)
+declare(CreatePartitionsRequest)
+declare(DeleteRecordsRequest)
+declare(DescribeProducersRequest)
+declare(ListOffsetsRequest, outside=_as_consumer)
+declare(OffsetForLeaderEpochRequest, outside=_as_consumer)
