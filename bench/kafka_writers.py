@@ -113,7 +113,7 @@ async def _first_load(address: str) -> str:
 def main(seconds: float) -> None:
     with tempfile.TemporaryDirectory() as directory:
         with ApacheKafka(Path(directory, "kafka")) as kafka:
-            _measure(kafka.bootstrap, "queued", 1, 1, seconds)  # warms up the JVM
+            _measure(kafka.bootstrap, "queued", 1, 1, 4 * seconds)  # warms up the JVM
             for shape in SHAPES:
                 for variant in ("queued", "unqueued", "fenced"):
                     print(_measure(kafka.bootstrap, variant, *shape, seconds), flush=True)
