@@ -12,7 +12,6 @@ from collections.abc import Mapping
 from moldau.core.base.ids import ZERO_UUID
 from moldau.core.coordinators.group import records
 from moldau.core.coordinators.group.classic.group import ClassicGroup
-from moldau.core.coordinators.group.classic.subscription import subscribed_topics
 from moldau.core.coordinators.group.config import GroupConfig
 from moldau.core.coordinators.group.consumer.manager import ConsumerGroupManager
 from moldau.core.coordinators.group.consumer.migration import tombstones
@@ -57,7 +56,8 @@ class OffsetExpiry:
             if group is not None:
                 budget -= 1 + self._expire_classic(group, wall_ms, out)
             elif consumers is not None:
-                looked_at, kept = self._expire_offsets(group_id, (consumers.topics(), -1), wall_ms, out)
+                topics = self._consumers.topics_in_use(consumers) or frozenset()
+                looked_at, kept = self._expire_offsets(group_id, (topics, -1), wall_ms, out)
                 if not consumers.subscriptions and not kept and not self._offsets.has_pending(group_id):
                     out.records += tombstones(consumers)
                 budget -= 1 + looked_at
@@ -70,7 +70,7 @@ class OffsetExpiry:
         # Without a protocol type no member ever joined: the group only holds offsets.
         topics: frozenset[str] = frozenset()
         if group.protocol_type is not None and not is_empty:
-            subscribed = subscribed_topics(group) if group.state is ClassicGroupState.STABLE else None
+            subscribed = self._consumers.topics_in_use(group) if group.state is ClassicGroupState.STABLE else None
             if subscribed is None:
                 return 0  # rebalancing, or its subscriptions are unknown
             topics = subscribed

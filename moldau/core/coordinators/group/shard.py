@@ -17,7 +17,7 @@ from moldau.core.coordinators.batches import ControlRecordType, read, read_plain
 from moldau.core.coordinators.group import records
 from moldau.core.coordinators.group.classic.description import describe_classic_group, group_overview
 from moldau.core.coordinators.group.classic.group import ClassicGroup, TimerKey, TimerKind
-from moldau.core.coordinators.group.classic.subscription import CONSUMER, subscribed_topics
+from moldau.core.coordinators.group.classic.subscription import CONSUMER
 from moldau.core.coordinators.group.config import GroupConfig
 from moldau.core.coordinators.group.consumer.manager import ConsumerGroupManager, GroupEnvironment
 from moldau.core.coordinators.group.consumer.migration import tombstones
@@ -247,15 +247,16 @@ class GroupShard:
     def delete_offsets(self, group_id: str, topics: list[tuple[str, list[int]]], waiter: Waiter) -> CoordinatorResult:
         """Delete offsets of topics that the group does not subscribe to. Replies with an ErrorCode per topic."""
         out = CoordinatorResult(after_commit=True)
-        group, consumers = self.groups.get(group_id), self.consumers.by_id.get(group_id)
-        if group is None and consumers is None:
+        group = self.groups.get(group_id)
+        found = group if group is not None else self.consumers.by_id.get(group_id)
+        if found is None:
             out.reply(waiter, ErrorCode.GROUP_ID_NOT_FOUND)
             return out
         consumes = group is None or group.protocol_type == CONSUMER
         if group is not None and group.state is not ClassicGroupState.EMPTY and not consumes:
             out.reply(waiter, ErrorCode.NON_EMPTY_GROUP)  # the subscriptions of its members are unknown
             return out
-        read = subscribed_topics(group) if group is not None else consumers.topics() if consumers is not None else None
+        read = self.consumers.topics_in_use(found)
         errors: list[ErrorCode] = []
         doomed: dict[OffsetKey, None] = {}
         for topic, partitions in topics:

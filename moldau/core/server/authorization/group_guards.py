@@ -6,6 +6,7 @@ from typing import Any
 
 from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError
 from moldau.core.coordinators.group.classic.subscription import CONSUMER
+from moldau.core.coordinators.group.tenant_topics import prefix_of
 from moldau.core.coordinators.pending_results import gather_pending, map_pending
 from moldau.core.protocol.codec import decoder
 from moldau.core.protocol.messages.consumer_protocol import ConsumerProtocolAssignment, ConsumerProtocolSubscription
@@ -224,10 +225,11 @@ def describe_groups(handler: Handler) -> Handler:
                     if not each.error_code:
                         each.authorized_operations = ask.operations(AclResourceType.GROUP, each.group_id)
             for each in answer.groups:
+                prefix = prefix_of(ctx.image, each.group_id)
                 for member in each.members if each.protocol_type == CONSUMER else ():
-                    if not _may_read(ask, member.member_metadata, ConsumerProtocolSubscription):
+                    if not _may_read(ask, member.member_metadata, ConsumerProtocolSubscription, prefix):
                         member.member_metadata = b""
-                    if not _may_read(ask, member.member_assignment, ConsumerProtocolAssignment):
+                    if not _may_read(ask, member.member_assignment, ConsumerProtocolAssignment, prefix):
                         member.member_assignment = b""
             answer.groups += rows
             return answer
@@ -237,7 +239,7 @@ def describe_groups(handler: Handler) -> Handler:
     return guarded
 
 
-def _may_read(ask: AccessCheck, said: bytes, kind: type[Any]) -> bool:
+def _may_read(ask: AccessCheck, said: bytes, kind: type[Any], prefix: str) -> bool:
     """Whether the client may describe all topics in a subscription or assignment. False if it cannot be decoded."""
     if not said:
         return True
@@ -246,7 +248,7 @@ def _may_read(ask: AccessCheck, said: bytes, kind: type[Any]) -> bool:
     except CorruptData:
         return False
     names = message.topics if kind is ConsumerProtocolSubscription else [t.topic for t in message.assigned_partitions]
-    return all(ask.topic(AclOperation.DESCRIBE, name) for name in names)
+    return all(ask.topic(AclOperation.DESCRIBE, prefix + name) for name in names)
 
 
 def delete_groups(handler: Handler) -> Handler:

@@ -15,7 +15,6 @@ from moldau.core.coordinators.group.consumer.requests import ConsumerGroupDescri
 from moldau.core.coordinators.group.requests import WRONG_GROUP_TYPE
 from moldau.core.coordinators.pending_results import gather_pending, map_pending, with_weight
 from moldau.core.metadata.features import GROUP_VERSION
-from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.protocol.messages.consumer_group_describe import (
     Assignment,
     ConsumerGroupDescribeRequest,
@@ -62,21 +61,21 @@ def _describe(ctx: RequestContext, group_id: str) -> DescribedGroup | Pending[De
         return refused(ErrorCode.UNSUPPORTED_VERSION)
     if not group_id:
         return refused(ErrorCode.INVALID_GROUP_ID)
-    return to_response(ctx.groups.describe_consumers(group_id), partial(_described, ctx.image), refused)
+    return to_response(ctx.groups.describe_consumers(group_id), partial(_described, ctx), refused)
 
 
-def _described(image: MetadataImage, group: ConsumerGroupDescription) -> DescribedGroup:
+def _described(ctx: RequestContext, group: ConsumerGroupDescription) -> DescribedGroup:
     return DescribedGroup(
         group_id=group.group_id,
         group_state=group.state.value,
         group_epoch=group.epoch,
         assignment_epoch=group.target_epoch,
         assignor_name=group.assignor,
-        members=[_member(image, member) for member in group.members],
+        members=[_member(ctx, member) for member in group.members],
     )
 
 
-def _member(image: MetadataImage, member: ConsumerMemberDescription) -> Member:
+def _member(ctx: RequestContext, member: ConsumerMemberDescription) -> Member:
     return Member(
         member_id=member.member_id,
         instance_id=member.instance_id,
@@ -86,15 +85,18 @@ def _member(image: MetadataImage, member: ConsumerMemberDescription) -> Member:
         client_host=member.client_host,
         subscribed_topic_names=member.topics,
         subscribed_topic_regex=member.regex,
-        assignment=_assignment(image, member.assigned),
-        target_assignment=_assignment(image, member.target),
+        assignment=_assignment(ctx, member.assigned),
+        target_assignment=_assignment(ctx, member.target),
         member_type=CLASSIC_MEMBER if member.is_classic else CONSUMER_MEMBER,
     )
 
 
-def _assignment(image: MetadataImage, partitions: Partitions) -> Assignment:
-    """Deleted topics have no name and are omitted."""
-    found = [(image.topics_by_id.get(topic_id), each) for topic_id, each in partitions.items()]
+def _assignment(ctx: RequestContext, partitions: Partitions) -> Assignment:
+    """Deleted topics have no name and are omitted. So are those that are no longer shared with the tenant."""
+    tenant = ctx.tenant
+    found = [(ctx.image.topics_by_id.get(topic_id), each) for topic_id, each in partitions.items()]
+    if tenant is not None:
+        found = [(topic, each) for topic, each in found if topic is not None and tenant.own_topic(topic.name)]
     return Assignment(
         [TopicPartitions(topic.id, topic.name, sorted(each)) for topic, each in found if topic is not None]
     )

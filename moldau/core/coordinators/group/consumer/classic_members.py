@@ -33,8 +33,10 @@ from moldau.core.coordinators.group.requests import (
     SyncParams,
     SyncResult,
 )
+from moldau.core.coordinators.group.tenant_topics import prefix_of, subscription_of
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.protocol.messages.consumer_protocol import ConsumerProtocolSubscription
+from moldau.security.tenants.tenant import owner_of
 
 
 def supports(group: ConsumerGroup, request: JoinParams) -> bool:
@@ -68,7 +70,8 @@ def join(
         wanted = consumer_protocol.read(ConsumerProtocolSubscription, request.protocols[0][1])
     except CorruptData:
         return ErrorCode.UNKNOWN_SERVER_ERROR
-    owned = consumer_protocol.owned_of(wanted, rules.image)
+    prefix = prefix_of(rules.image, group.group_id)
+    owned = consumer_protocol.owned_of(wanted, rules.image, prefix)
     if owned and member_id not in group.subscriptions and request.instance_id is None:
         # Its session expired and its partitions may have a new owner, so it must drop them first.
         return ErrorCode.UNKNOWN_MEMBER_ID
@@ -80,7 +83,7 @@ def join(
         client_id=request.client_id,
         client_host=request.client_host,
         rebalance_timeout_ms=request.rebalance_timeout_ms,
-        topics=frozenset(wanted.topics),
+        topics=subscription_of(wanted.topics, prefix),
         classic=ClassicMemberInfo(request.session_timeout_ms, request.protocols),
     )
     refusal = advance(draft, member_id, (before, after), owned, rules)
@@ -121,7 +124,8 @@ def sync(group: ConsumerGroup, request: SyncParams, image: MetadataImage) -> Syn
         return ErrorCode.REBALANCE_IN_PROGRESS
     assert subscription.classic is not None
     version = consumer_protocol.version_of(subscription.classic.protocols[0][1])
-    assignment = consumer_protocol.write_assignment(only_partitions(current.assigned), image, version)
+    tenant = owner_of(image.tenants, group.group_id)
+    assignment = consumer_protocol.write_assignment(only_partitions(current.assigned), image, version, tenant)
     return SyncResult(CONSUMER, protocol, assignment)
 
 

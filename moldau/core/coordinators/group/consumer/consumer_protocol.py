@@ -1,6 +1,8 @@
 """The embedded consumer protocol: subscriptions and assignments of classic members, decoded for online migration.
 
 int16 version | ConsumerProtocolSubscription or ConsumerProtocolAssignment
+
+In a tenant's group the bytes hold the tenant's own topic names, which lack its `prefix`.
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ from moldau.core.protocol.messages.consumer_protocol import (
     ConsumerProtocolAssignment,
     ConsumerProtocolSubscription,
 )
+from moldau.security.tenants.tenant import Tenant
 
 M = TypeVar("M", ConsumerProtocolAssignment, ConsumerProtocolSubscription)
 
@@ -39,20 +42,22 @@ def read(kind: type[M], data: bytes) -> M:
     return message
 
 
-def owned_of(subscription: ConsumerProtocolSubscription, image: MetadataImage) -> Partitions:
+def owned_of(subscription: ConsumerProtocolSubscription, image: MetadataImage, prefix: str = "") -> Partitions:
     """The partitions that a member reports as owned."""
-    return _by_id([(each.topic, each.partitions) for each in subscription.owned_partitions], image)
+    return _by_id([(prefix + each.topic, each.partitions) for each in subscription.owned_partitions], image)
 
 
-def assigned_of(assignment: ConsumerProtocolAssignment, image: MetadataImage) -> Partitions:
+def assigned_of(assignment: ConsumerProtocolAssignment, image: MetadataImage, prefix: str = "") -> Partitions:
     """The partitions that the leader assigned to a member."""
-    return _by_id([(each.topic, each.partitions) for each in assignment.assigned_partitions], image)
+    return _by_id([(prefix + each.topic, each.partitions) for each in assignment.assigned_partitions], image)
 
 
-def write_assignment(partitions: Partitions, image: MetadataImage, version: int) -> bytes:
-    """Encode an assignment in `version`, without deleted topics."""
+def write_assignment(partitions: Partitions, image: MetadataImage, version: int, tenant: Tenant | None = None) -> bytes:
+    """Encode an assignment in `version`, without deleted topics and those that `tenant` cannot see."""
     topics = [(image.topics_by_id.get(topic_id), each) for topic_id, each in partitions.items()]
     named = sorted((topic.name, sorted(each)) for topic, each in topics if topic is not None)
+    if tenant is not None:
+        named = sorted((own, each) for name, each in named if (own := tenant.own_topic(name)) is not None)
     message = ConsumerProtocolAssignment([AssignedPartitions(name, each) for name, each in named])
     return _VERSION.pack(version) + codec.encoder(ConsumerProtocolAssignment, version)(message)
 

@@ -7,7 +7,7 @@ Everything is decided on a draft of the group; only the draft's records change t
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
@@ -28,6 +28,7 @@ from moldau.core.coordinators.group.consumer.records import ConsumerGroupRecordT
 from moldau.core.coordinators.group.consumer.requests import ConsumerHeartbeatParams
 from moldau.core.coordinators.group.consumer.target_assignment import assign, preferred_assignor, topic_ids, topics_hash
 from moldau.core.coordinators.group.regex.matcher import InvalidPattern, matching_names
+from moldau.core.coordinators.group.tenant_topics import prefix_of
 from moldau.core.metadata.image.metadata_image import MetadataImage
 
 NO_SUBSCRIPTION = MemberSubscription()
@@ -205,12 +206,15 @@ def _resolve(draft: ConsumerGroupDraft, regex_before: str, rules: HeartbeatConte
     wanted = sorted(used if is_stale else used - draft.regexes.keys())
     if not wanted:
         return None
-    names: Iterable[str] = rules.image.topics_by_name
-    if rules.may_describe is not None:
-        names = list(filter(rules.may_describe, names))
+    prefix, may_describe = prefix_of(rules.image, draft.group_id), rules.may_describe
+    names = [
+        name[len(prefix) :]
+        for name in rules.image.topics_by_name
+        if name.startswith(prefix) and (may_describe is None or may_describe(name))
+    ]
     for pattern in wanted:
         try:
-            topics = matching_names(pattern, names)
+            topics = frozenset(prefix + name for name in matching_names(pattern, names))
         except InvalidPattern as error:
             return Refusal(error.code, error.message)
         known = draft.regexes.get(pattern)

@@ -8,7 +8,7 @@ from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.coordinators.group.assignors.builtin import ASSIGNORS
 from moldau.core.coordinators.group.classic.group import ClassicGroup, TimerKey, TimerKind
 from moldau.core.coordinators.group.classic.member import Waiter
-from moldau.core.coordinators.group.classic.subscription import CONSUMER
+from moldau.core.coordinators.group.classic.subscription import CONSUMER, subscribed_topics
 from moldau.core.coordinators.group.config import GroupConfig
 from moldau.core.coordinators.group.consumer import classic_members, migration
 from moldau.core.coordinators.group.consumer.description import describe_consumer_group
@@ -40,6 +40,7 @@ from moldau.core.coordinators.group.requests import (
     OffsetCommitParams,
     SyncParams,
 )
+from moldau.core.coordinators.group.tenant_topics import GroupImages, stored_classic_topics, stored_topics
 from moldau.core.coordinators.shard import ClockReading, CoordinatorResult
 from moldau.core.coordinators.timers import CoordinatorTimers
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
@@ -55,10 +56,11 @@ _MEMBER_TIMERS = (TimerKind.SESSION, TimerKind.REVOKE, TimerKind.JOIN, TimerKind
 class GroupEnvironment:
     """The inputs of all groups that change at run time: the committed metadata and one dynamic setting."""
 
-    __slots__ = ("assignment_interval_ms", "image")
+    __slots__ = ("assignment_interval_ms", "group_images", "image")
 
     def __init__(self, assignment_interval_ms: int = 0) -> None:
         self.image = MetadataImage()
+        self.group_images = GroupImages()
         self.assignment_interval_ms = assignment_interval_ms
 
 
@@ -84,6 +86,18 @@ class ConsumerGroupManager:
         """The committed metadata."""
         return self._world.image
 
+    def image_of(self, group_id: str) -> MetadataImage:
+        """The committed metadata, in which the group's subscriptions are looked up."""
+        return self._world.group_images.of(self._world.image, group_id)
+
+    def topics_in_use(self, group: ClassicGroup | ConsumerGroup) -> frozenset[str] | None:
+        """The stored names of the topics that a group of either protocol subscribes to; None if they are unknown."""
+        image = self.image_of(group.group_id)
+        if isinstance(group, ConsumerGroup):
+            return stored_topics(group.topics(), image)
+        names = subscribed_topics(group)
+        return None if names is None else stored_classic_topics(names, image, group.group_id)
+
     # Members
 
     def heartbeat(
@@ -101,7 +115,7 @@ class ConsumerGroupManager:
             return self._decide(ConsumerGroup(request.group_id), request, now, out)
         made = ConsumerGroupDraft(ConsumerGroup(request.group_id))
         if classic.members:
-            upgraded = migration.upgraded(classic, self._config, self.image)
+            upgraded = migration.upgraded(classic, self._config, self.image_of(request.group_id))
             if isinstance(upgraded, Refusal):
                 return ConsumerHeartbeatResult(upgraded.code, upgraded.message)
             made = upgraded
@@ -183,7 +197,8 @@ class ConsumerGroupManager:
         used = {each.regex for each in draft.subscriptions.values()}
         for regex in draft.regexes.keys() - used:
             draft.put(ConsumerGroupRecordType.REGEX, None, regex)
-        draft.put(ConsumerGroupRecordType.GROUP, GroupEpoch(draft.epoch + 1, topics_hash(draft.topics(), self.image)))
+        new_hash = topics_hash(draft.topics(), self.image_of(group.group_id))
+        draft.put(ConsumerGroupRecordType.GROUP, GroupEpoch(draft.epoch + 1, new_hash))
         out.records += draft.records
 
     def _downgrade(self, group: ConsumerGroup, now: ClockReading, out: CoordinatorResult) -> None:
@@ -346,7 +361,7 @@ class ConsumerGroupManager:
 
     def _rules(self, group_id: str, now: ClockReading) -> HeartbeatContext:
         interval_ms = self._setting(group_id, ASSIGNMENT_INTERVAL, self._world.assignment_interval_ms)
-        return HeartbeatContext(self.image, self._assignors, interval_ms, now.wall_ms)
+        return HeartbeatContext(self.image_of(group_id), self._assignors, interval_ms, now.wall_ms)
 
     def _setting(self, group_id: str, key: str, default: int) -> int:
         own = self.image.config(ResourceType.GROUP, group_id).get(key)

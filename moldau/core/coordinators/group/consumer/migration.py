@@ -30,10 +30,12 @@ from moldau.core.coordinators.group.consumer.records import ConsumerGroupRecordT
 from moldau.core.coordinators.group.consumer.target_assignment import topics_hash
 from moldau.core.coordinators.group.requests import JoinResult
 from moldau.core.coordinators.group.states import ClassicGroupState
+from moldau.core.coordinators.group.tenant_topics import prefix_of, subscription_of
 from moldau.core.coordinators.shard import CoordinatorRecord, CoordinatorResult
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.protocol.messages.consumer_protocol import ConsumerProtocolAssignment, ConsumerProtocolSubscription
 from moldau.core.protocol.stored.groups import GroupMetadataValue, MemberMetadata
+from moldau.security.tenants.tenant import owner_of
 
 UPGRADING = frozenset({"upgrade", "bidirectional"})
 DOWNGRADING = frozenset({"downgrade", "bidirectional"})
@@ -49,6 +51,7 @@ def upgraded(classic: ClassicGroup, config: GroupConfig, image: MetadataImage) -
         return _refused(classic, problem)
     group = ConsumerGroupDraft(ConsumerGroup(classic.group_id))
     generation = max(classic.generation, 1)
+    prefix = prefix_of(image, classic.group_id)
     targets: dict[str, Partitions] = {}
     owned: dict[str, Partitions] = {}
     try:
@@ -56,9 +59,9 @@ def upgraded(classic: ClassicGroup, config: GroupConfig, image: MetadataImage) -
             metadata = consumer_protocol.read(
                 ConsumerProtocolSubscription, member.metadata(classic.protocol) or member.protocols[0][1]
             )
-            owned[member.member_id] = consumer_protocol.owned_of(metadata, image)
-            group.put(ConsumerGroupRecordType.MEMBER, _subscription(member, metadata), member.member_id)
-            targets[member.member_id] = _assigned(member, classic.protocol, image)
+            owned[member.member_id] = consumer_protocol.owned_of(metadata, image, prefix)
+            group.put(ConsumerGroupRecordType.MEMBER, _subscription(member, metadata, prefix), member.member_id)
+            targets[member.member_id] = _assigned(member, classic.protocol, image, prefix)
     except CorruptData:
         return _refused(classic, "the embedded consumer protocol is malformed")
     except _CustomAssignorData:
@@ -125,25 +128,25 @@ class _CustomAssignorData(Exception):
     """An assignment has user data, which an upgrade would lose."""
 
 
-def _subscription(member: ClassicGroupMember, wanted: ConsumerProtocolSubscription) -> MemberSubscription:
+def _subscription(member: ClassicGroupMember, wanted: ConsumerProtocolSubscription, prefix: str) -> MemberSubscription:
     return MemberSubscription(
         instance_id=member.instance_id,
         rack_id=wanted.rack_id,
         client_id=member.client_id,
         client_host=member.client_host,
         rebalance_timeout_ms=member.rebalance_timeout_ms,
-        topics=frozenset(wanted.topics),
+        topics=subscription_of(wanted.topics, prefix),
         classic=ClassicMemberInfo(member.session_timeout_ms, member.protocols),
     )
 
 
-def _assigned(member: ClassicGroupMember, protocol: str | None, image: MetadataImage) -> Partitions:
+def _assigned(member: ClassicGroupMember, protocol: str | None, image: MetadataImage, prefix: str) -> Partitions:
     if not member.assignment:
         return NO_PARTITIONS
     assignment = consumer_protocol.read(ConsumerProtocolAssignment, member.assignment)
     if assignment.user_data and protocol not in _WITHOUT_STATE_OF_THEIR_OWN:
         raise _CustomAssignorData
-    return consumer_protocol.assigned_of(assignment, image)
+    return consumer_protocol.assigned_of(assignment, image, prefix)
 
 
 def may_downgrade(group: ConsumerGroup, config: GroupConfig) -> bool:
@@ -161,6 +164,7 @@ def downgraded(group: ConsumerGroup, image: MetadataImage, wall_ms: int) -> list
     offers = Counter(name for each in group.subscriptions.values() for name in _offered(each))
     common = [name for name, count in offers.items() if count == len(group.subscriptions)]
     protocol = common[0] if common else None
+    tenant = owner_of(image.tenants, group.group_id)
     members = []
     for member_id, subscription in group.subscriptions.items():
         classic = subscription.classic
@@ -177,7 +181,9 @@ def downgraded(group: ConsumerGroup, image: MetadataImage, wall_ms: int) -> list
                 rebalance_timeout=subscription.rebalance_timeout_ms,
                 session_timeout=classic.session_timeout_ms,
                 subscription=metadata,
-                assignment=consumer_protocol.write_assignment(held, image, consumer_protocol.version_of(metadata)),
+                assignment=consumer_protocol.write_assignment(
+                    held, image, consumer_protocol.version_of(metadata), tenant
+                ),
             )
         )
     # The highest member epoch, so that members get REBALANCE_IN_PROGRESS rather than ILLEGAL_GENERATION.

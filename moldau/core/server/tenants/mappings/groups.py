@@ -1,0 +1,106 @@
+"""Groups of both protocols, and their offsets.
+
+The consumer protocol's bytes and regular expressions pass unchanged. The coordinator reads them in the names of the
+tenant that owns the group: see `moldau.core.coordinators.group.tenant_topics`.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.protocol.api_keys import APIS
+from moldau.core.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest, DescribedGroup
+from moldau.core.protocol.messages.consumer_group_heartbeat import (
+    ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResponse,
+)
+from moldau.core.protocol.messages.delete_groups import DeleteGroupsRequest
+from moldau.core.protocol.messages.describe_groups import DescribeGroupsRequest
+from moldau.core.protocol.messages.heartbeat import HeartbeatRequest
+from moldau.core.protocol.messages.join_group import JoinGroupRequest
+from moldau.core.protocol.messages.leave_group import LeaveGroupRequest
+from moldau.core.protocol.messages.list_groups import ListGroupsRequest
+from moldau.core.protocol.messages.offset_commit import OffsetCommitRequest
+from moldau.core.protocol.messages.offset_delete import OffsetDeleteRequest
+from moldau.core.protocol.messages.offset_fetch import OffsetFetchRequest
+from moldau.core.protocol.messages.sync_group import SyncGroupRequest
+from moldau.core.protocol.schema import schema_of
+from moldau.core.server.tenants.declarations import Serve, declare, rejection
+from moldau.core.server.tenants.fields import TEXT, TOPIC, FieldKind
+from moldau.core.server.tenants.partial_requests import rejecting
+from moldau.core.server.tenants.scope import TenantScope
+
+MEMBER = "member_id group_instance_id"
+
+
+def _stored_subscription(scope: TenantScope, name: str, _holder: Any) -> str:
+    """An alias is stored unresolved, because a subscription outlasts changes to the shares."""
+    return scope.tenant.stored_name(name) if name in scope.tenant.shares else scope.stored_topic(name)
+
+
+def _own_group_text(scope: TenantScope, text: str, row: Any) -> str:
+    """A group id may contain any character, so it is replaced as a whole."""
+    if text.startswith(f"Group {row.group_id} "):
+        return text.replace(scope.tenant.prefix, "", 1)
+    return scope.own_text(text)
+
+
+def _own_heartbeat_text(scope: TenantScope, text: str, _holder: Any) -> str:
+    """An invalid regular expression is quoted as the client sent it."""
+    return text if text.startswith("SubscribedTopicRegex ") else scope.own_text(text)
+
+
+GROUP_TEXT = FieldKind(TEXT.inward, _own_group_text)
+
+
+# With the prefix an empty group id would be valid. As in Kafka, offsets may be committed and fetched for it.
+
+
+def _reject_empty_id(scope: TenantScope, request: Any, serve: Serve) -> Any:
+    if request.group_id:
+        return serve(request)
+    return rejection(APIS[schema_of(type(request)).key], request, scope.version, ErrorCode.INVALID_GROUP_ID)
+
+
+def _reject_blank_id(_scope: TenantScope, request: ConsumerGroupHeartbeatRequest, serve: Serve) -> Any:
+    if request.group_id.strip():
+        return serve(request)
+    return ConsumerGroupHeartbeatResponse(error_code=ErrorCode.INVALID_REQUEST, error_message="GroupId can't be empty.")
+
+
+def _undescribable(_scope: TenantScope, group_id: str) -> DescribedGroup | None:
+    return None if group_id else DescribedGroup(ErrorCode.INVALID_GROUP_ID, None, group_id)
+
+
+declare(OffsetCommitRequest, plain=f"{MEMBER} committed_metadata")
+declare(OffsetFetchRequest, plain="member_id partitions.metadata")
+declare(OffsetDeleteRequest, outside=_reject_empty_id)
+declare(
+    JoinGroupRequest,
+    plain=f"{MEMBER} protocol_type protocol_name protocols.name metadata reason leader",
+    outside=_reject_empty_id,
+)
+declare(SyncGroupRequest, plain=f"{MEMBER} protocol_type protocol_name assignment", outside=_reject_empty_id)
+declare(HeartbeatRequest, plain=MEMBER, outside=_reject_empty_id)
+declare(LeaveGroupRequest, plain=f"{MEMBER} reason", outside=_reject_empty_id)
+declare(
+    DescribeGroupsRequest,
+    plain=f"{MEMBER} group_state protocol_type protocol_data client_id client_host member_metadata member_assignment",
+    response={"groups.error_message": GROUP_TEXT},
+)
+declare(ListGroupsRequest, plain="states_filter types_filter protocol_type group_state group_type")
+declare(DeleteGroupsRequest)
+declare(
+    ConsumerGroupHeartbeatRequest,
+    plain="member_id instance_id rack_id subscribed_topic_regex server_assignor",
+    request={"subscribed_topic_names": FieldKind(_stored_subscription, TOPIC.outward)},
+    response={"error_message": FieldKind(TEXT.inward, _own_heartbeat_text)},
+    outside=_reject_blank_id,
+)
+declare(
+    ConsumerGroupDescribeRequest,
+    plain="group_state assignor_name member_id instance_id rack_id client_id client_host subscribed_topic_regex",
+    response={"groups.error_message": GROUP_TEXT},
+    outside=rejecting("group_ids", "groups", _undescribable),
+)
