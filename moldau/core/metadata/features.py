@@ -41,6 +41,10 @@ NODE_FEATURES = {**SUPPORTED, TENANT_VERSION: FeatureRange(0, 1)}
 
 UNSUPPORTED_FEATURES = ("share.version", "streams.version")  # Apache Kafka's other features
 
+NEEDS_TENANTS = (
+    "The cluster has tenants, so only nodes of a Moldau release with tenants can join it (docs/migration.md)."
+)
+
 DISABLED_RANGE = FeatureRange(0, 0)  # the supported range of an unknown feature
 
 # The levels of a new cluster. metadata.version comes first, because readers need it first.
@@ -150,6 +154,20 @@ def _other_nodes(image: MetadataImage, node_id: int) -> Iterator[tuple[str, Mapp
                 each.name: (each.min_supported_version, each.max_supported_version) for each in controller.features
             }
             yield f"Controller {controller.controller_id}", {name: FeatureRange(*each) for name, each in levels.items()}
+
+
+def controllers_with_tenants(image: MetadataImage) -> set[int]:
+    """The ids of the registered controllers whose release supports tenants."""
+    return {
+        controller.controller_id
+        for controller in registered_controllers(image)
+        if any(feature.name == TENANT_VERSION for feature in controller.features)
+    }
+
+
+def ends_tenants(record: object) -> bool:
+    """Whether this record is written when the last tenant is deleted."""
+    return isinstance(record, FeatureLevelRecord) and record.name == TENANT_VERSION and not record.feature_level
 
 
 def unsupported_features(levels: Mapping[str, int]) -> dict[str, int]:

@@ -138,6 +138,10 @@ class QuorumDriver(QuorumReplica):
         """Whether enough was appended since the last snapshot, and none is being written."""
         return self._snapshot_generator.due
 
+    def request_snapshot(self) -> None:
+        """Make a snapshot due, however little was appended."""
+        self._snapshot_generator.requested = True
+
     def take_snapshot(self, id: SnapshotId, values: Iterator[bytes], timestamp_ms: int) -> None:
         """Write a snapshot of committed state, one batch per loop iteration, then delete the log before it.
 

@@ -29,22 +29,22 @@ class SnapshotGenerator:
         self._host = host
         self._due_bytes = due_bytes
         self._on_taken = on_taken
-        self._replayed_too_much = False
+        self.requested = False
         self._running = False
 
     def replayed(self, snapshot_size: int) -> None:
         """Note that startup replayed the whole log after a snapshot of this size."""
-        self._replayed_too_much = self.appended_bytes > max(REPLAY_BYTES, 2 * snapshot_size)
+        self.requested |= self.appended_bytes > max(REPLAY_BYTES, 2 * snapshot_size)
 
     @property
     def due(self) -> bool:
         """Whether a snapshot is due, and none is being written."""
-        return (self._replayed_too_much or self.appended_bytes >= self._due_bytes) and not self._running
+        return (self.requested or self.appended_bytes >= self._due_bytes) and not self._running
 
     def take(self, id: SnapshotId, voters: VoterSet, values: Iterator[bytes], timestamp_ms: int) -> None:
         """Write a snapshot, one batch per loop iteration. A failure is logged, and retried when the next is due."""
         self._running = True
-        self._replayed_too_much = False
+        self.requested = False
         self.appended_bytes = 0
         # Use the last record's timestamp, so that loading the snapshot gives the same image as replaying the log.
         self._encode_next_batch(id, snapshot.encode(id, voters, values, timestamp_ms, timestamp_ms), [])

@@ -23,6 +23,7 @@ from moldau.core.base.ids import random_uuid
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.group.config import OFFSETS_TOPIC
 from moldau.core.coordinators.group.coordinator import GroupCoordinator
+from moldau.core.coordinators.tenant_purge import TenantPurge
 from moldau.core.coordinators.transaction.config import TRANSACTIONS_TOPIC
 from moldau.core.coordinators.transaction.coordinator import TransactionCoordinator
 from moldau.core.log.cleaner.log_cleaner import LogCleaner
@@ -193,6 +194,7 @@ class BrokerServer:
             self._producer_ids.next,
             self._marker_writer.write,
         )
+        self._tenant_purge = TenantPurge(self.groups, self.transactions)
         self.directories.moves = self.moves = self._make_alter_log_dirs_manager()
         self.replicas.on_became_leader = self._on_partition_led
         self.replicas.on_lost_leadership = self._on_partition_lost
@@ -282,7 +284,7 @@ class BrokerServer:
         status_log = StatusLog(self.configs.broker.status_log_interval_ms, self._status)
         # Separate callbacks, so that one that fails does not block the others.
         ticks: list[Callable[[int], None]] = [self._connections.tick, self.replicas.tick, self.groups.tick]
-        ticks += [self.transactions.tick, self._links.tick]
+        ticks += [self.transactions.tick, self._tenant_purge.tick, self._links.tick]
         self._cleaner_process = CleanerProcess(self._loop)
         self.cleaner = LogCleaner(
             self._cleaner_process, self._clock, lambda: self.live.current.cleaner, lambda: self._opened
@@ -531,6 +533,7 @@ class BrokerServer:
             self._connections.apply_quotas(image.quotas)
         self.groups.on_image(image, before)
         self.transactions.on_image(image)
+        self._tenant_purge.update(image.tenants)
         self.replicas.apply(image, before)
 
     def _acl_image(self, image: MetadataImage) -> MetadataImage:

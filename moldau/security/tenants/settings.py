@@ -50,6 +50,7 @@ def tenant_from(name: str, settings: Mapping[str, str]) -> Tenant:
         name=name,
         id=settings.get(ID, ""),
         suspended=settings.get(SUSPENDED) == "true",
+        deleting=settings.get(DELETING) == "true",
         admins=frozenset(filter(None, settings.get(ADMINS, "").split("\n"))),
         limits=TenantLimits(topic_bounds=bounds, **numbers),
         shares=shares_in(settings),

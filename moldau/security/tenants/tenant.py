@@ -46,6 +46,7 @@ class Tenant:
     name: str
     id: str = ""
     suspended: bool = False
+    deleting: bool = False
     admins: frozenset[str] = frozenset()
     limits: TenantLimits = field(default_factory=TenantLimits)
     shares: Mapping[str, str] = field(default_factory=dict)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Protocol, TypeVar
 
 from moldau.core.base.clock import Clock
@@ -95,6 +96,17 @@ class TransactionCoordinator:
         """Run the timers due at `now_ms` (monotonic)."""
         self._runtime.tick(now_ms)
         self._markers.tick(now_ms)
+
+    def purge(self, prefixes: tuple[str, ...]) -> bool:
+        """Take one step towards deleting the ids with these prefixes. Whether there were any."""
+        found = False
+        for index in self._runtime.indexes():
+            shard = self._runtime.look(index)
+            names = [name for name in shard.transactions if name.startswith(prefixes)] if shard else []
+            if names:
+                found = True
+                self._runtime.run(index, partial(_purge, names))
+        return found
 
     # Requests
 
@@ -293,6 +305,10 @@ class TransactionCoordinator:
         # A shard that is not loaded announces this transaction again after loading.
         self._runtime.run(index, lambda shard, now: shard.completed(prepared, now))
         return True
+
+
+def _purge(names: list[str], shard: TransactionShard, now: ClockReading) -> CoordinatorResult:
+    return shard.purge(names, now)
 
 
 def _joined(answers: list[dict[str, TransactionMetadata] | ErrorCode]) -> dict[str, TransactionMetadata] | ErrorCode:

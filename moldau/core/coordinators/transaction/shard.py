@@ -252,6 +252,17 @@ class TransactionShard:
             self._store(name, state_machine.fence(known, now.wall_ms, fresh_id), out)
         return out
 
+    def purge(self, names: list[str], now: ClockReading) -> CoordinatorResult:
+        """Delete these ids. An open transaction times out at once, and a later call deletes its id."""
+        out = CoordinatorResult()
+        for name in names[:IDS_CHECKED_AT_ONCE]:
+            state = self.transactions[name].state
+            if state in IDLE_STATES:
+                out.records.append(record(name, None))
+            elif state is TransactionState.ONGOING:
+                self._timers.set(name, now.monotonic_ms)
+        return out
+
     def _expire_ids(self, now: ClockReading, out: CoordinatorResult) -> None:
         """Delete unused ids, a few at a time."""
         if not self._unchecked_ids:

@@ -18,7 +18,7 @@ from typing import NamedTuple
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata.brokers.log_directories import directory_of
 from moldau.core.metadata.decision import Decision, MetadataRecord
-from moldau.core.metadata.features import ELIGIBLE_REPLICAS_VERSION, METADATA_VERSION
+from moldau.core.metadata.features import ELIGIBLE_REPLICAS_VERSION, METADATA_VERSION, NEEDS_TENANTS, TENANT_VERSION
 from moldau.core.metadata.image.metadata_image import (
     MIGRATING_DIRECTORY,
     UNASSIGNED_DIRECTORY,
@@ -113,6 +113,8 @@ def _features_problem(image: MetadataImage, request: BrokerRegistrationRequest) 
     ranges = {each.name: (each.min_supported_version, each.max_supported_version) for each in request.features}
     if METADATA_VERSION not in ranges:
         return Refusal(ErrorCode.INVALID_REGISTRATION, f"Request features do not contain '{METADATA_VERSION}'")
+    if image.tenants and TENANT_VERSION not in ranges:
+        return Refusal(ErrorCode.UNSUPPORTED_VERSION, NEEDS_TENANTS)
     for name in {**ranges, **image.features}:
         level = image.features.get(name, 0)
         low, high = ranges.get(name, (0, 0))
@@ -225,11 +227,15 @@ def _keep_state(record: RegisterBrokerRecord, known: BrokerImage) -> None:
     record.in_controlled_shutdown = known.in_controlled_shutdown
 
 
-def decide_controller_registration(request: ControllerRegistrationRequest) -> Decision[Refusal | None]:
+def decide_controller_registration(
+    request: ControllerRegistrationRequest, *, has_tenants: bool = False
+) -> Decision[Refusal | None]:
     """Register a controller's endpoints and supported features."""
     problem = _protocols_problem(each.security_protocol for each in request.listeners)
     if problem is not None:
         return Decision([], problem)
+    if has_tenants and all(each.name != TENANT_VERSION for each in request.features):
+        return Decision([], Refusal(ErrorCode.UNSUPPORTED_VERSION, NEEDS_TENANTS))
     record = RegisterControllerRecord(
         controller_id=request.controller_id,
         incarnation_id=request.incarnation_id,

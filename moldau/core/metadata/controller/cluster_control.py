@@ -258,7 +258,10 @@ class ClusterControlManager:
             refused = outcome if isinstance(outcome, Refusal) else Refusal(ErrorCode.NONE)
             answer.complete(ControllerRegistrationResponse(0, refused.code, refused.message))
 
-        self._writer.accept(broker_registration.decide_controller_registration(request)).then(decided)
+        has_tenants = bool(self._writer.latest.tenants)
+        self._writer.accept(broker_registration.decide_controller_registration(request, has_tenants=has_tenants)).then(
+            decided
+        )
         return answer
 
     def _problem(self, broker_id: int, epoch: int) -> Refusal | None:

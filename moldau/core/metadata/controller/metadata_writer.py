@@ -229,6 +229,8 @@ class MetadataWriter:
         for entry in entries:
             values = [record_serde.decode(value) for value in entry.values]
             self._loader.replay(values, entry.last_offset, entry.epoch, entry.timestamp_ms)
+            if any(map(features.ends_tenants, values)):
+                self.quorum.request_snapshot()
         if self._loaded:
             self.latest = self._image_so_far()
             self._publish(self.latest)
@@ -283,6 +285,9 @@ class MetadataWriter:
 
     def _publish(self, image: MetadataImage) -> None:
         old, self.image = self.image, image
+        if old.tenants and not image.tenants:
+            # Apache Kafka's nodes may join again, but would stop at the tenants' records in the log.
+            self.quorum.request_snapshot()
         for listener in self.on_image:
             listener(image, old)
 

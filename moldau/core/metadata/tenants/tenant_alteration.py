@@ -18,11 +18,11 @@ from moldau.core.metadata.configs.config_alteration import (
     apply_alteration,
 )
 from moldau.core.metadata.decision import Decision, MetadataRecord
-from moldau.core.metadata.features import TENANT_VERSION
-from moldau.core.metadata.image.metadata_image import MetadataImage
-from moldau.core.metadata.image.verbatim_records import registered_controllers
+from moldau.core.metadata.features import TENANT_VERSION, controllers_with_tenants
+from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage
 from moldau.core.metadata.tenants import shares, tenant_resources
 from moldau.core.metadata.tenants.tenant_settings import settings_problem
+from moldau.core.metadata.topics.topic_names import CONSUMER_OFFSETS, TRANSACTION_STATE
 from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX
 from moldau.core.protocol.stored.metadata import ConfigRecord, FeatureLevelRecord
 from moldau.security.tenants.settings import DELETING, ID, TENANT_RESOURCE, unknown_tenant
@@ -110,16 +110,23 @@ def _creation_problem(image: MetadataImage, name: str, id: str, voters: Collecti
         return Refusal(ErrorCode.UNSUPPORTED_VERSION, text)
     if found := tenant_resources.overlaps(image, name):
         return tenant_resources.overlap_refusal(name, found)
+    return _coordinators_problem(image)
+
+
+def _coordinators_problem(image: MetadataImage) -> AlterConfigResult:
+    """The client has looked for groups and transactional ids, but cannot see those of a partition without a leader."""
+    for name in (CONSUMER_OFFSETS, TRANSACTION_STATE):
+        topic = image.topics_by_name.get(name)
+        for index, partition in enumerate(topic.partitions if topic else ()):
+            if partition.leader == NO_LEADER:
+                text = f"{name}-{index} has no leader, so its contents cannot be checked. Start its brokers first."
+                return Refusal(ErrorCode.COORDINATOR_NOT_AVAILABLE, text)
     return None
 
 
 def _nodes_without_tenants(image: MetadataImage, voters: Collection[int]) -> list[str]:
     """Stopped brokers count, because they can return. The registration of a removed voter stays, and does not count."""
-    able = {
-        controller.controller_id
-        for controller in registered_controllers(image)
-        if any(feature.name == TENANT_VERSION for feature in controller.features)
-    }
+    able = controllers_with_tenants(image)
     brokers = [f"broker {id}" for id, broker in sorted(image.brokers.items()) if TENANT_VERSION not in broker.features]
     return brokers + [f"controller {id}" for id in sorted(voters) if id not in able]
 
@@ -138,6 +145,8 @@ def _decide_deletion(image: MetadataImage, name: str) -> Decision[list[AlterConf
     if topics := tenant_resources.topics(image, name):
         text = f"Tenant {name} still has topics: {some_of(topics)}. Delete them first."
         return Decision([], [Refusal(ErrorCode.POLICY_VIOLATION, text)])
+    if (refused := _coordinators_problem(image)) is not None:
+        return Decision([], [refused])
     records = [each.removal for each in tenant_resources.belongings(image, name)]
     if len(records) > OPERATIONS_MAX:
         text = f"Tenant {name} is too large for one request: repeat it."

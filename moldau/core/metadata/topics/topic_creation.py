@@ -15,6 +15,7 @@ from moldau.core.metadata.brokers.log_directories import default_directory
 from moldau.core.metadata.configs.config_records import topic_config_problem
 from moldau.core.metadata.decision import Decision, MetadataRecord, MutationQuotaCheck, unlimited
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
+from moldau.core.metadata.tenants.shares import taken_by_share
 from moldau.core.metadata.topics import placement_constraints, replica_placer
 from moldau.core.metadata.topics.topic_names import CLUSTER_METADATA, collision_key, topic_name_problem
 from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX
@@ -107,6 +108,8 @@ def _name_refusal(image: MetadataImage, name: str) -> Refusal | None:
         return Refusal(ErrorCode.INVALID_TOPIC_EXCEPTION, problem)
     if name in image.topics_by_name:
         return Refusal(ErrorCode.TOPIC_ALREADY_EXISTS, f"Topic '{name}' already exists.")
+    if image.tenants and (problem := taken_by_share(image, name)) is not None:
+        return Refusal(ErrorCode.TOPIC_ALREADY_EXISTS, problem)
     form = collision_key(name)
     similar = image.similar_names.get(form) if form is not None else None
     if similar:

@@ -16,8 +16,10 @@ from __future__ import annotations
 
 from typing import Any
 
+from moldau.core.base.errors import ErrorCode
+from moldau.core.metadata.features import NEEDS_TENANTS, controllers_with_tenants
 from moldau.core.protocol.api_keys import ListenerKind
-from moldau.core.protocol.messages.add_raft_voter import AddRaftVoterRequest
+from moldau.core.protocol.messages.add_raft_voter import AddRaftVoterRequest, AddRaftVoterResponse
 from moldau.core.protocol.messages.begin_quorum_epoch import BeginQuorumEpochRequest
 from moldau.core.protocol.messages.end_quorum_epoch import EndQuorumEpochRequest
 from moldau.core.protocol.messages.fetch import FetchRequest
@@ -35,7 +37,15 @@ from moldau.core.server.dispatch.context import RequestContext
 @handles(FetchRequest, ListenerKind.CONTROLLER)
 @handles(FetchSnapshotRequest)
 @handles(UpdateRaftVoterRequest)
-@handles(AddRaftVoterRequest)
 @handles(RemoveRaftVoterRequest)
 def raft_request(ctx: RequestContext, request: Any, version: int) -> Any:
     return ctx.controller.quorum.handle(request, version, ctx.listener_name)
+
+
+@handles(AddRaftVoterRequest)
+def add_raft_voter(ctx: RequestContext, request: AddRaftVoterRequest, version: int) -> Any:
+    image = ctx.controller.latest
+    if image.tenants and ctx.controller.writer.active and request.voter_id not in controllers_with_tenants(image):
+        text = f"Controller {request.voter_id} has not registered as one that supports tenants. {NEEDS_TENANTS}"
+        return AddRaftVoterResponse(0, ErrorCode.INVALID_REQUEST, text)
+    return raft_request(ctx, request, version)

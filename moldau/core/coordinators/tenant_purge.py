@@ -1,0 +1,65 @@
+"""Deletes the groups and transactional ids of tenants that are being deleted, on the broker that coordinates them.
+
+No API deletes a transactional id, and members of a suspended tenant would keep their groups alive until their sessions
+time out. `moldau tenant delete` marks the tenant and waits until no broker lists anything under its prefix.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+from typing import Any
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.coordinators.group.coordinator import GroupCoordinator
+from moldau.core.coordinators.group.requests import LeavingMember
+from moldau.core.coordinators.pending_results import when_complete
+from moldau.core.coordinators.transaction.coordinator import TransactionCoordinator
+from moldau.security.tenants.tenant import Tenant
+
+# The pause doubles while nothing is found, because an interrupted deletion leaves its mark for a long time.
+PAUSE_MIN_MS, PAUSE_MAX_MS = 50, 3000
+GROUPS_AT_ONCE = 200
+
+
+class TenantPurge:
+    def __init__(self, groups: GroupCoordinator, transactions: TransactionCoordinator) -> None:
+        self._groups = groups
+        self._transactions = transactions
+        self._tenants: Mapping[str, Tenant] = {}
+        self._prefixes: tuple[str, ...] = ()
+        self._pause_ms = PAUSE_MIN_MS
+        self._due_ms = 0
+
+    def update(self, tenants: Mapping[str, Tenant]) -> None:
+        if tenants is not self._tenants:
+            self._tenants = tenants
+            self._prefixes = tuple(each.prefix for each in tenants.values() if each.deleting)
+            self._pause_ms, self._due_ms = PAUSE_MIN_MS, 0
+
+    def tick(self, now_ms: int) -> None:
+        if not self._prefixes or now_ms < self._due_ms:
+            return
+        self._due_ms = now_ms + self._pause_ms
+        self._pause_ms = min(2 * self._pause_ms, PAUSE_MAX_MS)
+        if self._transactions.purge(self._prefixes):
+            self._pause_ms = PAUSE_MIN_MS
+        when_complete(self._groups.list_groups(), self._listed)
+
+    def _listed(self, groups: Any) -> None:
+        if isinstance(groups, ErrorCode):
+            return
+        doomed = [each.group_id for each in groups if each.group_id.startswith(self._prefixes)]
+        for group_id in doomed[:GROUPS_AT_ONCE]:
+            self._pause_ms = PAUSE_MIN_MS
+            # One of the two fails, depending on the group's type.
+            when_complete(self._groups.describe(group_id), partial(self._delete, group_id))
+            when_complete(self._groups.describe_consumers(group_id), partial(self._delete, group_id))
+
+    def _delete(self, group_id: str, description: Any) -> None:
+        """Errors are ignored: the next round finds the group again."""
+        if isinstance(description, ErrorCode) or not group_id.startswith(self._prefixes):
+            return
+        if description.members:
+            self._groups.leave(group_id, [LeavingMember(each.member_id, None) for each in description.members])
+        self._groups.delete(group_id)
