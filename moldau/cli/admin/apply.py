@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, TypeVar
 
 import click
@@ -11,19 +11,35 @@ from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import client_overrides, connection_options_without_x
 from moldau.cli.common.output import confirm, message
 from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.tenants import TenantsUnsupported, tenant_names
 from moldau.client.config import Connection
 from moldau.client.connect_rest import ConnectClient
 from moldau.client.declarative.applier import Applier
 from moldau.client.declarative.current_state import current_state, fill_in_secrets
 from moldau.client.declarative.export import FORMATS, render
-from moldau.client.declarative.items import ACL, CONNECTOR, QUOTA, SETTING, TOPIC, USER, DeclaredState, ItemKey
+from moldau.client.declarative.items import (
+    ACL,
+    CONNECTOR,
+    QUOTA,
+    SETTING,
+    TENANT,
+    TENANT_KINDS,
+    TOPIC,
+    USER,
+    DeclaredState,
+    ItemKey,
+    ItemValue,
+    TenantState,
+)
 from moldau.client.declarative.ledger import Ledger
 from moldau.client.declarative.loader import read
 from moldau.client.declarative.planner import ApplyPlan, PlannedChange, plan
+from moldau.core.base.errors import ErrorCode, KafkaError
 
 C = TypeVar("C", bound=Callable[..., Any])
 
 SECTIONS = {
+    "tenants": TENANT_KINDS,
     "topics": (TOPIC, SETTING),
     "users": (USER,),
     "acls": (ACL,),
@@ -84,7 +100,7 @@ class _Comparison(NamedTuple):
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @connection_options_without_x
 def apply(connection: Connection, *, dry_run: bool, yes: bool, **options: Any) -> None:
-    """Create and update topics, users, ACLs, quotas and connectors from files.
+    """Create and update tenants, topics, users, ACLs, quotas and connectors from files.
 
     Shows the changes and asks for confirmation. Files are YAML, JSON or TOML, and may contain Strimzi's KafkaTopic,
     KafkaUser and KafkaConnector resources.
@@ -132,7 +148,7 @@ def diff(connection: Connection, **options: Any) -> int:
 def export(connection: Connection, sections: tuple[str, ...], form: str, connect: str | None) -> None:
     """Print a cluster's configuration as input for `apply`, without passwords.
 
-    SECTION is topics, users, acls, quotas or connectors. The default is all of them.
+    SECTION is tenants, topics, users, acls, quotas or connectors. The default is all of them.
 
     \b
     Example:
@@ -141,6 +157,8 @@ def export(connection: Connection, sections: tuple[str, ...], form: str, connect
     if "connectors" in sections and connect is None:
         raise CliError("exporting connectors needs --connect URL, the REST API of their worker", code=Exit.USAGE)
     kinds = [kind for section in sections or SECTIONS for kind in SECTIONS[section]]
+    if not sections and not _may_list_tenants(connection):
+        kinds = [kind for kind in kinds if kind not in TENANT_KINDS]
     found, _ = current_state(connection, Admin(connection), kinds, _connect_client(connect, connection))
     click.echo(render(found, form), nl=False)
     message("passwords are not exported")
@@ -184,11 +202,24 @@ def _compare(
     for warning in fill_in_secrets(current, wanted.items, client) if client else ():
         message(warning)
     ids = {name: topic.id for name, topic in topics.items()}
-    ours = [key for key in ledger.made if prune and _is_ours(key, ledger.made, ids)]
+    ours = [key for key in ledger.made if prune and _is_ours(key, ledger.made, ids, current)]
     found = plan(wanted.items, current, ours, new_passwords=new_passwords)
     if found.problems:
         raise CliError("nothing was changed:\n  " + "\n  ".join(found.problems))
     return _Comparison(wanted, found, Applier(connection, cluster, ledger, client))
+
+
+def _may_list_tenants(connection: Connection) -> bool:
+    """False for a tenant's administrator, whose export is what is inside the tenant."""
+    try:
+        tenant_names(connection)
+    except TenantsUnsupported:
+        return False
+    except KafkaError as error:
+        if error.code != ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+            raise
+        return False
+    return True
 
 
 def _connect_client(url: str | None, connection: Connection) -> ConnectClient | None:
@@ -199,8 +230,11 @@ def _connect_client(url: str | None, connection: Connection) -> ConnectClient | 
     return client
 
 
-def _is_ours(key: ItemKey, made: dict[ItemKey, str], ids: dict[str, str]) -> bool:
-    """Whether this set created the item. A recreated topic has a new id, so neither it nor its configs count."""
+def _is_ours(key: ItemKey, made: dict[ItemKey, str], ids: dict[str, str], current: Mapping[ItemKey, ItemValue]) -> bool:
+    """Whether this set created the item. A recreated topic or tenant has a new id, so its items do not count."""
+    if key.kind in TENANT_KINDS:
+        tenant = current.get(ItemKey(TENANT, key.name))
+        return isinstance(tenant, TenantState) and tenant.id == made[key]
     if key.kind not in (TOPIC, SETTING):
         return True
     id = made[key] or made.get(ItemKey(TOPIC, key.name), "")  # earlier releases stored the id for the topic only

@@ -12,7 +12,7 @@ import click
 from moldau.cli.common.errors import CliError, Exit, needs_diagnosis
 from moldau.cli.common.output import FORMATS
 from moldau.cli.common.profile_files import VARIABLE, Profile, active_profile
-from moldau.core.base.properties import decode_properties
+from moldau.core.base.properties import decode_properties, parse_properties
 
 DEFAULT_BOOTSTRAP = "localhost:9092"
 
@@ -92,14 +92,17 @@ def connection_options_without_x(command: Callable[..., Any]) -> Callable[..., A
         timeout_s: float,
         **kwargs: Any,
     ) -> Any:
-        from moldau.client.config import Connection
+        from moldau.client.config import Connection, from_java
 
         validate_text_params(click.get_current_context())
         chosen = Profile() if bootstrap and profile is None else active_profile(Path.cwd(), profile)
-        pairs = {**chosen.settings, **dict(kwargs.pop("client_settings", ()))}
+        pairs, is_given = dict(kwargs.pop("client_settings", ())), bool(command_config)
         command_config = command_config or chosen.command_config
         try:
             file = decode_properties(Path(command_config).read_bytes(), command_config) if command_config else ""
+            # A profile's login must not replace that of a file which the user names, such as a tenant's.
+            from_file = from_java(parse_properties(file)) if is_given else {}
+            pairs = {**{key: value for key, value in chosen.settings.items() if key not in from_file}, **pairs}
             servers = bootstrap or chosen.bootstrap
             connection = Connection.build(servers, DEFAULT_BOOTSTRAP, file, pairs, timeout_s)
         except ValueError as error:

@@ -24,7 +24,7 @@ from moldau.core.base import config_providers
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import option, parse, table
 
-_RESOURCES = ("topics", "users", "acls", "quotas")
+_RESOURCES = ("tenants", "topics", "users", "acls", "quotas")
 _KEYS = ("bootstrap", "state", "up", "client", *PartKind, "connectors", *_RESOURCES)
 _NAMED = (PartKind.STREAMS, PartKind.PROJECTIONS, PartKind.SUBSCRIPTIONS, PartKind.SERVICES)
 _REQUIRED = {

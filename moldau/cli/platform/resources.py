@@ -1,4 +1,4 @@
-"""Creates the topics, users, ACLs and quotas of a platform file. These calls block."""
+"""Creates the tenants, topics, users, ACLs and quotas of a platform file. These calls block."""
 
 from __future__ import annotations
 

@@ -18,6 +18,11 @@ from moldau.client.errors import NotFound, Unreachable, UnsupportedApi, raise_fo
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
+from moldau.core.protocol.messages.describe_groups import DescribeGroupsRequest, DescribeGroupsResponse
+from moldau.core.protocol.messages.describe_transactions import (
+    DescribeTransactionsRequest,
+    DescribeTransactionsResponse,
+)
 from moldau.core.protocol.messages.list_config_resources import ListConfigResourcesRequest, ListConfigResourcesResponse
 from moldau.core.protocol.messages.list_groups import ListGroupsRequest, ListGroupsResponse
 from moldau.core.protocol.messages.list_transactions import ListTransactionsRequest, ListTransactionsResponse
@@ -192,14 +197,30 @@ def unshare_topic(connection: Connection, owner: str, topic: str, reader: str) -
 
 def groups_of(connection: Connection, name: str) -> list[str]:
     """The stored names of the groups of any type under a tenant's prefix."""
+    with BrokerPool(connection) as brokers:
+        probe = brokers.any.ask(DescribeGroupsRequest([_probe(name)]), DescribeGroupsResponse)
+    _require_describe(probe.groups[0].error_code, "group", name)
     responses = _ask_coordinators(connection, ListGroupsRequest(), ListGroupsResponse)
     return _under(name, (each.group_id for response in responses for each in response.groups))
 
 
 def transactional_ids_of(connection: Connection, name: str) -> list[str]:
     """The stored transactional ids under a tenant's prefix."""
+    with BrokerPool(connection) as brokers:
+        probe = brokers.any.ask(DescribeTransactionsRequest([_probe(name)]), DescribeTransactionsResponse)
+    _require_describe(probe.transaction_states[0].error_code, "transactional-id", name)
     responses = _ask_coordinators(connection, ListTransactionsRequest(), ListTransactionsResponse)
     return _under(name, (each.transactional_id for response in responses for each in response.transaction_states))
+
+
+def _probe(name: str) -> str:
+    return Tenant(name=name).stored_name("any")
+
+
+def _require_describe(code: int, resource: str, name: str) -> None:
+    """Listings silently omit what the caller may not describe."""
+    if code in (ErrorCode.GROUP_AUTHORIZATION_FAILED, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED):
+        raise KafkaError(ErrorCode(code), f"managing tenant {name} needs the right: describe on {resource} '*'")
 
 
 def _under(name: str, stored: Iterable[str]) -> list[str]:

@@ -6,12 +6,14 @@ import os
 import secrets
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 
 from confluent_kafka import KafkaException
 
 from moldau.client.admin.acls import acls, create_acls, delete_acls
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.quotas import alter_quotas
+from moldau.client.admin.tenants import describe_tenant
 from moldau.client.admin.users import delete_user, set_password
 from moldau.client.config import Connection
 from moldau.client.connect_rest import ConnectClient
@@ -20,6 +22,10 @@ from moldau.client.declarative.items import (
     CONNECTOR,
     QUOTA,
     SETTING,
+    SHARE,
+    TENANT,
+    TENANT_KINDS,
+    TENANT_SETTING,
     TOPIC,
     USER,
     InvalidDeclaration,
@@ -30,7 +36,15 @@ from moldau.client.declarative.items import (
 )
 from moldau.client.declarative.ledger import Ledger
 from moldau.client.declarative.native_format import DEFAULT_ENTITY, MECHANISMS, entity_of
-from moldau.client.declarative.planner import CREATE, DELETE, PlannedChange
+from moldau.client.declarative.planner import CREATE, DELETE, PARENTS, PlannedChange
+from moldau.client.declarative.tenant_changes import (
+    change_shares,
+    change_tenant,
+    delete_tenants,
+    is_tenant_change,
+    is_tenant_deletion,
+    tenant_problems,
+)
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.base.text import decode_text
 from moldau.security import acl_text
@@ -56,11 +70,11 @@ class Applier:
         self._connect = connect
 
     def check(self, changes: Sequence[PlannedChange]) -> None:
-        """Validate the topic changes on the broker, and check the authorizer and the passwords. Changes nothing.
+        """Validate changes to tenants and topics on the broker; check the authorizer and passwords. Changes nothing.
 
         Raises PlanRejected with all problems that were found.
         """
-        problems: list[str] = []
+        problems = tenant_problems(self._connection, changes)
         for part in _steps([each for each in changes if each.key.kind in (TOPIC, SETTING)]):
             try:
                 self._topics(part, validate_only=True)
@@ -85,12 +99,17 @@ class Applier:
         """Make the changes, record each in the ledger before the next, and call `done`. Raises the first rejection."""
         if self._ledger is not None and any(change.sign == CREATE for change in changes):
             self._ledger.prepare()  # fail first if the changes could not be recorded
+        shares = [each for each in changes if each.key.kind == SHARE]
         steps: list[tuple[Sequence[PlannedChange], Callable[[Sequence[PlannedChange]], None]]] = [
+            ([each for each in changes if is_tenant_change(each)], partial(change_tenant, self._connection)),
+            ([each for each in shares if each.sign == DELETE], partial(change_shares, self._connection)),
             ([each for each in changes if each.key.kind in (TOPIC, SETTING)], self._topics),
+            ([each for each in shares if each.sign != DELETE], partial(change_shares, self._connection)),
             ([each for each in changes if each.key.kind == USER], self._users),
             ([each for each in changes if each.key.kind == ACL], self._acls),
             ([each for each in changes if each.key.kind == QUOTA], self._quotas),
             ([each for each in changes if each.key.kind == CONNECTOR], self._connectors),
+            ([each for each in changes if is_tenant_deletion(each)], partial(delete_tenants, self._connection)),
         ]
         for some, carry_out in steps:
             for part in _steps(some):
@@ -115,13 +134,15 @@ class Applier:
         made = {change.key.name for change in changes if change.sign == CREATE and change.key.kind in (TOPIC, SETTING)}
         ids = {topic.name: topic.id for topic in self._cluster.new_topics(list(made))} if made else {}
         for change in changes:
-            if change.sign == CREATE:
+            if change.sign == CREATE and change.key.kind in TENANT_KINDS:
+                noted[change.key] = describe_tenant(self._connection, change.key.name).tenant.id
+            elif change.sign == CREATE:
                 noted[change.key] = ids[change.key.name] if change.key.kind in (TOPIC, SETTING) else ""
             elif change.sign == DELETE:
                 noted[change.key] = None
-                if change.key.kind == TOPIC:  # its configs are deleted with it
+                if change.key.kind in (TOPIC, TENANT):  # its settings are deleted with it
                     noted |= dict.fromkeys(
-                        key for key in self._ledger.made if key.kind == SETTING and key.name == change.key.name
+                        key for key in self._ledger.made if (PARENTS.get(key.kind), key.name) == change.key[:2]
                     )
         self._ledger.record(noted)
 
@@ -187,13 +208,15 @@ def _bindings(key: ItemKey) -> list[AclBinding]:
 
 
 def _steps(changes: Sequence[PlannedChange]) -> list[list[PlannedChange]]:
-    """Group the changes into steps: a topic with its configs, or up to a hundred other items."""
-    if changes and changes[0].key.kind not in (TOPIC, SETTING):
+    """Group the changes into steps: a topic or tenant with its settings, a share, or up to a hundred other items."""
+    if changes and changes[0].key.kind == SHARE:
+        return [[change] for change in changes]
+    if changes and changes[0].key.kind not in (TOPIC, SETTING, TENANT, TENANT_SETTING):
         return [list(changes[at : at + 100]) for at in range(0, len(changes), 100)]
-    by_topic: defaultdict[str, list[PlannedChange]] = defaultdict(list)
+    by_name: defaultdict[str, list[PlannedChange]] = defaultdict(list)
     for change in changes:
-        by_topic[change.key.name].append(change)
-    return list(by_topic.values())
+        by_name[change.key.name].append(change)
+    return list(by_name.values())
 
 
 def password(source: PasswordSource, *, dry: bool = False) -> str:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 
 from moldau.client.admin.acls import acls
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.quotas import quotas
+from moldau.client.admin.tenants import TenantsUnsupported, list_tenants
 from moldau.client.admin.users import users
 from moldau.client.config import Connection
 from moldau.client.connect_rest import ConnectClient, ConnectRejected
@@ -16,6 +18,8 @@ from moldau.client.declarative.items import (
     HIDDEN,
     QUOTA,
     SETTING,
+    SHARE,
+    TENANT_KINDS,
     TOPIC,
     USER,
     ItemKey,
@@ -25,6 +29,7 @@ from moldau.client.declarative.items import (
 )
 from moldau.client.declarative.ledger import NAME
 from moldau.client.declarative.native_format import DEFAULT_ENTITY, ENTITIES, entity_text
+from moldau.client.declarative.tenant_section import tenant_items
 from moldau.client.model import TopicDescription
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.security import acl_text
@@ -47,7 +52,10 @@ def current_state(
     """
     found: dict[ItemKey, ItemValue] = {}
     topics: dict[str, TopicDescription] = {}
-    if TOPIC in kinds or SETTING in kinds:
+    if any(kind in kinds for kind in TENANT_KINDS):
+        with suppress(TenantsUnsupported):  # `Applier.check` rejects new ones
+            found |= tenant_items(list_tenants(connection))
+    if TOPIC in kinds or SETTING in kinds or SHARE in kinds:
         topics = {each.name: each for each in cluster.topics() if not is_internal(each) or each.name in (names or ())}
     for name, topic in topics.items():
         found[ItemKey(TOPIC, name)] = TopicSize(len(topic.partitions), topic.replication_factor)

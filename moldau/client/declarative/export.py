@@ -21,6 +21,7 @@ from moldau.client.declarative.items import (
     TopicSize,
 )
 from moldau.client.declarative.native_format import entity_of
+from moldau.client.declarative.tenant_section import tenant_tables
 
 FORMATS = ("toml", "yaml", "json")
 NOTE = "This file holds no passwords."
@@ -35,7 +36,7 @@ def document(items: Mapping[ItemKey, ItemValue]) -> dict[str, Any]:
     """The items in the native format, in a stable order."""
     acls: list[str] = []
     quotas: dict[str, dict[str, Any]] = {}
-    tables: dict[str, dict[str, Any]] = {"topics": {}, "users": {}, "connectors": {}}
+    tables: dict[str, dict[str, Any]] = {"tenants": tenant_tables(items), "topics": {}, "users": {}, "connectors": {}}
     for key, value in sorted(items.items(), key=lambda item: (KINDS.index(item[0].kind), item[0])):
         if key.kind == TOPIC and isinstance(value, TopicSize):
             topic = tables["topics"].setdefault(key.name, {})
@@ -73,7 +74,7 @@ def _toml(content: Mapping[str, Any]) -> Iterator[str]:
         yield "]"
     for quota in content.get("quotas", ()):
         yield from ("", "[[quotas]]", *_pairs(quota))
-    for section in ("topics", "users", "connectors"):
+    for section in ("tenants", "topics", "users", "connectors"):
         for name, table in content.get(section, {}).items():
             yield from ("", f"[{section}.{_name(name)}]")
             for key, value in table.items():
@@ -93,7 +94,9 @@ def _pairs(table: Mapping[str, Any]) -> Iterator[str]:
 def _yaml(value: Any, indent: str) -> Iterator[str]:
     """Block style, with JSON scalars, which YAML reads identically."""
     for name, inner in value.items():
-        if isinstance(inner, dict):
+        if inner == {}:
+            yield f"{indent}{_name(name)}: {{}}"
+        elif isinstance(inner, dict):
             yield f"{indent}{_name(name)}:"
             yield from _yaml(inner, indent + "  ")
         elif isinstance(inner, list) and inner and isinstance(inner[0], dict):
@@ -116,8 +119,12 @@ def _name(name: str) -> str:
 def _scalar(value: Any) -> str:
     if isinstance(value, float):
         return f"{value:.0f}" if value.is_integer() and value < 1e15 else repr(value)
+    if isinstance(value, bool):
+        return str(value).lower()
+    if isinstance(value, dict):  # only in TOML's lists
+        return f"{{{', '.join(_pairs(value))}}}"
     if isinstance(value, list):
-        return f"[{', '.join(map(_text, value))}]"
+        return f"[{', '.join(map(_scalar, value))}]"
     return _text(value) if isinstance(value, str) else str(value)
 
 

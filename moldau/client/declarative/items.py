@@ -1,6 +1,9 @@
 """What files can declare, split into items that are compared one by one.
 
 key                                     value
+tenant red                              TenantState(id, deleting)
+tenant-setting red max.partitions       its text
+share blue red-orders                   the stored name of the topic that blue reads as red-orders
 topic orders                            TopicSize(partitions, replicas)
 setting orders retention.ms             its text
 user alice SCRAM-SHA-512                where the password comes from
@@ -18,7 +21,9 @@ from typing import NamedTuple
 from moldau.core.base.errors import ConfigError, MoldauError
 
 TOPIC, SETTING, USER, ACL, QUOTA, CONNECTOR = "topic", "setting", "user", "acl", "quota", "connector"
-KINDS = (TOPIC, SETTING, USER, ACL, QUOTA, CONNECTOR)
+TENANT, TENANT_SETTING, SHARE = "tenant", "tenant-setting", "share"
+TENANT_KINDS = (TENANT, TENANT_SETTING, SHARE)
+KINDS = (TENANT, TENANT_SETTING, TOPIC, SETTING, SHARE, USER, ACL, QUOTA, CONNECTOR)
 
 MIN_IN_SYNC = "min.insync.replicas"
 
@@ -56,6 +61,14 @@ class TopicSize(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
+class TenantState:
+    """Of a tenant that exists. Files declare neither."""
+
+    id: str = ""
+    deleting: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class PasswordSource:
     """The first line of a `file`, an environment `variable`, or a file that is generated once (`made`).
 
@@ -72,7 +85,7 @@ class PasswordSource:
         return bool(self.file or self.variable or self.made or self.text)
 
 
-ItemValue = TopicSize | PasswordSource | str | float | Mapping[str, str] | None
+ItemValue = TopicSize | TenantState | PasswordSource | str | float | Mapping[str, str] | None
 
 
 class DeclaredState:

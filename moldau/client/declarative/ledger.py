@@ -7,6 +7,7 @@ configs, and users and ACLs have none.
     key    ["default","topic","orders",""]        the set of files, and the item
     value  {"id":"V797..."}                       the topic's id, also for its configs: a topic that somebody else
                                                   recreated is not ours
+                                                  likewise a tenant's id, for its settings and the shares it reads
                                                   null: the item was deleted
 
 A named set has its own topic, because whoever can write it decides what `--prune` deletes. Earlier releases kept all

@@ -1,5 +1,6 @@
 """Moldau's native format for a cluster's declared state, the same in YAML, JSON and TOML.
 
+tenants:     see tenant_section.py
 topics:      {orders: {partitions: 6, replicas: 3, config: {retention.ms: 604800000}}}
 users:       {alice: {password: {file: alice.password}, mechanisms: [SCRAM-SHA-512]}}
 acls:        [allow User:alice read,describe on topic prefixed team-a.]
@@ -30,11 +31,12 @@ from moldau.client.declarative.items import (
     PasswordSource,
     TopicSize,
 )
+from moldau.client.declarative.tenant_section import declare_tenant
 from moldau.security import acl_text
 from moldau.security.acl_text import AclSyntaxError
 from moldau.security.sasl.scram import ScramMechanism
 
-SECTIONS = ("topics", "users", "acls", "quotas", "connectors")
+SECTIONS = ("tenants", "topics", "users", "acls", "quotas", "connectors")
 ENTITIES = ("user", "client-id", "ip")
 DEFAULT_ENTITY = "<default>"  # the default entity
 MECHANISMS = {each.sasl_name: each for each in ScramMechanism}
@@ -45,6 +47,8 @@ _ENTITY = re.compile(r'([a-z-]+)=("(?:[^"\\]|\\.)*"|[^,]*)(?:,|$)', re.DOTALL)
 def declare(document: dict[str, Any], source: str, wanted: DeclaredState) -> None:
     """Add the items of one document. Raises InvalidDeclaration."""
     whole = DocumentTable({name: part for name, part in document.items() if not str(name).startswith("x-")}, source)
+    for name, tenant in whole.tables("tenants"):
+        declare_tenant(name, tenant, source, wanted)
     for name, topic in whole.tables("topics"):
         wanted.add(
             ItemKey(TOPIC, name), TopicSize(topic.positive_int("partitions"), topic.positive_int("replicas")), source

@@ -12,15 +12,24 @@ from moldau.client.declarative.items import (
     HIDDEN,
     KINDS,
     SETTING,
+    SHARE,
+    TENANT,
+    TENANT_SETTING,
     TOPIC,
     USER,
     ItemKey,
     ItemValue,
     PasswordSource,
+    TenantState,
     TopicSize,
 )
+from moldau.security.tenants.tenant import NAME_SEPARATOR, USER_SEPARATOR
 
 CREATE, CHANGE, DELETE = "+", "~", "-"
+
+# These items are deleted with the item of the same name, and are recorded under its id.
+PARENTS = {SETTING: TOPIC, TENANT_SETTING: TENANT, SHARE: TENANT}
+_EVERYTHING = " with all its topics, groups, users and ACLs, whoever created them"
 
 
 class PlannedChange(NamedTuple):
@@ -57,13 +66,31 @@ def plan(
         changes += [change] if change else []
         problems += [problem] if problem else []
     for key in made:
-        gone_with_topic = (
-            key.kind == SETTING and ItemKey(TOPIC, key.name) in made and ItemKey(TOPIC, key.name) not in wanted
-        )
-        if key in current and key not in wanted and not gone_with_topic:
-            changes.append(PlannedChange(DELETE, key, None, str(key)))
+        parent = ItemKey(PARENTS.get(key.kind, ""), key.name)
+        gone_with_parent = parent in made and parent not in wanted
+        if key in current and key not in wanted and not gone_with_parent:
+            changes.append(PlannedChange(DELETE, key, None, f"{key}{_EVERYTHING if key.kind == TENANT else ''}"))
+    problems += _tenant_problems(wanted, current, {each.key for each in changes if each.sign == DELETE})
     changes.sort(key=lambda change: (change.sign == DELETE, KINDS.index(change.key.kind), change.key))
     return ApplyPlan(changes, problems)
+
+
+def _tenant_problems(
+    wanted: Mapping[ItemKey, ItemValue], current: Mapping[ItemKey, ItemValue], pruned: Collection[ItemKey]
+) -> list[str]:
+    """Shares without their topic or reader, and declarations that would be deleted with a pruned tenant."""
+    problems: list[str] = []
+    doomed = {key.name for key in pruned if key.kind == TENANT}
+    for key, value in wanted.items():
+        problems += [
+            f"{key} needs the {needed}: declare it, or remove the share"
+            for needed in ((ItemKey(TENANT, key.name), ItemKey(TOPIC, str(value))) if key.kind == SHARE else ())
+            if needed not in wanted and (needed not in current or needed in pruned)
+        ]
+        owner, separator, _ = key.name.partition(USER_SEPARATOR if key.kind == USER else NAME_SEPARATOR)
+        if key.kind in (TOPIC, USER) and separator and owner in doomed:
+            problems.append(f"{key} is declared, but its tenant {owner} would be pruned: remove both or neither")
+    return problems
 
 
 def _created(key: ItemKey, value: ItemValue) -> tuple[PlannedChange | None, str]:
@@ -80,7 +107,7 @@ def _created(key: ItemKey, value: ItemValue) -> tuple[PlannedChange | None, str]
         hidden = [name for name, each in value.items() if HIDDEN in each]
         if hidden:
             return None, f"{key} does not exist, and {hidden[0]} is {HIDDEN}: write ${{file:...}} or ${{env:...}}"
-    elif value is not None:
+    elif value is not None and key.kind != TENANT:
         text += f" = {_shown(value)}"
     return PlannedChange(CREATE, key, value, text), ""
 
@@ -90,6 +117,13 @@ def _changed(
 ) -> tuple[PlannedChange | None, str]:
     if isinstance(value, TopicSize) and isinstance(there, TopicSize):
         return _resized(key, value, there)
+    if isinstance(there, TenantState):
+        return (
+            None,
+            f"{key} is being deleted: run `moldau tenant delete {key.name}` to finish" if there.deleting else "",
+        )
+    if key.kind == SHARE and value != there:
+        return None, f"{key} is {there}, not {value}: end it with `moldau tenant unshare` first, or use another name"
     if key.kind == USER:
         known = isinstance(value, PasswordSource) and value.known
         return (PlannedChange(CHANGE, key, value, f"{key}: the password") if new_passwords and known else None), ""
@@ -157,5 +191,5 @@ def _shown(value: ItemValue) -> str:
         if isinstance(value, float) and value < 1e6
         else f"{value:.0f}"
         if isinstance(value, float)
-        else str(value)
+        else str(value).replace("\n", "; ")
     )

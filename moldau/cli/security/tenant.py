@@ -1,0 +1,371 @@
+"""`moldau tenant`: create, change, describe, share between, suspend and delete tenants."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import Any, TypeVar
+
+import click
+
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.options import KEY_VALUE, connection_options, output_option
+from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
+from moldau.cli.security.tenant_login import LoginFile, has_user, login_file
+from moldau.client.admin import tenants
+from moldau.client.admin.tenant_deletion import delete_tenant, tenant_contents
+from moldau.client.admin.tenant_limits import LIMITS, UNLIMITED, Limit, admins_text, parse_bound
+from moldau.client.admin.tenants import TenantDescription
+from moldau.client.config import Connection
+from moldau.client.errors import NotFound
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.security.tenants.settings import ADMINS, ID, TOPIC_MAX, TOPIC_MIN
+
+C = TypeVar("C", bound=Callable[..., Any])
+
+DEFAULT_ADMIN = "admin"
+_IN_LIST = ("partitions", "storage", "connections", "groups")
+
+
+@click.group()
+def tenant() -> None:
+    """Manage tenants: a virtual cluster for each team."""
+
+
+def settings_options(command: C) -> C:
+    """The limits, the bounds on topic configs and the saved login."""
+    options = [
+        *(click.option(f"--{each.name}", metavar=each.unit, help=each.text) for each in LIMITS),
+        *(
+            click.option(
+                flag, type=KEY_VALUE, multiple=True, help=f"The {word} value of a topic config; may be repeated."
+            )
+            for flag, word in (("--topic-min", "lowest"), ("--topic-max", "highest"))
+        ),
+        click.option(
+            "--admin",
+            "admins",
+            metavar="NAME",
+            multiple=True,
+            help="An administrator as the tenant sees it, such as alice or Group:ops; may be repeated.",
+        ),
+        click.option(
+            "--save",
+            type=click.Path(dir_okay=False),
+            metavar="FILE",
+            help="Create a SCRAM user as administrator, and write its login to a new properties file.",
+        ),
+        click.option("--user", metavar="NAME", help=f"The user of --save.  [default: {DEFAULT_ADMIN}]"),
+        click.option(
+            "--address",
+            metavar="SASL_SSL://HOST:PORT",
+            help="The listener in the file of --save.  [default: this command's, or the brokers' SASL listener]",
+        ),
+    ]
+    for option in reversed(options):
+        command = option(command)
+    return command
+
+
+@tenant.command()
+@click.argument("name")
+@settings_options
+@connection_options
+@output_option
+def create(connection: Connection, output: str, name: str, admins: tuple[str, ...], **flags: Any) -> None:
+    """Create a tenant. Limits are totals over the cluster, and unlimited by default.
+
+    If it fails halfway, run the same command again.
+
+    \b
+    Example:
+      moldau tenant create red --partitions 200 --storage 50GiB --save red.properties
+    """
+    settings = {key: value for key, value in _settings(flags).items() if value is not None}
+    login = _login(connection, flags)
+    if names := [*admins, *([login.user] if login else [])]:
+        settings[ADMINS] = admins_text(names)
+    there = _find(connection, name)
+    if there is not None and not _is_unfinished(connection, there, settings, login):
+        raise CliError(f"tenant {name} already exists", hint=f"moldau tenant alter {name} changes it")
+    if login is not None:
+        login.check(connection, there and there.tenant)
+    if there is None:
+        tenants.create_tenant(connection, name, settings)
+    message(f"tenant {name} created" if there is None else f"tenant {name} exists; completing its creation")
+    made = tenants.describe_tenant(connection, name)
+    if login is not None:
+        _save(connection, login, made)
+    elif not admins:
+        message(f"it has no administrator yet: `moldau tenant alter {name} --save {name}.properties` creates one")
+    emit_object(output, _row(made), list)
+
+
+@tenant.command()
+@click.argument("name")
+@settings_options
+@click.option("--remove-admin", "removed", metavar="NAME", multiple=True, help="An administrator to remove.")
+@connection_options
+@output_option
+def alter(
+    connection: Connection, output: str, name: str, admins: tuple[str, ...], removed: tuple[str, ...], **flags: Any
+) -> None:
+    """Change a tenant's limits and administrators. The value `unlimited` removes a limit or a bound.
+
+    \b
+    Example:
+      moldau tenant alter red --storage 100GiB --partitions unlimited --topic-max retention.ms=604800000
+    """
+    changes = _settings(flags)
+    login = _login(connection, flags)
+    if not (changes or admins or removed or login):
+        raise CliError("nothing to change", hint="moldau tenant alter --help lists the options", code=Exit.USAGE)
+    before = tenants.describe_tenant(connection, name).tenant
+    if login is not None:
+        login.check(connection, before)
+    if admins or removed or login:
+        gone = set(admins_text(list(removed)).splitlines())
+        if unknown := gone - before.admins:
+            raise CliError(f"{min(unknown)} is not an administrator of {name}", code=Exit.NOT_FOUND)
+        changes[ADMINS] = admins_text([*(before.admins - gone), *admins, *([login.user] if login else [])]) or None
+    setting = {key: value for key, value in changes.items() if value is not None}
+    tenants.alter_tenant(connection, name, setting, [key for key in changes if key not in setting])
+    message(f"tenant {name} changed")
+    after = tenants.describe_tenant(connection, name)
+    if login is not None:
+        _save(connection, login, after)
+    emit_object(output, _row(after), list)
+
+
+@tenant.command("list")
+@connection_options
+@output_option
+def list_all(connection: Connection, output: str) -> None:
+    """List the tenants, with their usage and limits."""
+    found = tenants.list_tenants(connection)
+    if output != "table":
+        emit_rows(output, ["tenant"], [_row(each) for each in found])
+        return
+    shown = [each for each in LIMITS if each.name in _IN_LIST]
+    rows = [
+        {"tenant": each.name, "state": each.state, **{limit.name: _used_of(each, limit) for limit in shown}}
+        for each in found
+    ]
+    emit_rows(output, ["tenant", "state", *_IN_LIST], rows)
+
+
+@tenant.command()
+@click.argument("name")
+@connection_options
+@output_option
+def describe(connection: Connection, output: str, name: str) -> None:
+    """Show a tenant's limits, usage, administrators and shares. A tenant's administrator can describe its own."""
+    found = tenants.describe_tenant(connection, name)
+    row = {**_row(found), "shared_with": _readers(connection, found)}
+    emit_object(output, row, lambda: _description(found, row))
+
+
+@tenant.command()
+@click.argument("owner")
+@click.argument("topic")
+@click.option("--with", "reader", required=True, metavar="TENANT", help="The tenant that may read the topic.")
+@click.option("--as", "alias", metavar="NAME", help="The topic's name for that tenant.  [default: the same]")
+@connection_options
+def share(connection: Connection, owner: str, topic: str, reader: str, alias: str | None) -> None:
+    """Let another tenant read a topic. That tenant's own ACLs decide which of its users can.
+
+    \b
+    Example:
+      moldau tenant share red orders --with blue --as red-orders
+    """
+    tenants.share_topic(connection, owner, topic, reader, alias)
+    message(f"{reader} can read {topic} of {owner} as {alias or topic}")
+
+
+@tenant.command()
+@click.argument("owner")
+@click.argument("topic")
+@click.option("--with", "reader", required=True, metavar="TENANT", help="The tenant that reads the topic.")
+@connection_options
+def unshare(connection: Connection, owner: str, topic: str, reader: str) -> None:
+    """End a share."""
+    alias = tenants.unshare_topic(connection, owner, topic, reader)
+    message(f"{reader} can no longer read {topic} of {owner} as {alias}")
+
+
+@tenant.command()
+@click.argument("name")
+@connection_options
+def suspend(connection: Connection, name: str) -> None:
+    """Close a tenant's connections and reject its logins. Its data stays."""
+    tenants.suspend_tenant(connection, name)
+    message(f"tenant {name} suspended")
+
+
+@tenant.command()
+@click.argument("name")
+@connection_options
+def resume(connection: Connection, name: str) -> None:
+    """Let a suspended tenant log in again."""
+    was_deleting = tenants.describe_tenant(connection, name).tenant.deleting
+    tenants.resume_tenant(connection, name)
+    message(f"tenant {name} resumed" + ("; what its deletion has removed is lost" if was_deleting else ""))
+
+
+@tenant.command()
+@click.argument("name")
+@click.option("--dry-run", is_flag=True, help="List what would be deleted, and change nothing.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@connection_options
+@output_option
+def delete(connection: Connection, output: str, name: str, dry_run: bool, yes: bool) -> None:
+    """Delete a tenant with its topics, records, groups, users and everything else in it.
+
+    Lists all of that first. If it is interrupted, the tenant stays suspended: run the same command again.
+    """
+    contents = tenant_contents(connection, name).by_kind()
+    lines = [f"- {kind[:-1].replace('_', ' ')} {each}" for kind, names in contents.items() for each in names]
+    emit_object(output, {"tenant": name, **contents}, lambda: [f"- tenant {name}", *lines])
+    if dry_run:
+        message("nothing was changed")
+        return
+    confirm(f"Delete tenant {name} and all of this?", yes=yes)
+    try:
+        delete_tenant(connection, name)
+    except BaseException:
+        message(f"tenant {name} is not deleted completely: run this command again")
+        raise
+    message(f"tenant {name} deleted")
+
+
+# -- flags
+
+
+def _settings(flags: Mapping[str, Any]) -> dict[str, str | None]:
+    """The settings that the flags name; None for `unlimited`."""
+    found: dict[str, str | None] = {}
+    for limit in LIMITS:
+        if (text := flags[limit.name.replace("-", "_")]) is not None:
+            found[limit.setting] = _number(f"--{limit.name}", text, limit.parse)
+    for flag, prefix in (("topic-min", TOPIC_MIN), ("topic-max", TOPIC_MAX)):
+        for key, text in flags[flag.replace("-", "_")]:
+            found[prefix + key] = _number(f"--{flag} {key}", text, partial(parse_bound, key))
+    return found
+
+
+def _number(flag: str, text: str, parse: Callable[[str], int]) -> str | None:
+    try:
+        return None if text == UNLIMITED else str(parse(text))
+    except ValueError as error:
+        raise CliError(f"{flag}: {error}", hint=f"`{UNLIMITED}` means no limit", code=Exit.USAGE) from None
+
+
+def _login(connection: Connection, flags: Mapping[str, Any]) -> LoginFile | None:
+    if flags["save"] is not None:
+        return login_file(connection, flags["save"], flags["user"] or DEFAULT_ADMIN, flags["address"])
+    if flags["user"] or flags["address"]:
+        raise CliError("--user and --address need --save FILE", code=Exit.USAGE)
+    return None
+
+
+def _save(connection: Connection, login: LoginFile, of: TenantDescription) -> None:
+    try:
+        login.save(connection, of.tenant)
+    except BaseException:
+        message(f"the login of {of.name}'s administrator is not complete: run this command again")
+        raise
+
+
+def _find(connection: Connection, name: str) -> TenantDescription | None:
+    try:
+        return tenants.describe_tenant(connection, name)
+    except NotFound:
+        return None
+
+
+def _is_unfinished(
+    connection: Connection, there: TenantDescription, settings: Mapping[str, str], login: LoginFile | None
+) -> bool:
+    """Whether the tenant is what the same command leaves if it fails before it has created the user."""
+    if login is None or there.settings != {**settings, ID: there.tenant.id}:
+        return False
+    return not has_user(connection, there.tenant.stored_user(login.user))
+
+
+# -- output
+
+
+def _row(each: TenantDescription) -> dict[str, Any]:
+    own = each.tenant
+    return {
+        "tenant": each.name,
+        "id": own.id,
+        "state": each.state,
+        "admins": sorted(own.admins),
+        "limits": {_key(limit): _limit(each, limit) for limit in LIMITS},
+        "usage": {_key(limit): _used(each, limit) for limit in LIMITS},
+        "topic_bounds": {
+            key: {"min": low, "max": high} for key, (low, high) in sorted(own.limits.topic_bounds.items())
+        },
+        "shares": dict(own.shares),
+    }
+
+
+def _key(limit: Limit) -> str:
+    return limit.setting.removeprefix("max.").replace(".", "_")
+
+
+def _limit(each: TenantDescription, limit: Limit) -> int | None:
+    return int(each.settings[limit.setting]) if limit.setting in each.settings else None
+
+
+def _used(each: TenantDescription, limit: Limit) -> int | None:
+    text = each.usage.get(limit.setting.removeprefix("max."))
+    return round(float(text)) if text else None
+
+
+def _shown(limit: Limit, number: int | None, missing: str) -> str:
+    return missing if number is None else limit.show(number)
+
+
+def _used_of(each: TenantDescription, limit: Limit) -> str:
+    used, most = _shown(limit, _used(each, limit), "?"), _limit(each, limit)
+    return used if most is None else f"{used} of {limit.show(most)}"
+
+
+def _readers(connection: Connection, owner: TenantDescription) -> list[dict[str, str]] | None:
+    """The shares of the tenant's topics; None if the caller may not list the tenants."""
+    try:
+        everyone = tenants.list_tenants(connection)
+    except KafkaError as error:
+        if error.code != ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+            raise
+        return None
+    own = owner.tenant
+    return [
+        {"topic": topic, "with": each.name, "as": alias}
+        for each in everyone
+        for alias, stored in each.tenant.shares.items()
+        if (topic := own.own_name(stored)) is not None
+    ]
+
+
+def _description(each: TenantDescription, row: Mapping[str, Any]) -> Iterator[str]:
+    yield from (f"{key:<7} {row[key]}" for key in ("tenant", "id", "state"))
+    yield f"admins  {'; '.join(row['admins']) or '-'}"
+    limits = [
+        {
+            "resource": limit.name,
+            "used": _shown(limit, _used(each, limit), "-"),
+            "limit": _shown(limit, _limit(each, limit), UNLIMITED),
+        }
+        for limit in LIMITS
+    ]
+    tables: Sequence[list[dict[str, Any]]] = (
+        limits,
+        [{"topic_config": key, **bounds} for key, bounds in row["topic_bounds"].items()],
+        [{"reads": topic, "as": alias} for alias, topic in row["shares"].items()],
+        [{"shares": one["topic"], "with": one["with"], "as": one["as"]} for one in row["shared_with"] or ()],
+    )
+    for rows in filter(None, tables):
+        yield from ("", *table(list(rows[0]), rows))

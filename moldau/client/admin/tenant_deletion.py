@@ -1,0 +1,141 @@
+"""List what a tenant has, and delete the tenant with all of it.
+
+    suspend, and mark as deleting   the brokers then abort its transactions, and delete its groups and transactional ids
+    delete its topics               which ends their shares, and deletes other groups' offsets in them
+    delete the tenant               the controller removes users, tokens, ACLs, quotas and group configs with it
+
+Every step can be repeated, and the tenant's name stays reserved until the last.
+"""
+
+from __future__ import annotations
+
+import time
+from dataclasses import dataclass, fields
+
+from moldau.client.admin import acls, quotas, tenants, users
+from moldau.client.admin.configs import alter_configs
+from moldau.client.admin.propagation import POLL_S
+from moldau.client.config import Connection
+from moldau.client.errors import raise_for_error
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse, DeleteTopicState
+from moldau.core.protocol.messages.list_config_resources import ListConfigResourcesRequest, ListConfigResourcesResponse
+from moldau.security import acl_text
+from moldau.security.tenants.ownership import is_tenants_acl
+from moldau.security.tenants.settings import DELETING, ID, SUSPENDED, TENANT_RESOURCE
+from moldau.security.tenants.tenant import Tenant, some_of
+
+TOPIC_RESOURCE, GROUP_RESOURCE = 2, 32
+TOPICS_AT_ONCE = 100
+PURGE_PAUSE_S = 3.0  # the longest pause of a broker between its searches
+_GONE = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)
+
+
+@dataclass(frozen=True, slots=True)
+class TenantContents:
+    """What is deleted with a tenant, by stored name."""
+
+    topics: list[str]
+    groups: list[str]
+    transactional_ids: list[str]
+    users: list[str]
+    delegation_tokens: list[str]
+    acls: list[str]
+    quotas: list[str]
+    group_configs: list[str]
+    shares: list[str]
+
+    def by_kind(self) -> dict[str, list[str]]:
+        return {field.name: getattr(self, field.name) for field in fields(self)}
+
+
+def tenant_contents(connection: Connection, name: str) -> TenantContents:
+    """Raises NotFound."""
+    tenant = tenants.describe_tenant(connection, name).tenant
+    with BrokerPool(connection) as brokers:
+        topics, configured = _resources(brokers, tenant, TOPIC_RESOURCE), _resources(brokers, tenant, GROUP_RESOURCE)
+    return TenantContents(
+        topics=topics,
+        groups=tenants.groups_of(connection, name),
+        transactional_ids=tenants.transactional_ids_of(connection, name),
+        users=[each.name for each in users.users(connection) if tenant.own_user(each.name) is not None],
+        delegation_tokens=_tokens(connection, tenant),
+        acls=sorted(acl_text.format_acl(each) for each in acls.acls(connection) if is_tenants_acl(tenant, each)),
+        quotas=sorted(
+            f"{each.key} of {user}"
+            for each in quotas.quotas(connection)
+            if tenant.own_user(user := each.entity.get("user") or "") is not None
+        ),
+        group_configs=configured,
+        shares=[
+            f"{topic} with {each.name} as {alias}"
+            for each in tenants.list_tenants(connection)
+            for alias, topic in each.tenant.shares.items()
+            if each.name == name or topic.startswith(tenant.prefix)
+        ],
+    )
+
+
+def _resources(brokers: BrokerPool, tenant: Tenant, kind: int) -> list[str]:
+    """Unlike Metadata, this also lists the topics that the caller may not describe."""
+    response = brokers.any.ask(ListConfigResourcesRequest([kind]), ListConfigResourcesResponse)
+    raise_for_error(response.error_code)
+    return [each.resource_name for each in response.config_resources if each.resource_name.startswith(tenant.prefix)]
+
+
+def _tokens(connection: Connection, tenant: Tenant) -> list[str]:
+    try:
+        found = users.tokens(connection)
+    except KafkaError as error:
+        if error.code in (ErrorCode.DELEGATION_TOKEN_AUTH_DISABLED, ErrorCode.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED):
+            return []  # they cannot be listed over this connection; the controller deletes them anyway
+        raise
+    return sorted(each.id for each in found if any(map(tenant.own_user, (each.owner, each.requester, *each.renewers))))
+
+
+def delete_tenant(connection: Connection, name: str) -> None:
+    """Delete a tenant and everything in it. After a failure, call it again. Raises NotFound."""
+    tenants.alter_tenant(connection, name, {SUSPENDED: "true", DELETING: "true"})
+    _await_coordinators(connection, name)
+    deadline = time.monotonic() + connection.timeout_s
+    with BrokerPool(connection) as brokers:
+        while True:
+            if _delete_topics(brokers, _resources(brokers, Tenant(name=name), TOPIC_RESOURCE), connection.timeout_s):
+                deadline = time.monotonic() + connection.timeout_s
+            try:
+                alter_configs(brokers.any, TENANT_RESOURCE, name, {}, [ID])
+                break
+            except KafkaError as error:
+                # The controller has removed one batch, or knows a topic that this broker does not know yet.
+                if error.code == ErrorCode.THROTTLING_QUOTA_EXCEEDED:
+                    deadline = time.monotonic() + connection.timeout_s
+                elif error.code != ErrorCode.POLICY_VIOLATION or time.monotonic() > deadline:
+                    raise
+            time.sleep(POLL_S)
+        tenants.await_brokers(brokers, name, [ID], lambda found: not found, connection.timeout_s)
+
+
+def _await_coordinators(connection: Connection, name: str) -> None:
+    """Wait for as long as the brokers make progress."""
+    fewest, deadline = None, 0.0
+    while left := [*tenants.transactional_ids_of(connection, name), *tenants.groups_of(connection, name)]:
+        if fewest is None or len(left) < fewest:
+            fewest, deadline = len(left), time.monotonic() + connection.timeout_s + PURGE_PAUSE_S
+        elif time.monotonic() > deadline:
+            text = f"these groups or transactional ids are still in use, or cannot be written: {some_of(left)}"
+            raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, text)
+        time.sleep(2 * POLL_S)
+
+
+def _delete_topics(brokers: BrokerPool, names: list[str], timeout_s: float) -> bool:
+    """Whether any was deleted. Topics that the mutation quota holds back are left for the next call."""
+    deleted = False
+    for at in range(0, len(names), TOPICS_AT_ONCE):
+        doomed = [DeleteTopicState(name=name) for name in names[at : at + TOPICS_AT_ONCE]]
+        request = DeleteTopicsRequest(topics=doomed, timeout_ms=int(timeout_s * 1000))
+        for each in brokers.any.ask(request, DeleteTopicsResponse).responses:
+            deleted |= not each.error_code
+            if each.error_code not in (*_GONE, ErrorCode.THROTTLING_QUOTA_EXCEEDED):
+                raise_for_error(each.error_code, each.error_message, resource=f"topic {each.name}")
+    return deleted

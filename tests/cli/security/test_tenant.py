@@ -1,0 +1,198 @@
+"""`moldau tenant` against a secured broker."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import stat
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from moldau.cli.common.errors import Exit
+from moldau.cli.main import run
+from moldau.client.admin import tenant_deletion, tenants, users
+from moldau.client.admin.admin_client import Admin
+from moldau.client.errors import Unreachable
+from tests.support.tenants import ROOT, Site, tenant_broker
+
+
+class Shell:
+    """Runs command lines as root, in a temporary directory."""
+
+    def __init__(self, capsys: pytest.CaptureFixture[str]) -> None:
+        self._capsys = capsys
+
+    def __call__(self, line: str, expected: Exit = Exit.OK) -> str:
+        self._capsys.readouterr()
+        code = run(shlex.split(line))
+        self.out, err = self._capsys.readouterr()
+        assert code == expected, self.out + err
+        return self.out + err
+
+    def json(self, line: str) -> Any:
+        self(f"{line} --output json")
+        return json.loads(self.out)
+
+
+@pytest.fixture
+def site(tmp_path: Path) -> Iterator[Site]:
+    with tenant_broker(tmp_path / "data", names=["blue"]) as made:
+        yield made
+
+
+@pytest.fixture
+def moldau(site: Site, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Shell:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("MOLDAU_BOOTSTRAP", raising=False)
+    monkeypatch.setenv("MOLDAU_COMMAND_CONFIG", site.properties(ROOT, tmp_path / "root.properties"))
+    return Shell(capsys)
+
+
+def broken(*_: object) -> None:
+    raise Unreachable("the broker has stopped")
+
+
+def test_three_commands_onboard_a_team_and_share_its_topic(moldau: Shell, site: Site) -> None:
+    moldau("tenant create red --partitions 200 --storage 50GiB --save red.properties")
+    moldau("topic create orders --command-config red.properties")
+    moldau("tenant share red orders --with blue --as red-orders")
+    assert stat.S_IMODE(Path("red.properties").stat().st_mode) == 0o600
+    assert [each.name for each in Admin(site.connection("blue/admin")).topics()] == ["red-orders"]
+    red = moldau.json("tenant describe red")
+    assert (red["limits"]["partitions"], red["limits"]["storage_bytes"]) == (200, 50 << 30)
+    assert red["shared_with"] == [{"topic": "orders", "with": "blue", "as": "red-orders"}]
+    assert " of 50GiB" in moldau("tenant list")
+    assert "User:admin" in moldau("tenant describe red --command-config red.properties")
+    moldau("tenant alter red --partitions 999 --command-config red.properties", Exit.DENIED)
+    assert "name of a shared topic" in moldau("topic create blue.red-orders", Exit.ERROR)
+
+    moldau("tenant unshare red orders --with blue")
+    assert Admin(site.connection("blue/admin")).topics() == []
+    moldau("tenant unshare red orders --with blue", Exit.NOT_FOUND)
+
+
+def test_alter_changes_only_what_it_names(moldau: Shell) -> None:
+    moldau("tenant alter blue --groups 5 --fetch-rate 1.5MiB/s --topic-max retention.bytes=1GB --admin Group:ops")
+    blue = moldau.json("tenant alter blue --groups unlimited --remove-admin admin")
+    assert {key: value for key, value in blue["limits"].items() if value} == {"fetch_bytes_per_second": 3 << 19}
+    assert (blue["admins"], blue["topic_bounds"]) == (["Group:ops"], {"retention.bytes": {"min": None, "max": 10**9}})
+    assert "not a size" in moldau("tenant alter blue --storage 5Gb", Exit.USAGE)
+    assert "cleanup.policy" in moldau("tenant alter blue --topic-min cleanup.policy=1", Exit.ERROR)
+    moldau("tenant alter green --groups 1", Exit.NOT_FOUND)
+
+
+def test_a_suspended_tenant_cannot_log_in(moldau: Shell, site: Site) -> None:
+    moldau("tenant suspend blue")
+    assert [each["state"] for each in moldau.json("tenant list")] == ["suspended"]
+    with pytest.raises(PermissionError):
+        site.wire("blue/admin")
+    moldau("tenant resume blue")
+    site.wire("blue/admin").close()
+
+
+def test_save_overwrites_nothing_and_creates_nothing_if_it_cannot_write(moldau: Shell, site: Site) -> None:
+    Path("taken").write_text("mine")
+    assert "already exists" in moldau("tenant create red --save taken", Exit.ERROR)
+    assert "not a writable directory" in moldau("tenant create red --save missing/red.properties", Exit.ERROR)
+    assert (Path("taken").read_text(), tenants.tenant_names(site.root)) == ("mine", ["blue"])
+    assert "tenant blue already exists" in moldau("tenant create blue --save new", Exit.ERROR)
+    assert "blue/admin already exists" in moldau("tenant alter blue --save new", Exit.ERROR)
+    assert moldau.json("tenant alter blue --save new --user second")["admins"] == ["User:admin", "User:second"]
+
+
+def test_a_rerun_completes_an_interrupted_creation(moldau: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+    line = "tenant create red --groups 3 --save red.properties"
+    with monkeypatch.context() as patch:
+        patch.setattr(users, "set_password", broken)
+        assert "run this command again" in moldau(line, Exit.TIMEOUT)
+    assert "replacing red.properties" in moldau(line)
+    moldau("tenant describe red --command-config red.properties")
+    saved = Path("red.properties").read_text()
+    assert "already exists" in moldau(line, Exit.ERROR)
+    assert Path("red.properties").read_text() == saved
+
+
+def test_delete_lists_asks_and_can_be_rerun(moldau: Shell, site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    moldau("topic create blue.orders")
+    listed = moldau("tenant delete blue", Exit.USAGE)
+    assert "- topic blue.orders\n- user blue/admin\n" in listed
+    assert tenants.describe_tenant(site.root, "blue").state == "active"
+    with monkeypatch.context() as patch:
+        patch.setattr(tenant_deletion, "_delete_topics", broken)
+        assert "run this command again" in moldau("tenant delete blue --yes", Exit.TIMEOUT)
+    assert tenants.describe_tenant(site.root, "blue").state == "deleting"
+    moldau("tenant delete blue --yes")
+    assert (moldau.json("tenant list"), moldau.json("topic list"), moldau.json("user list")) == ([], [], [])
+
+
+DECLARED = """
+[tenants.red]
+admins = ["admin"]
+storage = "1GiB"
+topic-max = {"retention.ms" = 604800000}
+shares = [{topic = "orders", with = "blue", as = "red-orders"}]
+[tenants.green]
+[topics."red.orders"]
+[users."red/admin"]
+password = {generate = "red.password"}
+"""
+
+
+@pytest.mark.slow
+def test_apply_creates_exports_and_prunes_tenants(moldau: Shell, site: Site) -> None:
+    file = Path("cluster.toml")
+    file.write_text(DECLARED)
+    assert "+ share blue red-orders = red.orders" in moldau("apply -f cluster.toml --yes")
+    assert tenants.describe_tenant(site.root, "blue").tenant.shares == {"red-orders": "red.orders"}
+    moldau("diff -f cluster.toml")
+    moldau("tenant suspend green")
+    for form in ("toml", "yaml", "json"):
+        moldau(f"export --format {form}")
+        assert "red-orders" in moldau.out
+        Path(f"export.{form}").write_text(moldau.out)
+        moldau(f"diff -f export.{form}")
+
+    file.write_text(DECLARED.replace('storage = "1GiB"', "groups = 2").replace("shares =", "#"))
+    moldau("apply -f cluster.toml --prune --yes")
+    red, blue = (tenants.describe_tenant(site.root, name).tenant for name in ("red", "blue"))
+    assert (red.limits.groups, red.limits.storage_bytes, blue.shares) == (2, None, {})
+
+    file.write_text('[topics."red.orders"]')
+    assert "its tenant red would be pruned" in moldau("apply -f cluster.toml --prune --yes", Exit.ERROR)
+    moldau("tenant delete green --yes")
+    moldau("tenant create green")  # not the one that `apply` created
+    file.write_text("tenants = {}")
+    moldau("apply -f cluster.toml --prune --yes")
+    assert tenants.tenant_names(site.root) == ["blue", "green"]
+
+
+def test_apply_rejects_a_bad_plan_before_it_changes_anything(moldau: Shell, site: Site) -> None:
+    for text, problem in (
+        ('[tenants.red]\nshares = [{topic = "orders", with = "blue"}]', "needs the topic red.orders"),
+        ("[tenants.aa]\n[tenants.red]\ntopic-min = {nothing = 1}", "nothing is not a topic config"),
+    ):
+        Path("cluster.toml").write_text(text)
+        assert problem in moldau("apply -f cluster.toml --yes", Exit.ERROR)
+    assert tenants.tenant_names(site.root) == ["blue"]
+
+
+@pytest.mark.slow
+def test_apply_of_a_tenants_administrator_works_inside_the_tenant(moldau: Shell, site: Site) -> None:
+    login = f"--command-config {site.properties('blue/admin', Path('blue.properties'))}"
+    Path("team.toml").write_text(
+        'acls = ["allow User:app read on topic orders"]\nquotas = [{user = "app", producer_byte_rate = 1000}]\n'
+        '[topics.orders]\nconfig = {"retention.ms" = 1000}\n[users.app]\npassword = {generate = "app.password"}'
+    )
+    moldau(f"apply -f team.toml --yes {login}")
+    moldau(f"diff -f team.toml {login}")
+    assert "blue" not in moldau(f"export {login}")
+    assert "allow User:blue/app read on topic blue.orders" in moldau("export")
+    Path("team.toml").write_text("[tenants.blue]\npartitions = 1000")
+    moldau(f"apply -f team.toml --yes {login}", Exit.DENIED)
+    Path("team.toml").write_text("topics = {}")
+    moldau(f"apply -f team.toml --prune --yes {login}")
+    left = tenant_deletion.tenant_contents(site.root, "blue")
+    assert (left.topics, left.users, left.acls, left.quotas) == (["blue._moldau-applied"], ["blue/admin"], [], [])
