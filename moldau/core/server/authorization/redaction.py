@@ -13,7 +13,8 @@ from collections.abc import Callable, Iterator, Mapping
 from copy import copy
 from typing import Any, NamedTuple
 
-from msgspec.structs import force_setattr
+from msgspec import Struct
+from msgspec.structs import astuple, force_setattr
 
 from moldau.core.base.errors import ErrorCode, InvariantBroken
 from moldau.core.coordinators.pending_results import map_pending
@@ -85,17 +86,21 @@ def names_of(places: NameFields | None, part: Any) -> Iterator[tuple[AclResource
 class ResponseRedactor:
     """For one response. Its lists may belong to the server: they are replaced, never changed.
 
-    `requested`: finds the names in the request. `topics`: the topics that exist, by name.
+    `requested`: finds the names in the request. `topics`: the topics that exist, by name. A word of `request` is never
+    hidden in a message, or a client could probe for names with the values that messages repeat.
     """
 
-    __slots__ = ("_find_requested", "_requested", "_topics", "_visibility")
+    __slots__ = ("_find_requested", "_request", "_requested", "_sent", "_topics", "_visibility")
 
     def __init__(
         self,
         visibility: NameVisibility,
         requested: Callable[[], frozenset[tuple[AclResourceType, str]]],
         topics: Mapping[str, Any],
+        request: Any = None,
     ) -> None:
+        self._request = request
+        self._sent: set[str] | None = None
         self._visibility = visibility
         self._find_requested = requested
         self._topics = topics
@@ -135,7 +140,18 @@ class ResponseRedactor:
 
     def _text_allowed(self, text: str) -> bool:
         words = {form for word in _TOPIC.findall(text) for form in (word, word.rstrip("."))}
-        return all(word not in self._topics or self._may_be_named(AclResourceType.TOPIC, word) for word in words)
+        hidden = {word for word in words if word in self._topics and not self._may_be_named(AclResourceType.TOPIC, word)}
+        if hidden and self._sent is None:
+            self._sent = words_of(self._request)
+        return hidden.issubset(self._sent or ())
+
+
+def words_of(request: Any) -> set[str]:
+    """Everything in a request's strings that could be a topic name."""
+    if isinstance(request, str):
+        return {form for word in _TOPIC.findall(request) for form in (word, word.rstrip("."))}
+    parts = astuple(request) if isinstance(request, Struct) else request if isinstance(request, list) else ()
+    return set().union(*map(words_of, parts))
 
 
 class RedactedResponse(NamedTuple):
@@ -177,7 +193,7 @@ def with_redaction(api: ApiSpec, handler: Handler) -> Handler:
                 raise InvariantBroken(f"a {api.name} response was encoded before it was redacted")
             visibility = visibility_for(ctx)
             if visibility is not None and type(answer) is api.response:
-                ResponseRedactor(visibility, requested, ctx.image.topics_by_name).redact(answer, places)
+                ResponseRedactor(visibility, requested, ctx.image.topics_by_name, before).redact(answer, places)
             return answer
 
         return map_pending(handler(ctx, request, version), redacted)

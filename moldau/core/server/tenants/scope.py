@@ -8,6 +8,7 @@ from typing import Any
 
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.metadata.topics.topic_names import NAME_MAX, topic_name_problem
+from moldau.core.server.authorization.redaction import words_of
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.tenants.view import TenantView
 from moldau.security.tenants.tenant import USER_SEPARATOR, Tenant
@@ -48,7 +49,7 @@ def fitting(stored: str) -> str:
 class TenantScope:
     """`tenant` is as of the request's arrival, so that a late response uses the names that the client sent."""
 
-    __slots__ = ("_masked", "ctx", "request", "tenant", "version", "view")
+    __slots__ = ("_masked", "_sent", "ctx", "request", "tenant", "version", "view")
 
     def __init__(self, ctx: RequestContext, view: TenantView, request: Any, version: int) -> None:
         self.ctx = ctx
@@ -57,6 +58,7 @@ class TenantScope:
         self.request = request  # as the client sent it
         self.version = version
         self._masked: dict[bytes, bytes] | None = None
+        self._sent: set[str] | None = None
 
     def stored_topic(self, name: str) -> str:
         return fitting(stored_topic(self.tenant, name))
@@ -124,4 +126,8 @@ class TenantScope:
 
         Plain words are not names: messages name other topics only for collisions of '.' and '_'.
         """
-        return ("." in word or "_" in word) and word in self.ctx.image.topics_by_name and word not in repr(self.request)
+        if ("." not in word and "_" not in word) or word not in self.ctx.image.topics_by_name:
+            return False
+        if self._sent is None:
+            self._sent = words_of(self.request)
+        return word not in self._sent

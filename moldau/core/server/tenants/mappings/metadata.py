@@ -42,7 +42,7 @@ def _cached_metadata(scope: TenantScope, request: MetadataRequest, serve: Serve)
         return _requested_topics(scope, request, serve)
     question = None if asks_for_all else tuple([(topic.name, topic.topic_id) for topic in topics])
     operations = (request.include_cluster_authorized_operations, request.include_topic_authorized_operations)
-    client = (ctx.principal, ctx.client_host, ctx.listener_name, ctx.advertised_host())
+    client = (ctx.principal, ctx.principal_groups, ctx.client_host, ctx.listener_name, ctx.advertised_host())
     key = (scope.tenant.id, client, version, operations, question)
     cache = ctx.services.answer_cache
     encoded = cache.get(ctx.image, ctx.services.authorizer, key)

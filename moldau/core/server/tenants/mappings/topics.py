@@ -1,7 +1,6 @@
 """Creating and deleting topics, and the requests about their partitions other than Produce and Fetch.
 
-The authorizer denies changes to a shared topic. Creation and deletion are checked here too, because a right on the
-tenant's virtual cluster allows them without a look at the topic.
+The authorizer denies changes to a shared topic. Creation and deletion are rejected here already, with the reason.
 """
 
 from __future__ import annotations

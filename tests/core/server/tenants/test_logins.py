@@ -1,0 +1,89 @@
+"""Every way to log in gives a tenant's connection its virtual cluster."""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Iterator
+
+import pytest
+
+from moldau.client.admin import tenants
+from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.brokers.ports import free_port
+from tests.support.security import certificates
+from tests.support.security.sasl_logins import by_password, by_scram, by_token, new_token
+from tests.support.tenants import PASSWORD, ROOT, Site, tenant_broker
+from tests.support.wire.connection import Wire
+
+PLAIN_USERS = (ROOT, "red/plain", "later/plain")
+
+
+@pytest.fixture(scope="module")
+def issuer(tmp_path_factory: pytest.TempPathFactory) -> certificates.Site:
+    return certificates.Site(tmp_path_factory.mktemp("certificates"))
+
+
+@pytest.fixture(scope="module")
+def site(issuer: certificates.Site, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    users = " ".join(f'"user_{user}"="{PASSWORD}"' for user in PLAIN_USERS)
+    settings = {
+        **issuer.keys(),
+        "listeners": f"SASL_PLAINTEXT://127.0.0.1:{free_port()},SSL://127.0.0.1:{free_port()}",
+        "ssl.truststore.type": "PEM",
+        "ssl.truststore.location": issuer.ca,
+        "ssl.client.auth": "required",
+        "ssl.principal.mapping.rules": r"RULE:^CN=(.*)$/red\/$1/",
+        "connections.max.reauth.ms": "3600000",
+        "listener.name.sasl_plaintext.plain.sasl.jaas.config": (
+            f"org.apache.kafka.common.security.plain.PlainLoginModule required {users};"
+        ),
+    }
+    with tenant_broker(tmp_path_factory.mktemp("broker"), settings, ("red",)) as running:
+        yield running
+
+
+def cluster_id(wire: Wire) -> str | None:
+    return wire.call(MetadataRequest([]), MetadataResponse, 12).cluster_id
+
+
+def id_of(site: Site, name: str) -> str:
+    return tenants.describe_tenant(site.root, name).tenant.id
+
+
+def test_scram_reauthentication_and_a_delegation_token(site: Site) -> None:
+    expected = id_of(site, "red")
+    with site.wire("red/admin") as wire, Wire(*site.listeners[0]) as delegate:
+        assert cluster_id(wire) == expected
+        assert by_scram(wire, "red/admin", PASSWORD).error_code == 0
+        assert cluster_id(wire) == expected
+        token = new_token(wire)
+        assert by_token(delegate, token.token_id, bytes(token.hmac)).error_code == 0
+        assert cluster_id(delegate) == expected
+
+
+def test_plain(site: Site) -> None:
+    with Wire(*site.listeners[0]) as wire:
+        assert by_password(wire, "red/plain", PASSWORD).error_code == 0
+        assert cluster_id(wire) == id_of(site, "red")
+
+
+def test_a_certificate(site: Site, issuer: certificates.Site) -> None:
+    assert isinstance(site.server, InProcessBroker)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.load_verify_locations(issuer.ca)
+    context.load_cert_chain(issuer.client("app"))
+    with Wire("127.0.0.1", site.server.broker.endpoints[1].port) as wire:
+        wire.socket = context.wrap_socket(wire.socket)
+        assert cluster_id(wire) == id_of(site, "red")
+
+
+def test_a_connection_is_closed_when_its_principal_joins_a_tenant(site: Site) -> None:
+    with Wire(*site.listeners[0]) as early, site.wire(ROOT) as root, Wire(*site.listeners[0]) as late:
+        assert by_password(early, "later/plain", PASSWORD).error_code == 0
+        assert cluster_id(early) == cluster_id(root)
+        tenants.create_tenant(site.root, "later")
+        assert early.closed_by_broker()
+        assert by_password(late, "later/plain", PASSWORD).error_code == 0
+        assert cluster_id(late) == id_of(site, "later") != cluster_id(root)
