@@ -140,7 +140,9 @@ class ResponseRedactor:
 
     def _text_allowed(self, text: str) -> bool:
         words = {form for word in _TOPIC.findall(text) for form in (word, word.rstrip("."))}
-        hidden = {word for word in words if word in self._topics and not self._may_be_named(AclResourceType.TOPIC, word)}
+        hidden = {
+            word for word in words if word in self._topics and not self._may_be_named(AclResourceType.TOPIC, word)
+        }
         if hidden and self._sent is None:
             self._sent = words_of(self._request)
         return hidden.issubset(self._sent or ())

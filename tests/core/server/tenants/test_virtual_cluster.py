@@ -289,18 +289,20 @@ def test_a_shared_topic_can_only_be_read(site: Site, red: Wire, blue: Wire) -> N
     assert values(red, topic) == [b"shared"]
 
 
-def test_a_reader_cannot_create_a_shared_topic_again(site: Site, red: Wire, blue: Wire) -> None:
+def test_a_reader_cannot_create_the_owners_topic_again(site: Site, red: Wire, blue: Wire) -> None:
     topic, alias = shared(site, red)
     assert ask(red, DeleteTopicsRequest([DeleteTopicState(topic.name)], timeout_ms=30_000)).responses[0].error_code == 0
-    for version in (0, 12):
-        (row,) = ask(blue, MetadataRequest([MetadataRequestTopic(name=alias.name)]), version).topics
-        assert (row.name, row.error_code) == (alias.name, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+    assert alias.name not in listed(blue)
+    (row,) = ask(blue, MetadataRequest([MetadataRequestTopic(name=alias.name)])).topics
+    assert (row.name, row.error_code) == (alias.name, 0)  # its own topic now
     assert topic.name not in listed(red)
 
 
 @pytest.mark.parametrize("version", [12, 17])
 @pytest.mark.parametrize("in_session", [False, True])
-def test_revoking_a_share_ends_waiting_fetches(site: Site, red: Wire, blue: Wire, version: int, in_session: bool) -> None:
+def test_revoking_a_share_ends_waiting_fetches(
+    site: Site, red: Wire, blue: Wire, version: int, in_session: bool
+) -> None:
     topic, alias = shared(site, red)
     request = fetch_request(alias, fetch_partition(0, 1), max_wait_ms=30_000)
     if in_session:
@@ -345,7 +347,9 @@ def test_a_transaction_is_out_of_reach_of_another_tenant(red: Wire, blue: Wire) 
     mismatch = ErrorCode.INVALID_PRODUCER_ID_MAPPING
     assert other.end(commit=False).error_code == mismatch
     assert errors(other.add(name)) == [mismatch]
-    assert errors(other.commit_offset("g", name, 9)) == errors(other.commit_offset("g", name, 9, version=5)) == [mismatch]
+    assert (
+        errors(other.commit_offset("g", name, 9)) == errors(other.commit_offset("g", name, 9, version=5)) == [mismatch]
+    )
     assert other.produce(own, b"blue").error_code == mismatch
     assert ask(blue, ListTransactionsRequest(producer_id_filters=[producer.id])).transaction_states == []
     state = producer.describe()

@@ -90,7 +90,8 @@ def _release(topic: FetchableTopicResponse) -> None:
 
 def _fail(answer: FetchResponse, topic: FetchableTopicResponse, code: ErrorCode) -> None:
     """Report a topic exactly as the handler reports one that does not exist."""
-    answer.stream_results = []
+    if answer.stream_results:
+        answer.stream_results = []
     _release(topic)
     topic.partitions = [
         partition_error(part.partition_index, code, part.aborted_transactions if part.error_code else [])

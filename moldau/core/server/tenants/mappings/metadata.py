@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from moldau.core.base.errors import ErrorCode
 from moldau.core.base.ids import ZERO_UUID
 from moldau.core.protocol import codec
 from moldau.core.protocol.messages.describe_topic_partitions import (
@@ -18,11 +17,10 @@ from moldau.core.protocol.messages.metadata import (
     MetadataRequest,
     MetadataRequestTopic,
     MetadataResponse,
-    MetadataResponseTopic,
 )
 from moldau.core.server.authorization.access_check import AccessCheck
 from moldau.core.server.handlers.metadata import CACHED_TOPICS_MAX
-from moldau.core.server.tenants.declarations import Serve, declare, then
+from moldau.core.server.tenants.declarations import Serve, declare
 from moldau.core.server.tenants.fields import changed
 from moldau.core.server.tenants.scope import TenantScope
 from moldau.security.acl import AclOperation
@@ -39,7 +37,7 @@ def _cached_metadata(scope: TenantScope, request: MetadataRequest, serve: Serve)
     ctx, version, topics = scope.ctx, scope.version, request.topics
     asks_for_all = topics is None or (version == 0 and not topics)
     if not asks_for_all and len(topics) > CACHED_TOPICS_MAX:
-        return _requested_topics(scope, request, serve)
+        return serve(request)
     question = None if asks_for_all else tuple([(topic.name, topic.topic_id) for topic in topics])
     operations = (request.include_cluster_authorized_operations, request.include_topic_authorized_operations)
     client = (ctx.principal, ctx.principal_groups, ctx.client_host, ctx.listener_name, ctx.advertised_host())
@@ -48,7 +46,7 @@ def _cached_metadata(scope: TenantScope, request: MetadataRequest, serve: Serve)
     encoded = cache.get(ctx.image, ctx.services.authorizer, key)
     if encoded is not None:
         return encoded
-    answer = (_all_topics if asks_for_all else _requested_topics)(scope, request, serve)
+    answer = _all_topics(scope, request, serve) if asks_for_all else serve(request)
     if type(answer) is not MetadataResponse or answer.error_code or any(topic.error_code for topic in answer.topics):
         return answer
     encoded = codec.encoder(MetadataResponse, version)(answer)
@@ -57,26 +55,8 @@ def _cached_metadata(scope: TenantScope, request: MetadataRequest, serve: Serve)
 
 
 def _all_topics(scope: TenantScope, request: MetadataRequest, serve: Serve) -> Any:
-    topics = [MetadataRequestTopic(ZERO_UUID, name) for name in _describable(scope)]
-    return _only(scope, changed(request, topics=topics), serve, [])
-
-
-def _requested_topics(scope: TenantScope, request: MetadataRequest, serve: Serve) -> Any:
-    """A shared topic that its owner has deleted must not be created again by its reader."""
-    shares, known = scope.tenant.shares, scope.ctx.image.topics_by_name
-    gone = {topic.name: None for topic in request.topics if topic.name in shares and shares[topic.name] not in known}
-    if not gone:
-        return serve(request)
-    rows = [MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, name) for name in gone]
-    topics = [topic for topic in request.topics if topic.name not in gone]
-    return _only(scope, changed(request, topics=topics), serve, rows)
-
-
-def _only(scope: TenantScope, request: MetadataRequest, serve: Serve, rows: list[MetadataResponseTopic]) -> Any:
-    """The response for exactly the listed topics, and then `rows`. In version 0 an empty list would mean all."""
-    return then(
-        scope, serve(request), lambda given: changed(given, topics=(given.topics if request.topics else []) + rows)
-    )
+    """In version 0 an empty list means all topics again; the mapping removes those of others."""
+    return serve(changed(request, topics=[MetadataRequestTopic(ZERO_UUID, name) for name in _describable(scope)]))
 
 
 def _pages_in_own_order(scope: TenantScope, request: DescribeTopicPartitionsRequest, serve: Serve) -> Any:
