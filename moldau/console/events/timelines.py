@@ -11,7 +11,8 @@ PAGE = 50
 SCAN_OFFSETS = 50_000
 SCAN_BYTES = 64 << 20
 
-_FIRST_WINDOW, _LARGEST_WINDOW = 256, 4096
+# A log can only be fetched forwards, so it is read in windows that grow, and that hold about as many bytes at most.
+_FIRST_WINDOW, _GROWTH, _WINDOW_BYTES = 64, 4, 8 << 20
 
 
 class Timeline(NamedTuple):
@@ -43,10 +44,8 @@ async def scanned_page(log: EventLog, stream: str, upto: int | None, before: int
     lowest, window = high - SCAN_OFFSETS, _FIRST_WINDOW
     while high > max(lowest, scan.start_offset) and len(events) < PAGE and scan.bytes_read < SCAN_BYTES:
         low = max(high - window, lowest, scan.start_offset)
-        # A window must be read to its end, so only as many events are kept as a page can show.
         events += reversed(await scan.between(partition, low, high, keep=PAGE))
-        # Large events would let one window exceed the bound many times.
-        high, window = low, min(window * 2, _LARGEST_WINDOW) if scan.bytes_read < SCAN_BYTES // 8 else window
+        high, window = low, scan.window_after(window)
         if events and events[-1].version <= 1:
             break
     if len(events) >= PAGE:
@@ -90,7 +89,7 @@ async def events_around(
                 more = await scan.between(partition, first, stop, keep=limit + 1)
                 events += more
                 found += len(more)
-            low, high, window = lower, higher, min(window * 2, _LARGEST_WINDOW)
+            low, high, window = lower, higher, scan.window_after(window)
     # Within a partition the offsets decide, because the clocks of writers differ.
     events.sort(key=lambda each: (each.time_ms if log.partitions > 1 else 0, each.partition, each.offset))
     return Related(events[:limit], is_complete and len(events) <= limit)
@@ -100,8 +99,13 @@ class _Scan:
     def __init__(self, log: EventLog, is_wanted: Callable[[StoredEvent], bool]) -> None:
         self.bytes_read = 0
         self.start_offset = 0
+        self._events_read = 0
         self._log = log
         self._is_wanted = is_wanted
+
+    def window_after(self, window: int) -> int:
+        fitting = _WINDOW_BYTES * (self._events_read + 1) // (self.bytes_read + 1)
+        return max(1, min(window * _GROWTH, fitting))
 
     async def between(self, partition: int, offset: int, stop: int, *, keep: int) -> list[StoredEvent]:
         """The last `keep` wanted events from `offset` up to `stop`, oldest first."""
@@ -109,6 +113,7 @@ class _Scan:
         while offset < stop:
             page = await self._log.fetch(partition, offset)
             self.start_offset = page.start_offset
+            self._events_read += len(page.events)
             self.bytes_read += sum(len(each.data) + len(each.metadata) for each in page.events)
             found += [each for each in page.events if each.offset < stop and self._is_wanted(each)]
             del found[:-keep]

@@ -6,6 +6,7 @@ from starlette.responses import Response
 
 from moldau.client.pipeline.model import NodeKind, node_id
 from moldau.console.events.event_topics import owner_of
+from moldau.console.events.subscription_summaries import parked_by_group, stores_with_subscriptions
 from moldau.console.monitoring.cluster_monitor import latest_snapshot, observe
 from moldau.console.monitoring.findings import Severity
 from moldau.console.monitoring.pipeline import pipeline_graph
@@ -14,7 +15,6 @@ from moldau.console.pages.overview import all_findings
 from moldau.console.pipeline_map.labels import compact
 from moldau.console.pipeline_map.selection import MapFilter, with_internal_topics
 from moldau.console.pipeline_map.view import NodeCard, PipelineMap
-from moldau.eventstore.subscriptions.parking import PARKED_SUFFIX
 
 ERRORS_SHOWN = 20
 LOOSE_TOPICS_SHOWN = 60
@@ -33,16 +33,17 @@ def show(context: PageContext) -> Response:
     findings = [each for each in all_findings(context) if each.severity > Severity.NOTE]
     lagging = {each.query["group"] for each in findings if "group" in each.query}
     options = context.site.options
-    names = {each.name for each in topics}
-    # Every subscription registers itself in the parking topic of its store.
-    stores = {each.name for each in topics if f"{each.name}-{PARKED_SUFFIX}" in names and "READ" in each.may}
+    stores = stores_with_subscriptions(topics)
+    parked = {} if problem else parked_by_group(context.login, stores)
     internal = [
         each.name for each in topics if each.internal or each.name.startswith("_") or owner_of(each.name, stores)
     ]
     shown = PipelineMap(
         graph,
         wanted,
-        lambda node: NodeCard(node, context.url, node.group in lagging, bool(options.connect), stores),
+        lambda node: NodeCard(
+            node, context.url, node.group in lagging, bool(options.connect), stores, parked.get(node.group or "", 0)
+        ),
         internal={node_id(NodeKind.TOPIC, name) for name in internal},
         nodes_max=options.map_nodes_max,
     )

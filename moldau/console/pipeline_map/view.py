@@ -33,6 +33,7 @@ class NodeCard:
     lagging: bool = False
     has_worker: bool = True
     event_topics: Collection[str] = ()
+    parked: int = 0
 
     @cached_property
     def subscription(self) -> tuple[str, str] | None:
@@ -53,7 +54,7 @@ class NodeCard:
         """The colour: bad or warn for a problem, idle, or good."""
         if self.node.state in DOWN:
             return "bad"
-        if self.node.error_count or self.lagging:
+        if self.node.error_count or self.lagging or self.parked:
             return "warn"
         return "good" if self.node.state is NodeState.RUNNING else "idle"
 
@@ -63,6 +64,8 @@ class NodeCard:
         count, state = self.node.error_count, self.node.state
         if count and state not in DOWN:
             return f"{compact(count)} error{'' if count == 1 else 's'}"
+        if self.parked:
+            return f"{compact(self.parked)} parked"
         if state is NodeState.RUNNING:
             return "lagging" if self.lagging else ""
         return {NodeState.EMPTY: "no members", NodeState.MISSING: "not created"}.get(state, state.value)
@@ -92,6 +95,8 @@ class NodeCard:
     @property
     def status_address(self) -> str:
         """Where a click on the status leads: to the cause of the first error, which is the fatal or the newest one."""
+        if self.parked and self.subscription:
+            return self.url("topics", self.subscription[0], "parked", subscription=self.subscription[1])
         error = next(iter(self.node.errors), None)
         explains = error is not None and (error.fatal or self.node.state not in DOWN)
         return self.cause_address(error if explains else None)

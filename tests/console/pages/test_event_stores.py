@@ -124,6 +124,7 @@ def check_browsing(web: Web) -> None:
     assert ("plain" in stores.text, "/notes-parked/streams" in stores.source) == (False, False)
     assert "Streams" not in web.get("/topics/plain/partitions").text
     assert web.get("/topics/plain/streams").status == 404
+    assert "must stay in their partitions" in web.post("/topics/notes/partitions", {"total": "3"}).text
 
     streams = follow(web, web.get("/topics/notes/partitions"), "Streams")
     assert "long 120 noted" in streams.text
@@ -165,6 +166,8 @@ def test_streams_timelines_and_parked_events(team: Team) -> None:
         drawn = web.get("/map")
         assert "Subscription mailer" in drawn.text
         assert ("/topics/notes/subscriptions" in drawn.source, "notes-parked" in drawn.text) == (True, False)
+        assert "Everything is fine" not in drawn.text
+        assert "Parked events of mailer" in follow(web, drawn, "2 parked").text
 
 
 @pytest.mark.slow
@@ -259,7 +262,7 @@ def test_in_a_browser(chromium: Chromium, tmp_path: Path) -> None:
     ):
         with_store(connection_to(broker.port), "notes", fill)
         page = tab.page
-        page.goto(running.url)
+        tab.look_at(running.url)
         for link in ("Event stores", "notes"):
             page.get_by_role("link", name=link, exact=True).click()
             tab.look_at()

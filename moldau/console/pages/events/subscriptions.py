@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hmac
 import secrets
-from functools import partial
 from typing import Any
 
 from starlette.responses import Response
@@ -13,6 +12,7 @@ from moldau.client.model import TopicDescription
 from moldau.client.pipeline.model import NodeKind
 from moldau.console.errors import PageError, describe_error
 from moldau.console.events.event_display import EventDisplay
+from moldau.console.events.subscription_summaries import summaries
 from moldau.console.monitoring.pipeline import pipeline_view
 from moldau.console.page import ConsolePage, PageContext, get, post
 from moldau.console.pages.events.streams import event_topic
@@ -21,7 +21,7 @@ from moldau.console.pages.topics.topic import topic_page
 from moldau.console.records.masking import HIDDEN
 from moldau.console.rendering.tables import paginate
 from moldau.core.base.errors import KafkaError
-from moldau.eventstore.subscriptions.overview import parked_events, request_parked, subscriptions_of
+from moldau.eventstore.subscriptions.overview import parked_events, request_parked
 from moldau.eventstore.subscriptions.parking import PARKED_SUFFIX, Parked, Request
 
 COLUMNS = ("name", "kind", "lag", "parked")
@@ -42,7 +42,7 @@ def show(context: PageContext) -> Response:
     ]
     denied = ""
     try:
-        found = context.login.cached(f"subscriptions:{topic.name}", partial(subscriptions_of, topic=topic.name))
+        found = summaries(context.login, topic.name)
     except KafkaError as error:
         if (describe_error(error) or (0, ""))[0] != 403:
             raise

@@ -46,7 +46,8 @@ def topic_page(context: PageContext, template: str, tab: str, *, topic: TopicDes
     """Render a topic's tab, adding the values that all tabs share."""
     found, sum_age_s, problem = context.login.cached_with_brokers("topics", load_topics)
     hidden = set() if context.registry else {"schemas"}
-    if problem or not _has_events(context, topic):  # do not wait again for a cluster that does not respond
+    has_events = not problem and _has_events(context, topic)  # do not wait again for a cluster that does not respond
+    if not has_events:
         hidden |= {"streams", "subscriptions"}
     if context.site.options.masking.of(topic.name).key:
         hidden.add("streams")
@@ -59,6 +60,7 @@ def topic_page(context: PageContext, template: str, tab: str, *, topic: TopicDes
         template,
         tab=tab,
         tabs=tabs,
+        has_events=has_events,
         topic=topic,
         records=found.records(topic),
         size=None if found.bytes is None else found.bytes.get(topic.name, 0),

@@ -5,8 +5,10 @@ from __future__ import annotations
 from starlette.responses import Response
 
 from moldau.client.admin.configs import describe_topic_configs
+from moldau.client.admin.metadata import all_topics
 from moldau.client.model import ConfigDescription
 from moldau.console.errors import PageError
+from moldau.console.events.event_topics import is_event_topic
 from moldau.console.page import ConsolePage, PageContext, get, post
 from moldau.console.pages.topics.topic import find, topic_page
 from moldau.console.records.record_query import int_field
@@ -78,6 +80,12 @@ def _changes(context: PageContext, found: list[ConfigDescription]) -> tuple[dict
 
 def increase_partitions(context: PageContext) -> Response:
     name, total = context.params["topic"], int_field(context.form, "total", 0, 100_000)
+    with context.login.brokers() as brokers:
+        topic = all_topics(brokers).get(name)
+    if topic is not None and is_event_topic(context.login, topic):  # Apache Kafka would allow it
+        raise PageError(
+            f"Nothing was changed: {name} is an event topic, and its streams must stay in their partitions."
+        )
     context.login.admin().add_partitions(name, total, validate_only=False)
     return context.done(f"{name} has {total} partitions now.", context.url("topics", name, "partitions"))
 
