@@ -41,6 +41,7 @@ COMMANDS = {
     "txn": ("moldau.cli.admin.txn", "txn", "List, describe and abort transactions."),
     "quota": ("moldau.cli.security.quota", "quota", "List, set and delete client quotas."),
     "tenant": ("moldau.cli.security.tenant", "tenant", "Manage tenants: a virtual cluster for each team."),
+    "role": ("moldau.cli.security.role", "role", "Grant, list and revoke roles: named sets of ACLs."),
     "acl": ("moldau.cli.security.acl", "acl", "List, create, delete, explain, import and export ACLs."),
     "audit": ("moldau.cli.security.audit", "audit", "Verify an audit log."),
     "cert": ("moldau.cli.security.cert", "cert", "Create TLS certificates for development and small sites."),

@@ -18,12 +18,14 @@ import click
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message
+from moldau.cli.security.role import as_usage_error, give, grant_from, role_options
 from moldau.client.admin import users
 from moldau.client.admin.users import MAX_LIFETIME, DelegationTokenInfo, ScramUser
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound
 from moldau.client.groups.offset_reset import duration_s
 from moldau.core.base.text import LineSplitter, decode_text
+from moldau.security.roles import ROLES, role_acls
 from moldau.security.sasl.scram import ScramMechanism
 
 C = TypeVar("C", bound=Callable[..., Any])
@@ -75,19 +77,30 @@ def list_users(connection: Connection, output: str, names: tuple[str, ...]) -> N
 @click.argument("name")
 @mechanism_option("The SASL mechanism; may be repeated.  [default: SCRAM-SHA-512]")
 @password_options
+@click.option("--role", type=click.Choice(ROLES), help="Grant this role, with the options below.")
+@role_options
 @connection_options
-def create(connection: Connection, name: str, mechanisms: tuple[str, ...], **source: Any) -> None:
+def create(connection: Connection, name: str, mechanisms: tuple[str, ...], role: str | None, **source: Any) -> None:
     """Create a user.
 
     \b
-    Example:
+    Examples:
       moldau user create alice --generate
+      moldau user create totals --generate --role stream-program --read orders --write totals
     """
+    grant = grant_from(role, source)
+    if role is not None:
+        with as_usage_error():
+            role_acls(f"User:{name}", grant)  # checked before anything is created
+    elif len(grant) > 1:
+        raise CliError("the options of a role need --role", code=Exit.USAGE)
     if _find_user(connection, name) is not None:
         raise CliError(f"{name} already exists", hint=f"moldau user password {name}")
     wanted = [MECHANISMS[each] for each in mechanisms] or [ScramMechanism.SCRAM_SHA_512]
     users.set_password(connection, name, password_from(name, **source), wanted)
     message(f"{name} created")
+    if role is not None:
+        give(connection, f"User:{name}", grant)
 
 
 @user.command()
@@ -106,7 +119,7 @@ def password(connection: Connection, name: str, **source: Any) -> None:
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @connection_options
 def delete(connection: Connection, name: str, yes: bool) -> None:
-    """Delete a user. Its ACLs, quotas and open sessions remain."""
+    """Delete a user and its delegation tokens, and close its connections. Its ACLs and quotas remain."""
     there = users.users(connection, [name])[0]
     confirm(f"Delete {name}?", yes=yes)
     users.delete_user(connection, name, _mechanisms(there))

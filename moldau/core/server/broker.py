@@ -44,6 +44,7 @@ from moldau.core.replication.partition import Partition
 from moldau.core.replication.peer_brokers import PeerBrokers
 from moldau.core.replication.replica_manager import ReplicaManager
 from moldau.core.server.audit.auditor import create_auditor
+from moldau.core.server.authentication.deleted_users import deleted_principals
 from moldau.core.server.authentication.inter_node_login import inter_node_logins
 from moldau.core.server.authentication.login_services import LoginServices
 from moldau.core.server.authorization.guards import create_authorizer, install_guards
@@ -526,6 +527,9 @@ class BrokerServer:
             self.tenant_tables.update(image.tenants)
             for connections in filter(None, (self._connections, self._controllers)):
                 connections.tenants_changed()
+        if self._services is not None and (deleted := deleted_principals(image, before)):
+            for connections in filter(None, (self._connections, self._controllers)):
+                connections.users_deleted(deleted)
         if self._catching_up:
             return
         self.live.image_changed(image)

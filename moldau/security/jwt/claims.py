@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 from moldau.security.errors import InvalidToken
 from moldau.security.sasl.oauthbearer import ExpectedClaims, ValidatedToken
+from moldau.security.tenants.tenant import tenant_name_problem
 
 TOKEN_CHARACTERS_MAX = 32 * 1024
 KEY_ID_CHARACTERS_MAX = 1000
@@ -87,7 +88,55 @@ def validate_claims(
     if not subject.isprintable():
         raise InvalidToken(f"its claim {wanted.subject_claim} has unprintable characters")
     # A token that is valid only because of the clock skew expires when the skew is used up.
-    return ValidatedToken(subject, expires_ms if expires_ms > now_ms else expires_ms + wanted.clock_skew_ms)
+    ends_ms = expires_ms if expires_ms > now_ms else expires_ms + wanted.clock_skew_ms
+    return ValidatedToken(subject, ends_ms, _tenant(claims, wanted), _groups(claims, wanted), wanted.subject_prefix)
+
+
+def _tenant(claims: Mapping[str, Any], wanted: ExpectedClaims) -> str | None:
+    if not wanted.tenant_claim:
+        return None
+    found = _claim(claims, wanted.tenant_claim)
+    if found is None and not wanted.tenant_required:
+        return ""
+    if isinstance(found, list) and len(found) == 1:
+        found = found[0]
+    if not isinstance(found, str) or tenant_name_problem(found):
+        raise InvalidToken(f"its claim {wanted.tenant_claim} is not the name of one tenant")
+    return found
+
+
+def _groups(claims: Mapping[str, Any], wanted: ExpectedClaims) -> frozenset[str]:
+    """Never a part of them: a group that is left out could be one that an ACL denies."""
+    path = wanted.groups_claim
+    found = _claim(claims, path) if path else None
+    if found is None:
+        elsewhere = claims.get("_claim_names")  # OpenID Connect's distributed claims
+        if path and isinstance(elsewhere, dict) and path in elsewhere:
+            raise InvalidToken(f"its claim {path} must be fetched from the issuer, which is not supported")
+        return frozenset()
+    names = [found] if isinstance(found, str) else found
+    if not isinstance(names, list) or not all(isinstance(each, str) for each in names):
+        raise InvalidToken(f"its claim {path} is neither a string nor a list of strings")
+    if len(names) > wanted.groups_max:
+        raise InvalidToken(f"its claim {path} has more than {wanted.groups_max} groups (moldau.oauthbearer.groups.max)")
+    if not all(len(each) <= SUBJECT_CHARACTERS_MAX and each.isprintable() for each in names):
+        raise InvalidToken(f"its claim {path} has a name that is too long or has unprintable characters")
+    return frozenset(filter(None, names))
+
+
+def _claim(claims: Mapping[str, Any], path: str) -> Any:
+    """The claim at a path such as `realm_access.roles`; None if it is absent. Names may contain dots themselves."""
+    if path in claims:
+        return claims[path]
+    for dot in re.finditer(r"\.", path):
+        inner = claims.get(path[: dot.start()])
+        if isinstance(inner, dict):
+            found = _claim(inner, path[dot.end() :])
+            if found is not None:
+                return found
+        elif inner is not None:
+            raise InvalidToken(f"its claim {path[: dot.start()]} is not an object")
+    return None
 
 
 def _check_audience(claims: Mapping[str, Any], expected: tuple[str, ...]) -> None:

@@ -30,6 +30,8 @@ class SaslServer(ABC):
     claimed: str | None = None  # the claimed user, if it exists
     expires_ms: int | None = None  # when the credential expires (wall clock); None: never
     by_token = False  # authenticated by a delegation token, which may not create tokens
+    tenant: str | None = None  # the tenant that the credential names; empty: none; None: it cannot name one
+    groups: frozenset[str] = frozenset()
 
     @abstractmethod
     def step(self, token: bytes) -> bytes | Pending[SaslResult]:
@@ -57,6 +59,8 @@ class SaslServerAuthenticator:
         self.user: str | None = None  # the last authenticated user
         self.expires_ms: int | None = None  # when its credential expires (wall clock)
         self.by_token = False
+        self.tenant: str | None = None
+        self.groups: frozenset[str] = frozenset()
 
     @property
     def names(self) -> list[str]:
@@ -126,5 +130,6 @@ class SaslServerAuthenticator:
         if self.user is not None and exchange.user != self.user:
             raise AuthenticationFailed("Cannot change principals during re-authentication")
         self.user, self.expires_ms, self.by_token = exchange.user, exchange.expires_ms, exchange.by_token
+        self.tenant, self.groups = exchange.tenant, exchange.groups
         self._exchange = None
         self.state = SaslState.DONE

@@ -17,6 +17,7 @@ from moldau.core.base.pending import Pending
 from moldau.security.errors import AuthenticationFailed, InvalidToken
 from moldau.security.sasl.authenticator import SaslResult, SaslServer
 from moldau.security.sasl.scram import saslname_decoded
+from moldau.security.tenants.tenant import USER_SEPARATOR
 
 MECHANISM = "OAUTHBEARER"
 _ACKNOWLEDGED = b"\x01"
@@ -29,10 +30,20 @@ _AUTH = re.compile(r"(?P<scheme>\w+) +(?P<token>[-_~+/.A-Za-z0-9]+=*)", re.ASCII
 
 
 class ValidatedToken(NamedTuple):
-    """The subject of a valid token, and its expiry time (wall clock)."""
+    """The subject of a valid token, and its expiry time (wall clock).
+
+    `tenant` is None if no tenant claim is configured, and empty if the token has none. `prefix` is for the subject.
+    """
 
     subject: str
     expires_ms: int
+    tenant: str | None = None
+    groups: frozenset[str] = frozenset()
+    prefix: str = ""
+
+    def in_tenant(self, name: str) -> str:
+        """The stored name of the token's user or of one of its groups."""
+        return f"{self.tenant}{USER_SEPARATOR}{name}" if self.tenant else name
 
 
 class ExpectedClaims(NamedTuple):
@@ -42,6 +53,11 @@ class ExpectedClaims(NamedTuple):
     audiences: tuple[str, ...] = ()  # one must match; empty: the token must name no audience
     subject_claim: str = "sub"
     clock_skew_ms: int = 30_000
+    subject_prefix: str = ""
+    tenant_claim: str = ""  # a name or a path with dots; empty: none
+    tenant_required: bool = False
+    groups_claim: str = ""  # likewise
+    groups_max: int = 200
 
 
 # Validates a token.
@@ -74,7 +90,8 @@ class OAuthBearerSaslServer(SaslServer):
                 "Authentication failed: Client requested an authorization id that is different from the token's "
                 "principal name"
             )
-        self.user, self.expires_ms = bearer.subject, bearer.expires_ms
+        self.user, self.expires_ms = bearer.in_tenant(bearer.prefix + bearer.subject), bearer.expires_ms
+        self.tenant, self.groups = bearer.tenant, frozenset(map(bearer.in_tenant, bearer.groups))
         return b""
 
 

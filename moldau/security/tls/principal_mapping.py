@@ -12,6 +12,8 @@ import warnings
 from collections.abc import Callable
 from typing import NamedTuple
 
+from moldau.security.tenants.tenant import tenant_name_problem
+
 DEFAULT = "DEFAULT"
 _RULE = r"(DEFAULT)|RULE:((?:\\.|[^\\/])*)/((?:\\.|[^\\/])*)/([LU]?).*?|(.*?)"
 _SPLITTER = re.compile(rf"\s*({_RULE})\s*(?:,\s*|$)", re.ASCII)
@@ -61,6 +63,16 @@ class SslPrincipalMapper:
             if name is not None:
                 return name
         raise NoRuleMatches(f"no rule of ssl.principal.mapping.rules matches {distinguished_name}")
+
+    def tenant(self, distinguished_name: str) -> str:
+        """Apply the rules as tenant rules; empty if none matches. Raises NoRuleMatches for an invalid result."""
+        for rule in self._rules:
+            name = rule.apply(distinguished_name)
+            if name is not None:
+                if problem := tenant_name_problem(name):
+                    raise NoRuleMatches(f"moldau.ssl.tenant.mapping.rules: {problem}")
+                return name
+        return ""
 
 
 def _rule(text: str) -> PrincipalMappingRule | None:

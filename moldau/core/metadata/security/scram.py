@@ -5,13 +5,18 @@ Passwords and client proofs are never stored.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata.decision import Decision, MetadataRecord
 from moldau.core.metadata.image.metadata_image import MetadataImage
-from moldau.core.protocol.stored.metadata import RemoveUserScramCredentialRecord, UserScramCredentialRecord
+from moldau.core.metadata.security import delegation_tokens
+from moldau.core.protocol.stored.metadata import (
+    RemoveDelegationTokenRecord,
+    RemoveUserScramCredentialRecord,
+    UserScramCredentialRecord,
+)
 from moldau.security.sasl.scram import ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramMechanism, credential
 
 KIND = "scram"
@@ -40,6 +45,10 @@ ScramResults = Mapping[str, Refusal | None]
 
 def find(image: MetadataImage, name: str, mechanism: ScramMechanism) -> ScramCredential | None:
     return _credential_in(image.kept.get((KIND, name, int(mechanism))))
+
+
+def exists(image: MetadataImage, name: str) -> bool:
+    return any((KIND, name, int(mechanism)) in image.kept for mechanism in ScramMechanism)
 
 
 def any_credential(image: MetadataImage, mechanism: ScramMechanism) -> ScramCredential | None:
@@ -78,7 +87,19 @@ def decide_alteration(
         outcomes[one.name] = problem
         if problem is None:
             records[one.name] = _record(one)
-    return Decision(list(records.values()), outcomes)
+    return Decision([*records.values(), *_token_removals(image, records.values())], outcomes)
+
+
+def _token_removals(image: MetadataImage, records: Iterable[MetadataRecord]) -> list[MetadataRecord]:
+    """A user who loses its last credential loses its delegation tokens, or it could log in again with them."""
+    deleted = {
+        delegation_tokens.USER + each.name
+        for each in records
+        if isinstance(each, RemoveUserScramCredentialRecord)
+        and not any((KIND, each.name, int(other)) in image.kept for other in ScramMechanism if other != each.mechanism)
+    }
+    owned = (token for token in delegation_tokens.tokens(image) if token.owner in deleted) if deleted else ()
+    return [RemoveDelegationTokenRecord(token_id=token.token_id) for token in owned]
 
 
 def _problem(image: MetadataImage, one: ScramDeletion | ScramUpsertion) -> Refusal | None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import boolean, message, string
+from moldau.core.protocol.schema import EXTENSION_TAGS_FROM, array, boolean, message, string
 
 
 @message("data", -1, "0", flexible="0+")
@@ -12,3 +12,4 @@ class DefaultPrincipalData:
     type: str = string()
     name: str = string()
     token_authenticated: bool = boolean()
+    groups: list[str] = array(string(), tag=EXTENSION_TAGS_FROM)  # principals; Apache Kafka skips the field

@@ -13,9 +13,10 @@ def login_succeeded(ctx: ClientIdentity, mechanism: str) -> None:
     """Record the login of `ctx.principal`."""
     trail = ctx.services.audit
     if trail is not None:
-        trail.authenticated(
-            ctx.client_host, {**peer_fields(ctx), "mechanism": mechanism, "result": "success"}, failed=False
-        )
+        fields = {**peer_fields(ctx), "mechanism": mechanism, "result": "success"}
+        if ctx.principal_groups:
+            fields["groups"] = sorted(ctx.principal_groups)
+        trail.authenticated(ctx.client_host, fields, failed=False)
 
 
 def tls_login_succeeded(ctx: ClientIdentity, principal: str) -> None:

@@ -44,6 +44,18 @@ def login_at(listener: str, given: Mapping[str, str], config: BrokerConfig, clus
     return NodeLogin(tls, mechanism, options["username"], options["password"])
 
 
+def node_principals(given: Mapping[str, str], config: BrokerConfig, cluster: ClusterConfig) -> dict[str, str]:
+    """For each listener that nodes connect to, this node's SASL principal there; empty if it has none."""
+    found = {}
+    for name in filter(None, (controller_listener(config), inter_broker_listener(config, cluster))):
+        try:
+            user = login_at(name, given, config, cluster).user
+        except ConfigError:  # a single node needs no login
+            user = ""
+        found[name] = user and f"User:{user}"
+    return found
+
+
 def inter_node_logins(
     given: Mapping[str, str], config: BrokerConfig, cluster: ClusterConfig
 ) -> Callable[[str], NodeLogin]:

@@ -13,6 +13,7 @@ from moldau.core.base.executors import Executor
 from moldau.core.metadata.controller.quorum_controller import QuorumController
 from moldau.core.metadata.topics.topic_creation import RandomBytes
 from moldau.core.server.authentication.delegation_tokens import DelegationTokenManager
+from moldau.core.server.authentication.inter_node_login import node_principals
 from moldau.core.server.config.node_config import NodeConfig
 from moldau.security.sasl.failed_logins import FailedLoginLimiter
 
@@ -32,6 +33,7 @@ class LoginServices:
         make_worker: Callable[[str], Executor],
     ) -> None:
         self.failed = FailedLoginLimiter(configs.security.failures_per_ip_max)
+        self.node_principals = node_principals(configs.given, configs.broker, configs.cluster)
         self.tokens: DelegationTokenManager | None = None
         self.bearers: dict[str, OAuthTokenValidator] = {}  # by the listener's name
         if configs.tokens.secret:

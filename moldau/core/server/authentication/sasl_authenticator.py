@@ -13,7 +13,8 @@ from secrets import token_urlsafe
 
 from moldau.core.base.errors import InvariantBroken
 from moldau.core.base.pending import Pending
-from moldau.core.metadata.security import scram
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.metadata.security import delegation_tokens, scram
 from moldau.core.server.audit import login_events
 from moldau.core.server.config.sasl_config import PLAIN, SCRAM, SaslSettings
 from moldau.core.server.dispatch.services import ClientIdentity
@@ -23,6 +24,7 @@ from moldau.security.sasl.oauthbearer import MECHANISM as OAUTHBEARER
 from moldau.security.sasl.oauthbearer import OAuthBearerSaslServer
 from moldau.security.sasl.plain import PlainSaslServer
 from moldau.security.sasl.scram import ScramLookup, ScramLookupResult, ScramMechanism, ScramSaslServer
+from moldau.security.tenants.logins import login_problem
 
 NONCE_BYTES = 24
 # Minimum time between two re-authentications, as in Kafka. The first one of an expiring session is allowed at any time.
@@ -62,6 +64,7 @@ class SaslAuthenticator:
         self._session_expired = session_over
         self._expiry: Callable[[], None] | None = None
         self._checking: Pending[SaslOutcome] | None = None
+        self._scram_name = ""  # a user name or a token id
         self._authenticated_ms = 0
         self._renewable_from_ms = 0
         self._session_ms = 0  # session lifetime, counted from authentication; 0: unlimited
@@ -121,19 +124,24 @@ class SaslAuthenticator:
             return error
 
     def _on_step_result(self, answer: SaslResult) -> SaslOutcome:
-        if self.dialogue.state is SaslState.DONE:
+        guessed = self.dialogue.state is not SaslState.DONE  # valid credentials do not count against the address
+        if not guessed:
             problem = self._rejection_reason()
             if problem:
                 self.dialogue.state = SaslState.FAILED
                 answer = AuthenticationFailed(f"Authentication failed: {problem}")
         if isinstance(answer, AuthenticationFailed):
-            login_events.login_failed(self._ctx, self.dialogue.mechanism, str(answer), self.dialogue.claimed)
-            self._logins.failed.failed(self._ctx.client_host, self._ctx.clock.monotonic_ms())
+            claimed = self.dialogue.claimed if guessed else self.dialogue.user
+            login_events.login_failed(self._ctx, self.dialogue.mechanism, str(answer), claimed)
+            if guessed:
+                self._logins.failed.failed(self._ctx.client_host, self._ctx.clock.monotonic_ms())
             return answer
         if self.dialogue.state is not SaslState.DONE:
             return answer, 0
         self.raw_tokens = False
+        # A new string at each login: caches of decisions compare it by identity, and the groups may have changed.
         self._ctx.principal = f"User:{self.dialogue.user}"
+        self._ctx.principal_groups = frozenset(f"Group:{name}" for name in self.dialogue.groups)
         self._authenticated_ms = self._ctx.clock.monotonic_ms()
         lifetime_ms = self._session_ms = self._lifetime_ms()
         self._cancel_expiry()
@@ -150,7 +158,18 @@ class SaslAuthenticator:
         expires_ms = self.dialogue.expires_ms
         if expires_ms is not None and expires_ms <= self._ctx.clock.wall_ms():  # it can expire during the exchange
             return "the token has expired"
+        image, user = self._ctx.image, self.dialogue.user or ""
+        if self.dialogue.mechanism in SCRAM and not self._credential_exists(image):
+            return "the credential was deleted"
+        if problem := login_problem(image.tenants, f"User:{user}", self.dialogue.tenant):
+            return problem
         return "" if login_events.login_allowed(self._ctx) else "the broker cannot write its audit log"
+
+    def _credential_exists(self, image: MetadataImage) -> bool:
+        """It can be deleted between the two messages of SCRAM."""
+        if self.dialogue.by_token:
+            return delegation_tokens.find(image, self._scram_name, self._ctx.clock.wall_ms()) is not None
+        return scram.exists(image, self._scram_name)
 
     def _lifetime_ms(self) -> int:
         """The session lifetime, capped at the expiry of the token."""
@@ -195,6 +214,7 @@ class SaslAuthenticator:
 
     def _lookup(self, mechanism: ScramMechanism) -> ScramLookup:
         def known(name: str, by_token: bool) -> ScramLookupResult | Pending[ScramLookupResult]:
+            self._scram_name = name
             if not by_token:
                 found = scram.find(self._ctx.image, name, mechanism)
                 return (

@@ -58,17 +58,24 @@ def alter_quotas(handler: Handler) -> Handler:
 
 
 def create_token(handler: Handler) -> Handler:
-    """Users may create tokens for themselves; for another user they need CREATE_TOKENS on that user (KIP-373)."""
+    """Users may create tokens for themselves; for another user they need CREATE_TOKENS on that user (KIP-373).
+
+    A token has no groups, so a member of groups gets none for itself: it would escape the ACLs that deny them.
+    """
 
     def guarded(ctx: RequestContext, request: CreateDelegationTokenRequest, version: int) -> Any:
         owner = owner_of(ctx, request)
-        if (
+        if ctx.principal_groups and owner == ctx.principal:
+            code = ErrorCode.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED
+        elif (
             token_request_error(ctx)
             or owner == ctx.principal
             or AccessCheck(ctx).may(AclOperation.CREATE_TOKENS, AclResourceType.USER, owner)
         ):
             return handler(ctx, request, version)
+        else:
+            code = ErrorCode.DELEGATION_TOKEN_AUTHORIZATION_FAILED
         response = CreateDelegationTokenResponse(0, *split_principal(owner), *requester(ctx.principal, version))
-        return refused(response, ErrorCode.DELEGATION_TOKEN_AUTHORIZATION_FAILED)
+        return refused(response, code)
 
     return guarded

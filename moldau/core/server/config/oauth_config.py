@@ -27,6 +27,10 @@ _CA = "ssl.truststore.location"
 _CA_KIND = "ssl.truststore.type"
 
 
+def _prefix_problem(text: str) -> str | None:
+    return "it must not contain '/', which separates a tenant from its user" if "/" in text else None
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OAuthConfig:
     """Defaults for all OAUTHBEARER listeners."""
@@ -82,6 +86,33 @@ class OAuthConfig:
         "sub",
         doc="The claim that contains the user name. The principal is User:NAME.",
     )
+    subject_prefix: str = option(
+        "moldau.oauthbearer.sub.prefix",
+        "",
+        nullable=True,
+        check=_prefix_problem,
+        doc="Put before the user name of every token, such as oidc-, so that no token can pose as a local user.",
+    )
+    tenant_claim: str = option(
+        "moldau.oauthbearer.tenant.claim.name",
+        "",
+        nullable=True,
+        doc="The claim that names the user's tenant; dots select nested claims. The principal is User:TENANT/NAME.",
+    )
+    tenant_required: bool = option(
+        "moldau.oauthbearer.tenant.claim.required",
+        False,
+        doc="Whether tokens without the tenant claim are rejected. Otherwise their users have no tenant.",
+    )
+    groups_claim: str = option(
+        "moldau.oauthbearer.groups.claim.name",
+        "",
+        nullable=True,
+        doc="The claim that lists the user's groups; dots select nested claims. ACLs for Group:NAME apply to members.",
+    )
+    groups_max: int = option(
+        "moldau.oauthbearer.groups.max", 200, at_least=1, at_most=INT_MAX, doc="Tokens with more groups are rejected."
+    )
     handler: str = option(
         CALLBACK_HANDLER_KEY,
         "",
@@ -111,7 +142,19 @@ def oauth_listener_settings(
     unsigned = config.handler == UNSIGNED_HANDLER
     if not unsigned:
         _check_url(config.keys_url, listener)
-    wanted = ExpectedClaims(config.issuer, config.audiences, config.subject_claim, config.clock_skew_s * MS_PER_S)
+    if config.tenant_required and not config.tenant_claim:
+        raise ConfigError(f"listener {listener} requires a tenant claim: set moldau.oauthbearer.tenant.claim.name")
+    wanted = ExpectedClaims(
+        config.issuer,
+        config.audiences,
+        config.subject_claim,
+        config.clock_skew_s * MS_PER_S,
+        config.subject_prefix,
+        config.tenant_claim,
+        config.tenant_required,
+        config.groups_claim,
+        config.groups_max,
+    )
     return OAuthListenerSettings(config, wanted, unsigned, _ca_path(jaas) if jaas else "")
 
 

@@ -115,6 +115,14 @@ class TlsConfig:
         check=_rules_problem,
         doc="Rules that map the distinguished name of a client certificate to a user name.",
     )
+    tenant_rules: str = option(
+        "moldau.ssl.tenant.mapping.rules",
+        "",
+        nullable=True,
+        check=_rules_problem,
+        doc="Rules like ssl.principal.mapping.rules that map a client certificate to its tenant. A certificate that "
+        "matches none has no tenant.",
+    )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -155,6 +163,7 @@ class TlsSettings:
     principal_rules: str
     identifies: bool
     checks_names: bool = True
+    tenant_rules: str = ""
 
     def __repr__(self) -> str:
         return f"TlsSettings(versions={self.versions}, client_auth={self.client_auth})"
@@ -228,6 +237,7 @@ def _settings(given: Mapping[str, str], listener: str, *, sasl: bool) -> TlsSett
         config.principal_rules,
         not sasl,
         config.endpoint_identification.lower() == "https",
+        config.tenant_rules,
     )
 
 

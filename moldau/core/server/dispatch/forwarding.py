@@ -109,7 +109,7 @@ def _unpack(api: ApiSpec, request: Any, version: int, outcome: Any) -> Any:
 def pack_principal(ctx: RequestContext) -> bytes:
     """Serialize the principal as Kafka's DefaultKafkaPrincipalBuilder does."""
     kind, _, name = ctx.principal.partition(":")
-    data = DefaultPrincipalData(kind, name, ctx.by_token)
+    data = DefaultPrincipalData(kind, name, ctx.by_token, sorted(ctx.principal_groups))
     return _VERSION.pack(PRINCIPAL_VERSION) + codec.encoder(DefaultPrincipalData, PRINCIPAL_VERSION)(data)
 
 
@@ -131,7 +131,7 @@ def handle_envelope(
         services = ctx.services.of_clients or ctx.services  # the client's quotas apply, not the broker's
         inner = RequestContext(services, ctx.listener_name, _host(envelope.client_host_address), ctx.local_address)
         inner.forwarded = True
-        inner.principal, inner.token_login = _principal(envelope.request_principal)
+        inner.principal, inner.token_login, inner.principal_groups = _principal(envelope.request_principal)
     except CorruptData as error:
         log.warning("an Envelope from %s cannot be read: %s", ctx.client_host, error)
         return EnvelopeResponse(error_code=ErrorCode.PRINCIPAL_DESERIALIZATION_FAILURE)
@@ -191,11 +191,11 @@ def has_error(answer: Any, code: ErrorCode) -> bool:
     return any(has_error(each, code) for name in lists for each in getattr(answer, name) or ())
 
 
-def _principal(data: bytes | None) -> tuple[str, bool]:
+def _principal(data: bytes | None) -> tuple[str, bool, frozenset[str]]:
     if data is None or len(data) < _VERSION.size or _VERSION.unpack_from(data)[0] != PRINCIPAL_VERSION:
         raise CorruptData("the principal is missing or has an unsupported version")
     found = codec.decoder(DefaultPrincipalData, PRINCIPAL_VERSION)(data, _VERSION.size, len(data))[0]
-    return f"{found.type}:{found.name}", found.token_authenticated
+    return f"{found.type}:{found.name}", found.token_authenticated, frozenset(found.groups)
 
 
 def _host(address: bytes) -> str:

@@ -49,7 +49,10 @@ class ManagedSession(Protocol):
         """Why it has timed out; empty if it has not."""
 
     def tenants_changed(self) -> None:
-        """Close the connection if its principal has joined or left a tenant."""
+        """Close the connection if its principal has joined or left a tenant, or its tenant is suspended."""
+
+    def users_deleted(self, principals: frozenset[str]) -> None:
+        """Close the connection if it belongs to one of them."""
 
     def quiesce(self) -> None:
         """Stop processing requests."""
@@ -201,6 +204,10 @@ class ConnectionManager:
     def tenants_changed(self) -> None:
         for session in list(self._sessions):
             session.tenants_changed()
+
+    def users_deleted(self, principals: frozenset[str]) -> None:
+        for session in list(self._sessions):
+            session.users_deleted(principals)
 
     def serialize_requests(self, wanted: bool) -> None:
         """Whether a connection's next request waits for the previous response, as it always does in Kafka."""

@@ -23,15 +23,19 @@ from moldau.core.protocol.api_keys import API_VERSIONS_KEY
 from moldau.core.protocol.framing import HEAD, HeaderReader, parse_request_header
 from moldau.core.protocol.messages.api_versions import ApiVersion
 from moldau.core.server.audit import login_events
+from moldau.core.server.authentication.deleted_users import must_close
 from moldau.core.server.dispatch.api_registry import ApiEndpoint, DispatchTable
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.network.response_queue import ResponseQueue
 from moldau.core.server.quotas.throttling import apply_quotas
+from moldau.security.tenants.logins import login_problem
 
 if TYPE_CHECKING:
     from moldau.core.server.network.connections import ConnectionManager
 
 log = logging.getLogger("moldau.server")
+
+ALTER_USER_SCRAM_CREDENTIALS_KEY = 51
 
 SIZE_BYTES = SIZE.size
 HEAVY_MS = 20  # a request that blocks the loop this long mutes its connection equally long, leaving others half
@@ -131,8 +135,11 @@ class ClientSession(asyncio.BufferedProtocol):
         )
         self._mute(self._connections.connection_delay_ms())
 
-    def login_succeeded(self, principal: str) -> None:
-        """A TLS certificate authenticated the client. Raises PermissionError if it cannot be served."""
+    def login_succeeded(self, principal: str, tenant: str | None = None) -> None:
+        """A TLS certificate, which may name a tenant, authenticated the client. Raises PermissionError to reject it."""
+        if problem := login_problem(self._ctx.image.tenants, principal, tenant):
+            login_events.login_failed(self._ctx, "TLS", problem, principal.partition(":")[2])
+            raise PermissionError(problem)
         login_events.tls_login_succeeded(self._ctx, principal)
         if self._ctx.authentication is None:  # else SASL decides who the client is
             self._table = self._table_of_principal()
@@ -159,6 +166,21 @@ class ClientSession(asyncio.BufferedProtocol):
         tenant = self._ctx.tenant
         if (None if tenant is None else tenant.id) != self._tenant_id:
             log.info("closing %s: the tenant of %s was created or deleted", self.peer_host, self._ctx.principal)
+            self.close()
+        elif tenant is not None and tenant.suspended:
+            log.info("closing %s: the tenant %s is suspended", self.peer_host, tenant.name)
+            self.close()
+
+    def users_deleted(self, principals: frozenset[str]) -> None:
+        """Close the connection if it is a deleted user's. A user who deletes itself still gets the response."""
+        if not must_close(self._ctx, principals):
+            return
+        why = f"{self._ctx.principal} was deleted"
+        waiting = {endpoint and endpoint.api.key for _, _, endpoint in self._responses.queue}
+        if waiting == {ALTER_USER_SCRAM_CREDENTIALS_KEY}:
+            self._hang_up(why)
+        else:
+            log.info("closing %s: %s", self.peer_host, why)
             self.close()
 
     def login_failed(self, why: str) -> None:

@@ -25,6 +25,7 @@ from moldau.core.server.config.tls_config import TlsLimits, TlsSettings
 from moldau.core.server.network.connections import REJECTION_LOG_INTERVAL_MS, ConnectionManager, SessionFactory
 from moldau.core.server.network.session import ClientSession
 from moldau.core.server.network.tls_context import files_of, make_context, read
+from moldau.security.tenants.tenant import USER_SEPARATOR
 from moldau.security.tls import x509
 from moldau.security.tls.principal_mapping import NoRuleMatches, SslPrincipalMapper
 
@@ -83,6 +84,7 @@ class TlsListener:
         self.name = name
         self.settings = settings
         self._rules = SslPrincipalMapper(settings.principal_rules) if settings.identifies else None
+        self._tenant_rules = SslPrincipalMapper(settings.tenant_rules) if settings.tenant_rules else None
         self.context: ssl.SSLContext
         self.ends_at = 0
         self._seen: object = None
@@ -116,8 +118,8 @@ class TlsListener:
         """Whether client certificates determine the principal."""
         return self._rules is not None
 
-    def principal(self, connection: ssl.SSLObject) -> str | None:
-        """The principal from the client's certificate; None if there is none or it is not used.
+    def principal(self, connection: ssl.SSLObject) -> tuple[str, str | None] | None:
+        """The principal from the client's certificate and the tenant that it names; None if none is used.
 
         Raises PermissionError if it maps to no user.
         """
@@ -125,7 +127,10 @@ class TlsListener:
         if der is None or self._rules is None:
             return None
         try:
-            return f"User:{self._rules.user(x509.certificate(der).subject)}"
+            subject = x509.certificate(der).subject
+            user = self._rules.user(subject)
+            tenant = None if self._tenant_rules is None else self._tenant_rules.tenant(subject)
+            return f"User:{tenant}{USER_SEPARATOR}{user}" if tenant else f"User:{user}", tenant
         except (NoRuleMatches, ValueError) as error:
             raise PermissionError(str(error)) from None
 
@@ -167,7 +172,7 @@ class TlsListeners:
                 session.login_failed(str(error))
                 raise
             if who is not None:
-                session.login_succeeded(who)
+                session.login_succeeded(*who)
 
         session.connection_made(transport)  # type: ignore[arg-type]
         if not transport.is_closing():

@@ -1,0 +1,137 @@
+"""`moldau role`: grant and revoke named sets of ACLs. They are defined in `moldau.security.roles`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any, TypeVar
+
+import click
+
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.options import connection_options, output_option
+from moldau.cli.common.output import emit_rows, message
+from moldau.client.admin.roles import grant_role, list_roles, revoke_role
+from moldau.client.config import Connection
+from moldau.security.acl_text import format_acl
+from moldau.security.roles import READER, ROLES, granted, role_acls
+
+C = TypeVar("C", bound=Callable[..., Any])
+
+# Flag, key of a grant, help.
+_OPTIONS = (
+    ("--topic", "topics", "reader, writer, event-store: a topic. PREFIX* matches several."),
+    ("--group", "groups", "reader: a consumer group, or PREFIX*."),
+    ("--transactional-id", "transactional_ids", "writer: a transactional id, or PREFIX*."),
+    ("--name", "program", "stream-program, connector: its name.  [default: the user's name]"),
+    ("--read", "reads", "stream-program, connector: a topic that it reads, or PREFIX*."),
+    ("--write", "writes", "stream-program, connector: a topic that it writes, or PREFIX*."),
+    ("--dead-letters", "dead_letters", "connector: the dead letter topic of a sink."),
+    ("--worker-group", "worker_group", "connector: the group.id of a source's worker.  [default: connect]"),
+)
+
+
+@click.group()
+def role() -> None:
+    """Grant, list and revoke roles: named sets of ACLs."""
+
+
+def role_options(command: C) -> C:
+    """The options that say what a role applies to. `grant_from` reads them."""
+    for flag, key, text in reversed(_OPTIONS):
+        command = click.option(flag, key, metavar="NAME", multiple=True, help=text)(command)
+    return command
+
+
+def grant_from(kind: str | None, options: dict[str, Any]) -> dict[str, Any]:
+    """Remove the values of `role_options` from `options`, and return them as a grant."""
+    given = {"name" if key == "program" else key: options.pop(key) for _, key, _ in _OPTIONS}
+    return {"role": kind, **{key: values for key, values in given.items() if values}}
+
+
+@contextmanager
+def as_usage_error() -> Iterator[None]:
+    try:
+        yield
+    except ValueError as error:
+        raise CliError(str(error), hint="moldau role grant --help", code=Exit.USAGE) from None
+
+
+def give(connection: Connection, principal: str, wanted: Mapping[str, Any]) -> None:
+    with as_usage_error():
+        grant_role(connection, principal, wanted)
+    message(f"granted {wanted['role']} to {principal}")
+    if wanted["role"] == READER and "groups" not in wanted:
+        message("to let it join a consumer group, grant the role with --group")
+
+
+def _principal(who: str) -> str:
+    return who if ":" in who else f"User:{who}"
+
+
+@role.command()
+@click.argument("kind", metavar="ROLE", type=click.Choice(ROLES))
+@click.argument("who", metavar="USER|PRINCIPAL")
+@role_options
+@click.option("--dry-run", is_flag=True, help="Print the ACLs as the principal sees them, and change nothing.")
+@connection_options
+def grant(connection: Connection, kind: str, who: str, dry_run: bool, **options: Any) -> None:
+    """Grant a role: reader, writer, stream-program, connector or event-store.
+
+    Options may be repeated. Granting again adds to the role.
+
+    \b
+    Examples:
+      moldau role grant reader Group:analysts --topic orders --group 'reports-*'
+      moldau role grant stream-program totals --read orders --write totals
+      moldau role grant connector alice --name archive --read orders
+      moldau role grant event-store shop --topic shop-events
+    """
+    wanted = grant_from(kind, options)
+    if not dry_run:
+        give(connection, _principal(who), wanted)
+        return
+    with as_usage_error():
+        for each in role_acls(_principal(who), wanted):
+            click.echo(format_acl(each))
+
+
+@role.command()
+@click.argument("kind", metavar="ROLE", type=click.Choice(ROLES))
+@click.argument("who", metavar="USER|PRINCIPAL")
+@role_options
+@connection_options
+def revoke(connection: Connection, kind: str, who: str, **options: Any) -> None:
+    """Revoke a role, or only the part that the options select.
+
+    ACLs that another role of the principal needs are kept. Prints the deleted ones.
+    """
+    principal = _principal(who)
+    with as_usage_error():
+        deleted = revoke_role(connection, principal, grant_from(kind, options))
+    if not deleted:
+        raise CliError(f"{principal} has no such {kind} role", hint=f"moldau role list {who}", code=Exit.NOT_FOUND)
+    for each in deleted:
+        if not granted([each]):
+            message(f"- {format_acl(each)}")
+    message(f"revoked {kind} from {principal}")
+
+
+@role.command("list")
+@click.argument("who", metavar="[USER|PRINCIPAL]", required=False)
+@connection_options
+@output_option
+def list_granted(connection: Connection, output: str, who: str | None) -> None:
+    """List roles. One is incomplete if some of its ACLs were deleted; grant it again to restore them."""
+    rows = [
+        {
+            "principal": each.principal,
+            "role": each.role,
+            "name": each.name,
+            "on": " ".join(f"{key}={','.join(names)}" for key, names in each.values.items()),
+            "state": "incomplete" if each.missing else "complete",
+            **each.values,
+        }
+        for each in list_roles(connection, who and _principal(who))
+    ]
+    emit_rows(output, ("principal", "role", "name", "on", "state"), rows)

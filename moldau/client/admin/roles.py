@@ -1,0 +1,65 @@
+"""Grant, list and revoke named roles. A grant is a mapping such as `{"role": "reader", "topics": ["orders"]}`.
+
+Topics, groups and transactional ids are named as the principal sees them, also when the caller is outside its tenant.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from itertools import groupby
+from typing import Any, NamedTuple
+
+from moldau.client.admin.acls import acls, create_acls, delete_acls
+from moldau.client.admin.tenants import TenantsUnsupported, tenant_names
+from moldau.client.config import Connection
+from moldau.security import roles
+from moldau.security.acl import AclBinding, AclFilter
+from moldau.security.tenants.tenant import USER_SEPARATOR
+
+
+class GrantedRole(NamedTuple):
+    """`values`: the names by key, such as `topics`. `missing`: ACLs of the role that were deleted by other means."""
+
+    principal: str
+    role: str
+    name: str
+    values: dict[str, list[str]]
+    missing: list[AclBinding]
+
+
+def grant_role(connection: Connection, principal: str, grant: Mapping[str, Any]) -> list[AclBinding]:
+    """Create the role's ACLs and return them. Raises ValueError for an invalid grant."""
+    wanted = roles.role_acls(principal, grant, _tenant_of(connection, principal))
+    create_acls(connection, wanted)
+    return wanted
+
+
+def revoke_role(connection: Connection, principal: str, grant: Mapping[str, Any]) -> list[AclBinding]:
+    """Delete the ACLs that no other role needs, and return them; none if the principal does not have the role."""
+    existing = acls(connection, AclFilter(principal=principal))
+    unneeded = roles.acls_to_delete(roles.parts_to_revoke(principal, grant, existing), existing)
+    if unneeded:
+        delete_acls(connection, [AclFilter(*each) for each in unneeded])
+    return unneeded
+
+
+def list_roles(connection: Connection, principal: str | None = None) -> list[GrantedRole]:
+    existing = set(acls(connection, AclFilter(principal=principal)))
+    found = []
+    for head, grouped in groupby(roles.granted(existing), lambda part: (part.principal, part.role, part.name)):
+        parts = list(grouped)
+        values: dict[str, list[str]] = {}
+        for part in parts:
+            if part.value:
+                values.setdefault(part.key, []).append(part.value)
+        found.append(GrantedRole(*head, values, [acl for acl in roles.acls_of(parts) if acl not in existing]))
+    return found
+
+
+def _tenant_of(connection: Connection, principal: str) -> str:
+    """The principal's tenant if the caller is outside it; otherwise empty."""
+    name, separator, _ = principal.partition(":")[2].partition(USER_SEPARATOR)
+    try:
+        return name if separator and name in tenant_names(connection) else ""
+    except TenantsUnsupported:
+        return ""

@@ -1,0 +1,57 @@
+"""Finds the connections that end when a user's last SCRAM credential is deleted."""
+
+from __future__ import annotations
+
+import logging
+
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.metadata.security import scram
+from moldau.core.server.authorization.access_check import java_host
+from moldau.core.server.config.sasl_config import SCRAM
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.security.acl import CLUSTER_NAME, AclOperation, AclResourceType
+
+log = logging.getLogger("moldau.server")
+
+
+def deleted_principals(image: MetadataImage, before: MetadataImage) -> frozenset[str]:
+    if image.kept is before.kept:
+        return frozenset()
+    names = {str(key[1]) for key in before.kept.keys() - image.kept.keys() if key[0] == scram.KIND}
+    return frozenset(f"User:{name}" for name in names if not scram.exists(image, name))
+
+
+def must_close(ctx: RequestContext, deleted: frozenset[str]) -> bool:
+    """Whether the connection logged in with a deleted user's password or delegation token.
+
+    Another node's connection stays open: it could not log in again, and the cluster would stop replicating.
+    """
+    authentication = ctx.authentication
+    if ctx.principal not in deleted or authentication is None or authentication.dialogue.mechanism not in SCRAM:
+        return False
+    if authentication.by_token or not _may_be_a_node(ctx):
+        return True
+    log.warning(
+        "%s was deleted, but its connection from %s stays open because it may be a node's. If so, create the user "
+        "again: the node cannot reconnect",
+        ctx.principal,
+        ctx.client_host,
+    )
+    return False
+
+
+def _may_be_a_node(ctx: RequestContext) -> bool:
+    logins, authorizer = ctx.services.logins, ctx.services.authorizer
+    own = None if logins is None else logins.node_principals.get(ctx.listener_name)
+    if own is None or (len(ctx.image.brokers) < 2 and not ctx.on_controller_listener):
+        return False
+    return ctx.principal == own or (
+        authorizer is not None
+        and authorizer.allows(
+            ctx.principal,
+            java_host(ctx.client_host),
+            AclOperation.CLUSTER_ACTION,
+            AclResourceType.CLUSTER,
+            CLUSTER_NAME,
+        )
+    )

@@ -1,0 +1,217 @@
+"""Named roles: the sets of ACLs that common programs need. Pure.
+
+A grant consists of parts, such as "the reader reads `orders`". Each part is recorded by one more ACL, its marker:
+
+    allow User:alice describe on topic role:reader::topics:orders
+
+No topic can have such a name, so a marker permits nothing. Markers tell which roles exist and which ACLs they still
+need. Being ACLs, they work with Apache Kafka, and are exported, backed up and kept apart by tenant like the rest.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from moldau.security.acl import (
+    ANY_HOST,
+    ANY_NAME,
+    AclBinding,
+    AclOperation,
+    AclPermissionType,
+    AclResourceType,
+    PatternType,
+)
+from moldau.security.tenants.tenant import NAME_SEPARATOR, USER_SEPARATOR
+
+READER, WRITER, STREAM_PROGRAM, CONNECTOR, EVENT_STORE = (
+    "reader",
+    "writer",
+    "stream-program",
+    "connector",
+    "event-store",
+)
+DEFAULT_WORKER_GROUP = "connect"
+VALUE_LENGTH_MAX = 1000
+EVENT_STORE_SUFFIXES = ("", "-snapshots", "-keys", "-parked", "-processes", "-turns")
+
+_TOPIC, _GROUP, _TRANSACTIONAL_ID = AclResourceType.TOPIC, AclResourceType.GROUP, AclResourceType.TRANSACTIONAL_ID
+_READ, _WRITE = (AclOperation.READ,), (AclOperation.WRITE,)
+_PRODUCE = (AclOperation.WRITE, AclOperation.CREATE)  # as `kafka-acls.sh --producer`
+_OWN = (*_READ, *_PRODUCE, AclOperation.DESCRIBE_CONFIGS)
+
+# Operations on a resource. A name that ends in `*` is a prefix.
+_Right = tuple[Sequence[AclOperation], AclResourceType, str]
+
+# By role and key: the rights for the role's name and one value. The key `name` is what the name alone needs.
+_RIGHTS: dict[str, dict[str, Callable[[str, str], list[_Right]]]] = {
+    READER: {
+        "topics": lambda _, topic: [(_READ, _TOPIC, topic)],
+        "groups": lambda _, group: [(_READ, _GROUP, group)],
+    },
+    WRITER: {
+        "topics": lambda _, topic: [(_PRODUCE, _TOPIC, topic)],
+        "transactional_ids": lambda _, id: [(_WRITE, _TRANSACTIONAL_ID, id)],
+    },
+    STREAM_PROGRAM: {
+        "name": lambda app, _: [
+            (_READ, _GROUP, app),
+            (_WRITE, _TRANSACTIONAL_ID, f"{app}-*"),
+            ((*_OWN, AclOperation.DELETE), _TOPIC, f"{app}-*"),
+        ],
+        "reads": lambda _, topic: [(_READ, _TOPIC, topic)],
+        "writes": lambda _, topic: [(_PRODUCE, _TOPIC, topic)],
+    },
+    CONNECTOR: {
+        "name": lambda _name, _: [],
+        "reads": lambda name, topic: [(_READ, _TOPIC, topic), (_READ, _GROUP, f"connect-{name}")],
+        "writes": lambda _, topic: [(_PRODUCE, _TOPIC, topic)],
+        "dead_letters": lambda _, topic: [(_PRODUCE, _TOPIC, topic)],
+        "worker_group": lambda name, group: [
+            (_OWN, _TOPIC, f"{group}-offsets"),
+            (_WRITE, _TRANSACTIONAL_ID, f"{group}-{name}-*"),
+            (_WRITE, _TRANSACTIONAL_ID, f"{group}-{name}@*"),  # with `node`
+        ],
+    },
+    EVENT_STORE: {
+        "topics": lambda _, topic: [
+            *((_OWN, _TOPIC, topic + suffix) for suffix in EVENT_STORE_SUFFIXES),
+            (_WRITE, _TRANSACTIONAL_ID, f"{topic}-txn-*"),
+            (_WRITE, _TRANSACTIONAL_ID, f"{topic}-writer-*"),
+            (_READ, _GROUP, f"{topic}.subscription.*"),
+        ],
+    },
+}
+ROLES = tuple(_RIGHTS)
+ROLE_KEYS = ("role", "name", "topics", "groups", "transactional_ids", "reads", "writes", "dead_letters", "worker_group")
+
+_TOPIC_KEYS = frozenset({"topics", "reads", "writes", "dead_letters", "worker_group"})
+_TOPIC_PATTERN = re.compile(r"[A-Za-z0-9._-]*\*?")
+_MARKER = re.compile(r"(?:(?P<tenant>[a-z0-9-]+)\.)?role:([a-z-]+):([^:]*):([a-z_]+):(.*)", re.DOTALL)
+
+
+class RolePart(NamedTuple):
+    """One value of a grant. With `tenant`, the ACLs have that tenant's stored names, for someone outside it."""
+
+    principal: str
+    role: str
+    name: str
+    key: str
+    value: str
+    tenant: str = ""
+
+    def acls(self) -> list[AclBinding]:
+        """What it needs, and its marker."""
+        prefix = self.tenant and self.tenant + NAME_SEPARATOR
+        found = []
+        for operations, kind, name in _RIGHTS[self.role][self.key](self.name, self.value):
+            stored = prefix + name
+            prefixed = stored != ANY_NAME and stored.endswith("*")
+            pattern = PatternType.PREFIXED if prefixed else PatternType.LITERAL
+            found += [self._allow(each, kind, stored[:-1] if prefixed else stored, pattern) for each in operations]
+        marker = f"{prefix}role:{self.role}:{self.name}:{self.key}:{self.value}"
+        return [*found, self._allow(AclOperation.DESCRIBE, _TOPIC, marker, PatternType.LITERAL)]
+
+    def _allow(self, operation: int, kind: int, name: str, pattern: int) -> AclBinding:
+        return AclBinding(kind, name, pattern, self.principal, ANY_HOST, operation, AclPermissionType.ALLOW)
+
+
+def role_acls(principal: str, entry: Mapping[str, Any], tenant: str = "") -> list[AclBinding]:
+    """The ACLs of a grant such as `{"role": "reader", "topics": ["orders"]}`. Raises ValueError."""
+    return acls_of(parts_to_grant(principal, entry, tenant))
+
+
+def acls_of(parts: Iterable[RolePart]) -> list[AclBinding]:
+    return list(dict.fromkeys(acl for part in parts for acl in part.acls()))
+
+
+def parts_to_grant(principal: str, entry: Mapping[str, Any], tenant: str = "") -> list[RolePart]:
+    """`principal` is as the ACLs will have it. `name` defaults to the user's name. Raises ValueError."""
+    role, name, values = _checked(principal, entry)
+    named = "name" in _RIGHTS[role]
+    if named and not name:
+        name = _name(role, principal.partition(":")[2].rpartition(USER_SEPARATOR)[2])
+    if not values.keys() & {"topics", "reads", "writes"}:
+        raise ValueError(f"the role {role} needs {'topics to read or write (reads, writes)' if named else 'topics'}")
+    if role == CONNECTOR and "writes" in values:
+        values.setdefault("worker_group", [DEFAULT_WORKER_GROUP])
+    if named:
+        values = {"name": [""], **values}
+    return [RolePart(principal, role, name, key, each, tenant) for key, listed in values.items() for each in listed]
+
+
+def parts_to_revoke(principal: str, entry: Mapping[str, Any], existing: Iterable[AclBinding]) -> list[RolePart]:
+    """The granted parts that `entry` selects; all of the role if it has no values. Raises ValueError."""
+    role, name, values = _checked(principal, entry)
+    held = [part for part in granted(existing) if part[:2] == (principal, role) and name in ("", part.name)]
+    if not values:
+        return held
+    chosen = [part for part in held if part.value in values.get(part.key, ())]
+    for each in dict.fromkeys(part.name for part in chosen):
+        # What only served the last topic goes with it.
+        left = [part for part in held if part.name == each and part not in chosen]
+        keys = {part.key for part in left}
+        if not keys & {"topics", "reads", "writes"}:
+            chosen += left
+        elif "writes" not in keys:
+            chosen += [part for part in left if part.key == "worker_group"]
+    return chosen
+
+
+def acls_to_delete(revoked: Sequence[RolePart], existing: Sequence[AclBinding]) -> list[AclBinding]:
+    """The existing ACLs of the `revoked` parts that no other granted part needs."""
+    gone = set(revoked)
+    unneeded = set(existing).difference(acls_of(part for part in granted(existing) if part not in gone))
+    return [acl for acl in acls_of(revoked) if acl in unneeded]
+
+
+def granted(acls: Iterable[AclBinding]) -> list[RolePart]:
+    """The parts whose markers are among `acls`, sorted."""
+    found = []
+    for acl in acls:
+        match = _MARKER.fullmatch(acl.name) if acl.resource == _TOPIC else None
+        if match is not None and match[4] in _RIGHTS.get(match[2], ()):
+            part = RolePart(acl.principal, match[2], match[3], match[4], match[5], match["tenant"] or "")
+            if part.acls()[-1] == acl:
+                found.append(part)
+    return sorted(found)
+
+
+def _checked(principal: str, entry: Mapping[str, Any]) -> tuple[str, str, dict[str, list[str]]]:
+    """The role, its name, and the values by key."""
+    role = entry.get("role")
+    if not isinstance(role, str) or role not in _RIGHTS:
+        raise ValueError(f"{role} is not a role: use one of {', '.join(ROLES)}")
+    if ":" not in principal:
+        raise ValueError(f"{principal} is not a principal: write User:{principal}")
+    values: dict[str, list[str]] = {}
+    for key, given in entry.items():
+        if key == "role" or given is None or given in ((), []):
+            continue
+        if key not in _RIGHTS[role]:
+            raise ValueError(f"the role {role} has no {key}: it takes {', '.join(_RIGHTS[role])}")
+        listed = [given] if isinstance(given, str) else given
+        if not isinstance(listed, (list, tuple)) or not all(isinstance(each, str) for each in listed):
+            raise ValueError(f"{key} of the role {role} must be a name or a list of names")
+        values[key] = [_value(role, key, each) for each in dict.fromkeys(listed)]
+    names = values.pop("name", [])
+    if len(names) > 1:
+        raise ValueError(f"the role {role} takes one name")
+    return role, _name(role, names[0]) if names else "", values
+
+
+def _value(role: str, key: str, value: str) -> str:
+    if not 0 < len(value) <= VALUE_LENGTH_MAX:
+        raise ValueError(f"a name in {key} must have 1 to {VALUE_LENGTH_MAX} characters")
+    if key in _TOPIC_KEYS and not _TOPIC_PATTERN.fullmatch(value):
+        raise ValueError(f"'{value}' in {key} is not a topic name, or a prefix followed by *")
+    if "*" in value and (role == EVENT_STORE or key == "worker_group"):
+        raise ValueError(f"'{value}' in {key} cannot be a prefix: other names are derived from it")
+    return value
+
+
+def _name(role: str, name: str) -> str:
+    if not name or "*" in name or ":" in name:
+        raise ValueError(f"'{name}' cannot be the name of a {role}: give one without '*' and ':'")
+    return name
