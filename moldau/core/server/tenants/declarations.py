@@ -15,7 +15,7 @@ import logging
 import pkgutil
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, partial
 from typing import Any
 
 from moldau.core.base.errors import ErrorCode, InvariantBroken, KafkaError
@@ -31,11 +31,10 @@ from moldau.core.server.tenants import mappings
 from moldau.core.server.tenants.fields import (
     PLAIN,
     FieldKind,
-    MessageMapper,
     derived_kind,
-    message_mapper,
     textual_fields,
 )
+from moldau.core.server.tenants.mapper_generator import MessageMapper, message_mapper
 from moldau.core.server.tenants.scope import TenantScope
 from moldau.core.server.tenants.view import TenantView
 
@@ -131,26 +130,36 @@ def rejection(api: ApiSpec, request: Any, version: int, code: ErrorCode, message
     return answer
 
 
-def then(scope: TenantScope, answer: Any, change: Callable[[Any], Any]) -> Any:
-    """`change(answer)`, now or once it is complete. A pending response keeps its weight."""
-    if not isinstance(answer, Pending):
-        return change(answer)
-    if answer.done:
-        return change(answer.value)
-    result: Pending[Any] = Pending(answer.abandon)
-    result.weight = answer.weight
+class MappedResponse(Pending[Any]):
+    """Completes with `change(scope, response)` when another pending response does, and has that one's weight."""
 
-    def completed(value: Any) -> None:
+    __slots__ = ("_change", "_scope")
+
+    def __init__(self, scope: TenantScope, answer: Pending[Any], change: MessageMapper) -> None:
+        self.weight = answer.weight  # `Pending.__init__`, without the call: this is the hot path
+        self.done = False
+        self.value = self._listener = None
+        self.on_abandoned = answer.abandon
+        self._scope = scope
+        self._change = change
+        answer.then(self._completed)
+
+    def _completed(self, value: Any) -> None:
+        scope = self._scope
         try:
-            changed = change(value)
+            value = self._change(scope, value)
         except Exception:  # whoever completed the response has other waiters to complete
             log.exception("cannot map a response for tenant %s", scope.tenant.name)
             scope.ctx.hang_up("its response could not be mapped")
-            changed = APIS[schema_of(type(scope.request)).key].response()
-        result.complete(changed)
+            value = APIS[schema_of(type(scope.request)).key].response()
+        self.complete(value)
 
-    answer.then(completed)
-    return result
+
+def then(scope: TenantScope, answer: Any, change: Callable[[Any], Any]) -> Any:
+    """`change(answer)`, now or once it is complete."""
+    if not isinstance(answer, Pending):
+        return change(answer)
+    return change(answer.value) if answer.done else MappedResponse(scope, answer, lambda _scope, value: change(value))
 
 
 def map_endpoint(endpoint: ApiEndpoint, view: TenantView) -> None:
@@ -178,7 +187,7 @@ def mappers(key: int, version: int) -> tuple[MessageMapper | None, MessageMapper
 
 
 def _mapped_handler(mapping: ApiMapping, version: int, view: TenantView, handler: Handler) -> Handler:
-    api, inside, outside = mapping.api, mapping.inside, mapping.outside
+    api, response, inside, outside = mapping.api, mapping.api.response, mapping.inside, mapping.outside
     inward, outward = mappers(api.key, version)
     if not (inward or outward or inside or outside):
         return handler
@@ -188,13 +197,17 @@ def _mapped_handler(mapping: ApiMapping, version: int, view: TenantView, handler
         return codec.decoder(api.response, version)(answer, 0, len(answer))[0] if type(answer) is bytes else answer
 
     def own(scope: TenantScope, answer: Any) -> Any:
-        answer = decoded(answer)
-        if outward is None or type(answer) is not api.response:
+        if type(answer) is bytes:
+            answer = decoded(answer)
+        if outward is None or type(answer) is not response:
             return answer
         mapped = outward(scope, answer)
         if mapped is None:
             raise InvariantBroken(f"a {api.name} response belongs to another tenant")
         return mapped
+
+    def serve_stored(scope: TenantScope, request: Any) -> Any:
+        return then(scope, handler(scope.ctx, request, version), decoded)
 
     def serve(scope: TenantScope, request: Any) -> Any:
         try:
@@ -205,15 +218,15 @@ def _mapped_handler(mapping: ApiMapping, version: int, view: TenantView, handler
             if inside is None:
                 answer = handler(scope.ctx, stored, version)
             else:
-                answer = inside(scope, stored, lambda asked: then(scope, handler(scope.ctx, asked, version), decoded))
+                answer = inside(scope, stored, partial(serve_stored, scope))
         except KafkaError as error:
             raise KafkaError(error.code, error.message and scope.own_text(error.message)) from None
-        if isinstance(answer, Pending):
-            return then(scope, answer, lambda value: own(scope, value))
-        return own(scope, answer)
+        if not isinstance(answer, Pending):
+            return own(scope, answer)
+        return own(scope, answer.value) if answer.done else MappedResponse(scope, answer, own)
 
     def handle(ctx: RequestContext, request: Any, version: int) -> Any:
         scope = TenantScope(ctx, view, request, version)
-        return serve(scope, request) if outside is None else outside(scope, request, lambda asked: serve(scope, asked))
+        return serve(scope, request) if outside is None else outside(scope, request, partial(serve, scope))
 
     return handle

@@ -1,7 +1,6 @@
-"""The kinds of message fields, and the functions that map whole messages by them.
+"""The kinds of message fields: how a value is mapped in each direction.
 
 Every string, bytes and UUID field needs a kind. It follows from the field's entity type or name, or is declared.
-Messages are copied as far as they change, because responses may be cached or share lists with the broker's state.
 """
 
 from __future__ import annotations
@@ -13,14 +12,12 @@ from typing import Any, NamedTuple, TypeVar
 from msgspec.structs import force_setattr
 
 from moldau.core.protocol.schema import FieldSpec, schema_of
-from moldau.core.server.tenants.scope import TenantScope, fitting
+from moldau.core.server.tenants.scope import ALWAYS_FITS, INVALID_MARK, LONGEST_RESERVED, TenantScope, fitting
 
 T = TypeVar("T")
 
 # Called with the scope, a value that is not null, and the unmapped struct that holds it.
 Convert = Callable[[TenantScope, Any, Any], Any]
-# Maps a message or struct. Returns None if the tenant must not see it.
-MessageMapper = Callable[[TenantScope, Any], Any]
 
 
 class FieldKind(NamedTuple):
@@ -33,19 +30,31 @@ class FieldKind(NamedTuple):
     outward: Convert
 
 
-def _same(_scope: TenantScope, value: Any, _holder: Any) -> Any:
+def unchanged(_scope: TenantScope, value: Any, _holder: Any) -> Any:
     return value
 
 
-PLAIN = FieldKind(_same, _same)  # holds no name
-TOPIC = FieldKind(
-    lambda scope, name, _: scope.stored_topic(name),
-    lambda scope, name, _: name and scope.own_topic(name),  # empty next to an unknown topic id
-)
+def _stored_topic(scope: TenantScope, name: str, _holder: Any) -> str:
+    if LONGEST_RESERVED < len(name) < ALWAYS_FITS and name[0] != INVALID_MARK:  # `stored_topic`, without four calls
+        return scope.tenant.shares.get(name) or scope.tenant.prefix + name
+    return scope.stored_topic(name)
+
+
+def _own_topic(scope: TenantScope, stored: str, _holder: Any) -> str | None:
+    name = stored.removeprefix(scope.tenant.prefix)
+    if name != stored:
+        return name.removeprefix(INVALID_MARK)
+    return stored and scope.tenant.aliases.get(stored)  # empty next to an unknown topic id
+
+
+def _stored_name(scope: TenantScope, name: str, _holder: Any) -> str:
+    return scope.tenant.prefix + name if len(name) < ALWAYS_FITS else fitting(scope.tenant.stored_name(name))
+
+
+PLAIN = FieldKind(unchanged, unchanged)  # holds no name
+TOPIC = FieldKind(_stored_topic, _own_topic)
 TOPIC_ID = FieldKind(lambda scope, id, _: scope.stored_topic_id(id), lambda scope, id, _: scope.own_topic_id(id))
-GROUP = FieldKind(
-    lambda scope, name, _: fitting(scope.tenant.stored_name(name)), lambda scope, name, _: scope.tenant.own_name(name)
-)
+GROUP = FieldKind(_stored_name, lambda scope, name, _: scope.tenant.own_name(name))
 TRANSACTIONAL_ID = GROUP
 USER = FieldKind(
     lambda scope, name, _: fitting(scope.tenant.stored_user(name)), lambda scope, name, _: scope.tenant.own_user(name)
@@ -54,8 +63,8 @@ PRINCIPAL = FieldKind(
     lambda scope, name, _: fitting(scope.tenant.stored_principal(name)),
     lambda scope, name, _: scope.tenant.own_principal(name),
 )
-TEXT = FieldKind(_same, lambda scope, text, _: scope.own_text(text))
-CLUSTER_ID = FieldKind(_same, lambda scope, _id, _: scope.tenant.id)
+TEXT = FieldKind(unchanged, lambda scope, text, _: scope.own_text(text))
+CLUSTER_ID = FieldKind(unchanged, lambda scope, _id, _: scope.tenant.id)
 
 
 def depending_on(sibling: str, kinds: Mapping[Any, FieldKind], otherwise: FieldKind) -> FieldKind:
@@ -74,7 +83,7 @@ def changed(message: T, **values: Any) -> T:
     return result
 
 
-_TEXTUAL = frozenset({"string", "bytes", "uuid"})
+TEXTUAL = frozenset({"string", "bytes", "uuid"})
 _BY_ENTITY = {"topicName": TOPIC, "groupId": GROUP, "transactionalId": TRANSACTIONAL_ID}
 _BY_NAME = {"topic_id": TOPIC_ID, "error_message": TEXT, "cluster_id": CLUSTER_ID}
 
@@ -85,7 +94,7 @@ def textual_fields(message: type[Any], above: str = "") -> Iterator[tuple[str, F
         item = field.item or field
         if item.struct is not None:
             yield from textual_fields(item.struct, f"{above}{field.name}.")
-        elif item.type in _TEXTUAL:
+        elif item.type in TEXTUAL:
             yield above + field.name, field
 
 
@@ -93,54 +102,3 @@ def derived_kind(field: FieldSpec) -> FieldKind | None:
     """The kind that needs no declaration."""
     entity = field.entity or (field.item or field).entity
     return _BY_ENTITY.get(entity or "") or _BY_NAME.get(field.name)
-
-
-def message_mapper(
-    message: type[Any], version: int, kinds: Mapping[str, FieldKind], *, inward: bool, above: str = ""
-) -> MessageMapper | None:
-    """The mapper of one version, given the kinds by path; None if there is nothing to map."""
-    steps: list[tuple[str, bool, Convert]] = []
-    for field in schema_of(message).fields:
-        if not field.versions.covers(version):
-            continue
-        item, path = field.item or field, above + field.name
-        if item.struct is not None:
-            inner = message_mapper(item.struct, version, kinds, inward=inward, above=f"{path}.")
-            if inner is not None:
-                steps.append((field.name, False, _nested(inner, many=field.item is not None)))
-        elif item.type in _TEXTUAL:
-            convert = kinds[path].inward if inward else kinds[path].outward
-            if convert is not _same:
-                steps.append((field.name, field.item is None, convert if field.item is None else _each(convert)))
-    return _struct_mapper(tuple(steps)) if steps else None
-
-
-def _nested(inner: MessageMapper, *, many: bool) -> Convert:
-    if many:
-        return lambda scope, rows, _: [mapped for row in rows if (mapped := inner(scope, row)) is not None]
-    return lambda scope, row, _: inner(scope, row)
-
-
-def _each(convert: Convert) -> Convert:
-    return lambda scope, values, holder: [
-        mapped for value in values if (mapped := convert(scope, value, holder)) is not None
-    ]
-
-
-def _struct_mapper(steps: tuple[tuple[str, bool, Convert], ...]) -> MessageMapper:
-    def mapped(scope: TenantScope, given: Any) -> Any:
-        result = given
-        for name, identifies, convert in steps:
-            value = getattr(given, name)
-            if value is None:
-                continue
-            converted = convert(scope, value, given)
-            if converted is not value:
-                if converted is None and identifies:
-                    return None
-                if result is given:
-                    result = given.__copy__()
-                force_setattr(result, name, converted)
-        return result
-
-    return mapped

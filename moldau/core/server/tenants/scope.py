@@ -14,10 +14,12 @@ from moldau.core.server.tenants.view import TenantView
 from moldau.security.tenants.tenant import USER_SEPARATOR, Tenant
 
 STRING_BYTES_MAX = 32767  # of the protocol and of the coordinators' records
+ALWAYS_FITS = 8000  # characters, of up to four bytes each
 
 # The prefix would make these names valid, so they are stored with a character that keeps them invalid.
 _RESERVED = frozenset({"", ".", ".."})
-_INVALID = "!"
+LONGEST_RESERVED = 2
+INVALID_MARK = "!"
 
 _MASK = int.from_bytes(os.urandom(16))
 _WORD = re.compile(r"[A-Za-z0-9._-]+(?:/(?=\S))?")
@@ -26,20 +28,20 @@ _INVALID_TOPIC = re.compile(r"Topic name is invalid: (?:the length of )?'(.*)' (
 
 def stored_topic(tenant: Tenant, name: str) -> str:
     """Like `Tenant.stored_topic`, but an invalid name stays invalid."""
-    if name in _RESERVED or name[0] == _INVALID:
-        return tenant.prefix + _INVALID + name
+    if name in _RESERVED or name[0] == INVALID_MARK:
+        return tenant.prefix + INVALID_MARK + name
     return tenant.stored_topic(name)
 
 
 def own_topic(tenant: Tenant, stored: str) -> str | None:
     """The reverse of `stored_topic`; None for a topic that the tenant cannot see."""
     name = tenant.own_topic(stored)
-    return name and name.removeprefix(_INVALID)
+    return name and name.removeprefix(INVALID_MARK)
 
 
 def fitting(stored: str) -> str:
     """`stored`, if it still fits a string of the protocol with its prefix. Raises KafkaError."""
-    if len(stored) > STRING_BYTES_MAX // 4 and len(stored.encode(errors="replace")) > STRING_BYTES_MAX:
+    if len(stored) > ALWAYS_FITS and len(stored.encode(errors="replace")) > STRING_BYTES_MAX:
         raise KafkaError(
             ErrorCode.INVALID_REQUEST, f"A name is longer than {STRING_BYTES_MAX} bytes, including the tenant's prefix."
         )

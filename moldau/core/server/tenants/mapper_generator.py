@@ -1,0 +1,83 @@
+"""Generates the functions that map whole messages, as the codecs are generated: a loop over the fields costs a small
+request a fifth of its time.
+
+Messages are copied as far as they change, because responses may be cached or share lists with the broker's state. A
+message with something to map is always copied, with its mapped lists, so that later steps may modify those.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from moldau.core.protocol.schema import FieldSpec, schema_of
+from moldau.core.server.tenants.fields import TEXTUAL, FieldKind, unchanged
+from moldau.core.server.tenants.scope import TenantScope
+
+# Maps a message or struct. Returns None if the tenant must not see it.
+MessageMapper = Callable[[TenantScope, Any], Any]
+
+# Each leaves the mapped value of the field `{0}` in the variable `new_{0}`, and sets `copied` if it differs.
+_VALUE = """
+    new_{0} = old = given.{0}
+    if old is not None:
+        new_{0} = map_{0}(scope, old, given)
+        if new_{0} is not old:
+            if new_{0} is None:
+                return None
+            copied = True
+"""
+_STRUCT = """
+    new_{0} = old = given.{0}
+    if old is not None:
+        new_{0} = map_{0}(scope, old)
+        if new_{0} is not old:
+            copied = True
+"""
+_LIST = """
+    new_{0} = old = given.{0}
+    if {1}:
+        new_{0} = []
+        copied = True
+        for item in old:
+            item = map_{0}({2})
+            if item is not None:
+                new_{0}.append(item)
+"""
+
+
+def message_mapper(
+    message: type[Any], version: int, kinds: Mapping[str, FieldKind], *, inward: bool, above: str = ""
+) -> MessageMapper | None:
+    """The mapper of one version, given the kinds by path; None if there is nothing to map."""
+    fields = schema_of(message).fields
+    names: dict[str, Any] = {"Message": message}
+    steps = ""
+    for field in fields:
+        item, path = field.item or field, above + field.name
+        convert: Callable[..., Any] | None = None
+        if not field.versions.covers(version):
+            continue
+        if item.struct is not None:
+            convert = message_mapper(item.struct, version, kinds, inward=inward, above=f"{path}.")
+        elif item.type in TEXTUAL:
+            convert = kinds[path].inward if inward else kinds[path].outward
+        if convert is not None and convert is not unchanged:
+            names[f"map_{field.name}"] = convert
+            steps += _step(field, outermost=not above)
+    if not steps:
+        return None
+    values = ", ".join(f"new_{each.name}" if f"map_{each.name}" in names else f"given.{each.name}" for each in fields)
+    text = (
+        f"def mapped(scope, given):\n    copied = {not above}{steps}    return Message({values}) if copied else given"
+    )
+    exec(compile(text, f"<tenant mapper of {message.__name__} v{version}>", "exec"), names)
+    mapper: MessageMapper = names["mapped"]
+    return mapper
+
+
+def _step(field: FieldSpec, *, outermost: bool) -> str:
+    if field.item is None:
+        return (_VALUE if field.struct is None else _STRUCT).format(field.name)
+    arguments = "scope, item, given" if field.item.struct is None else "scope, item"
+    return _LIST.format(field.name, "old is not None" if outermost else "old", arguments)
