@@ -1,0 +1,65 @@
+"""Node settings that apply to every tenant: how limits are measured, and the bounds that need no tenant setting."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+from moldau.core.base.options import INT_MAX, option
+
+MUTATION_RATE = "moldau.tenant.mutation.rate"
+LOGIN_RATE = "moldau.tenant.login.rate"
+MAX_USERS = "moldau.tenant.max.credentials"
+MAX_ACLS = "moldau.tenant.max.acls"
+MAX_QUOTAS = "moldau.tenant.max.quotas"
+MAX_GROUP_CONFIGS = "moldau.tenant.max.group.configs"
+MAX_TOKENS = "moldau.tenant.max.delegation.tokens"
+MAX_ENTRY_BYTES = "moldau.tenant.max.entry.bytes"
+
+
+def _positive(key: str, default: int, doc: str) -> Any:
+    return option(key, default, at_least=1, at_most=INT_MAX, doc=doc)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TenantLimitsConfig:
+    usage_interval_ms: int = option(
+        "moldau.tenant.usage.interval.ms",
+        500,
+        at_least=100,
+        at_most=60_000,
+        doc="How often a broker measures what tenants use, and asks the other brokers for their measurements.",
+    )
+    throttle_max_ms: int = _positive(
+        "moldau.tenant.throttle.max.ms",
+        10_000,
+        "The longest time for which a tenant's connection is muted. While a tenant is further ahead of its byte rate, "
+        "its batches are rejected with a retriable error and its fetches return no records.",
+    )
+    producer_id_window_ms: int = _positive(
+        "moldau.tenant.producer.id.window.ms",
+        900_000,
+        "A producer id counts towards max.producer.ids for one to two such windows after it was issued or last used.",
+    )
+    mutation_rate: int = _positive(
+        MUTATION_RATE,
+        100,
+        "Partitions per second that a tenant may create or delete, and requests per second that it may send to the "
+        "controller through one broker.",
+    )
+    login_rate: int = _positive(LOGIN_RATE, 100, "Logins per second of one tenant on one broker. More are delayed.")
+    fetch_sessions_percentage: int = option(
+        "moldau.tenant.fetch.sessions.percentage",
+        20,
+        at_least=0,
+        at_most=100,
+        doc="The share of a broker's fetch session cache, in slots and in bytes, that one tenant may use.",
+    )
+    credentials_max: int = _positive(MAX_USERS, 2000, "SCRAM credentials of a tenant: one per user and mechanism.")
+    acls_max: int = _positive(MAX_ACLS, 10_000, "ACLs of a tenant's principals.")
+    quotas_max: int = _positive(MAX_QUOTAS, 1000, "Client quota entities of a tenant.")
+    group_configs_max: int = _positive(MAX_GROUP_CONFIGS, 1000, "Groups of a tenant that have their own configs.")
+    tokens_max: int = _positive(MAX_TOKENS, 1000, "Delegation tokens of a tenant, until they are purged.")
+    entry_bytes_max: int = _positive(
+        MAX_ENTRY_BYTES, 4096, "The stored size of one credential, ACL, quota, group config or token of a tenant."
+    )

@@ -1,0 +1,121 @@
+"""A tenant's limits on its topics: the number of partitions, and bounds on topic settings. Pure.
+
+They follow from a topic's stored name, so they also bind an operator who acts on a tenant's topic.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Mapping
+
+from moldau.core.base.errors import ConfigError, Refusal
+from moldau.core.log.config import LogConfig
+from moldau.core.metadata.configs.config_records import topic_options
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.security.tenants.limit_reached import LimitReached
+from moldau.security.tenants.settings import TOPIC_MAX, TOPIC_MIN
+from moldau.security.tenants.tenant import Tenant, owner_of
+
+MAX_PARTITIONS = "max.partitions"
+REPLICATION_FACTOR = "replication.factor"  # can be bounded like a topic setting
+AS_TOTAL_RETENTION = -2  # the value of local.retention.* that defers to retention.*
+
+
+def _ignore(_reached: LimitReached) -> None:
+    """Nobody counts rejections."""
+
+
+class TenantTopicPolicy:
+    """Decides the topics of one request. `defaults`: the config of a topic that sets nothing."""
+
+    def __init__(
+        self, image: MetadataImage, defaults: LogConfig | None = None, report: Callable[[LimitReached], None] = _ignore
+    ) -> None:
+        self._image = image
+        self._defaults = defaults
+        self._report = report
+        self._partitions: dict[str, int] = {}  # by tenant, including those that this request has added
+
+    def partitions_refusal(self, topic: str, more: int) -> Refusal | None:
+        tenant = owner_of(self._image.tenants, topic)
+        if tenant is None or tenant.limits.partitions is None:
+            return None
+        if tenant.name not in self._partitions:
+            topics, prefix = self._image.topics_by_name, tenant.prefix
+            self._partitions[tenant.name] = sum(len(topics[name].partitions) for name in topics if name.startswith(prefix))
+        used = self._partitions[tenant.name]
+        if used + more <= tenant.limits.partitions:
+            return None
+        detail = f"it has {used} partitions and asks for {more} more. Delete topics, or ask for a higher limit"
+        return self._refuse(LimitReached(tenant.name, MAX_PARTITIONS, tenant.limits.partitions, detail))
+
+    def add_partitions(self, topic: str, more: int) -> None:
+        """Count partitions that passed `partitions_refusal` and will be created."""
+        tenant = owner_of(self._image.tenants, topic)
+        if tenant is not None and tenant.name in self._partitions:
+            self._partitions[tenant.name] += more
+
+    def default_factor(self, topic: str, default: int) -> int:
+        """The replication factor of a topic that names none."""
+        tenant = owner_of(self._image.tenants, topic)
+        bound = None if tenant is None else _broken_bound(tenant, REPLICATION_FACTOR, default)
+        return default if bound is None else bound[1]
+
+    def factor_refusal(self, topic: str, factor: int) -> Refusal | None:
+        tenant = owner_of(self._image.tenants, topic)
+        return None if tenant is None else self._value_refusal(tenant, REPLICATION_FACTOR, factor)
+
+    def bound_settings(
+        self, topic: str, settings: Mapping[str, str], before: Mapping[str, str] | None = None
+    ) -> dict[str, str] | Refusal:
+        """The settings to store. A default outside its bounds is replaced by the nearest bound.
+
+        `before`: the settings of an existing topic. Those that stay as they are may lie outside newer bounds.
+        """
+        result = dict(settings)
+        tenant = owner_of(self._image.tenants, topic)
+        if tenant is None:
+            return result
+        for key in tenant.limits.topic_bounds:
+            option = topic_options().get(key)
+            if option is None or option.type is not int or (before is not None and before.get(key) == result.get(key)):
+                continue
+            if key not in result:
+                default = option.default if self._defaults is None else getattr(self._defaults, option.field)
+                bound = _broken_bound(tenant, key, int(default))
+                if bound is not None:
+                    result[key] = str(bound[1])
+                continue
+            try:
+                refused = self._value_refusal(tenant, key, int(option.parse(result[key])))
+            except ConfigError:
+                continue  # the validation of topic configs reports it
+            if refused is not None:
+                return refused
+        return result
+
+    def _value_refusal(self, tenant: Tenant, key: str, value: int) -> Refusal | None:
+        bound = _broken_bound(tenant, key, value)
+        if bound is None:
+            return None
+        meaning = " (unlimited)" if value < 0 else ""
+        return self._refuse(LimitReached(tenant.name, *bound, f"{key}={value}{meaning} is not allowed"))
+
+    def _refuse(self, reached: LimitReached) -> Refusal:
+        self._report(reached)
+        return reached.refusal()
+
+
+def _broken_bound(tenant: Tenant, key: str, value: int) -> tuple[str, int] | None:
+    """The setting and the value of the bound that `value` breaks."""
+    lowest, highest = tenant.limits.topic_bounds.get(key, (None, None))
+    size: float = value
+    if value < 0 and "retention." in key:
+        if value == AS_TOTAL_RETENTION and key.startswith("local."):
+            return None
+        size = math.inf
+    if lowest is not None and size < lowest:
+        return TOPIC_MIN + key, lowest
+    if highest is not None and size > highest:
+        return TOPIC_MAX + key, highest
+    return None

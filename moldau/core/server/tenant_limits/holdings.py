@@ -1,0 +1,124 @@
+"""Measures what tenants hold on this broker: partitions, stored bytes, groups and transactional ids.
+
+A partition is counted by its leader, with all its replicas. So a broker that is down hides nothing, and holds nothing
+that a tenant could not free.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable
+from itertools import chain
+
+from moldau.core.base.errors import CorruptData
+from moldau.core.coordinators.group.coordinator import GroupCoordinator
+from moldau.core.coordinators.transaction.coordinator import TransactionCoordinator
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.replication.partition import Partition
+from moldau.core.replication.replica_manager import ReplicaManager
+from moldau.core.server.tenant_limits.account import Holdings
+from moldau.security.tenants.tenant import NAME_SEPARATOR, owner_of
+
+# A partition that came from another broker counts from this measurement on. Until then its previous leader's last report
+# may still include it, and counting it twice would reject writes within the limit.
+SETTLED_AFTER = 3
+
+
+class _PartitionSize:
+    """The bytes of one led partition from its start offset on."""
+
+    __slots__ = ("_deleted", "_start", "measurements")
+
+    def __init__(self, measurements: int) -> None:
+        self.measurements = measurements
+        self._start: tuple[int, int] | None = None  # the start offset and the segment that `_deleted` is for
+        self._deleted = 0
+
+    def of(self, partition: Partition) -> int:
+        log = partition.log
+        if partition.closed or not log.segments:
+            return 0
+        first = log.segments[0]
+        if log.start_offset <= first.base_offset:
+            return log.size + log.buffered_bytes
+        if log.start_offset >= log.written_offset:
+            return log.buffered_bytes
+        # Deleted records stay on disk until their whole segment goes, which a tenant cannot bring about.
+        if self._start != (log.start_offset, id(first)):
+            self._start = log.start_offset, id(first)
+            try:
+                segment, position = log.position_of(log.start_offset)
+                self._deleted = position if segment is first else first.size
+            except (OSError, CorruptData):
+                self._deleted = 0  # readers report the damage
+        return log.size + log.buffered_bytes - self._deleted
+
+
+class HoldingsMeter:
+    def __init__(self, replicas: ReplicaManager, groups: GroupCoordinator, transactions: TransactionCoordinator) -> None:
+        self._replicas = replicas
+        self._groups = groups
+        self._transactions = transactions
+        self._sizes: dict[Partition, _PartitionSize] = {}
+        self._topics: dict[str, list[str]] = {}  # by tenant
+        self._indexed: tuple[object, object] = (None, None)  # the topics and tenants that `_topics` is for
+
+    def measure(self, image: MetadataImage) -> dict[str, Holdings]:
+        """By tenant, for those that hold something here."""
+        found: dict[str, Holdings] = defaultdict(Holdings)
+        sizes: dict[Partition, _PartitionSize] = {}
+        for tenant in self._topics_by_tenant(image):
+            for partition, factor in self._led(image, tenant):
+                size = sizes[partition] = self._size(partition, factor)
+                size.measurements += 1
+                held = found[tenant]
+                held.partitions += 1
+                if size.measurements >= SETTLED_AFTER:
+                    held.storage_bytes += size.of(partition) * factor
+        self._sizes = sizes
+        group_ids = chain.from_iterable(chain(each.groups, each.consumers.by_id) for each in self._groups.shards())
+        for tenant, count in _count_by_tenant(image, group_ids).items():
+            found[tenant].groups = count
+        for tenant, count in _count_by_tenant(image, self._transactions.ids()).items():
+            found[tenant].transactional_ids = count
+        return found
+
+    def storage(self, image: MetadataImage, tenant: str) -> tuple[int, int]:
+        """One tenant's stored bytes, and its highest replication factor."""
+        total, highest = 0, 1
+        for partition, factor in self._led(image, tenant):
+            size = self._size(partition, factor)
+            highest = max(highest, factor)
+            if size.measurements >= SETTLED_AFTER:
+                total += size.of(partition) * factor
+        return total, highest
+
+    def _size(self, partition: Partition, factor: int) -> _PartitionSize:
+        size = self._sizes.get(partition)
+        if size is None:
+            moved = factor > 1 and partition.leader_epoch > 0
+            size = self._sizes[partition] = _PartitionSize(0 if moved else SETTLED_AFTER)
+        return size
+
+    def _led(self, image: MetadataImage, tenant: str) -> Iterable[tuple[Partition, int]]:
+        """A tenant's partitions that this broker leads, each with its number of replicas."""
+        for name in self._topics_by_tenant(image).get(tenant, ()):
+            states = image.topics_by_name[name].partitions
+            for partition, state in zip(self._replicas.by_name.get(name, ()), states, strict=False):
+                if partition is not None:
+                    # A reassignment's extra replicas are the operator's.
+                    yield partition, max(1, len(state.replicas) - len(state.adding))
+
+    def _topics_by_tenant(self, image: MetadataImage) -> dict[str, list[str]]:
+        if self._indexed[0] is not image.topics_by_name or self._indexed[1] is not image.tenants:
+            self._indexed, self._topics = (image.topics_by_name, image.tenants), {}
+            for name in image.topics_by_name:
+                owner = owner_of(image.tenants, name)
+                if owner is not None:
+                    self._topics.setdefault(owner.name, []).append(name)
+        return self._topics
+
+
+def _count_by_tenant(image: MetadataImage, names: Iterable[str]) -> dict[str, int]:
+    counts = Counter([name.partition(NAME_SEPARATOR)[0] for name in names if NAME_SEPARATOR in name])
+    return {name: count for name, count in counts.items() if name in image.tenants}

@@ -1,0 +1,99 @@
+"""The accounts of the tenants that use this broker, kept current by measuring and by asking the other brokers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from moldau.core.base.clock import Clock
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.metadata.tenants.limits_config import TenantLimitsConfig
+from moldau.core.server.tenant_limits.account import Holdings, TenantAccount
+from moldau.core.server.tenant_limits.exchange import Send, UsageExchange, key_of
+from moldau.core.server.tenant_limits.holdings import HoldingsMeter
+from moldau.core.server.tenant_limits.usage import TenantUsage, total_usage
+from moldau.security.tenants.limit_reached import LimitReached
+from moldau.security.tenants.tenant import Tenant
+
+_NOTHING = Holdings()
+TICK_SLACK_MS = 20  # a tick that comes slightly early still counts
+
+
+class TenantLimiter:
+    """A tenant gets an account when it first connects to this broker or holds something on it.
+
+    `identity`: the node id, and a text that differs at each start. `send` is None on a node that is no broker.
+    """
+
+    def __init__(
+        self,
+        config: TenantLimitsConfig,
+        clock: Clock,
+        image: Callable[[], MetadataImage],
+        meter: HoldingsMeter,
+        identity: tuple[int, str],
+        send: Send | None,
+    ) -> None:
+        self.config = config
+        self._clock = clock
+        self._image = image
+        self._meter = meter
+        self._asks = send is not None
+        self.exchange = UsageExchange(*identity, send or (lambda *_: None), self._learned)
+        self._accounts: dict[str, TenantAccount] = {}
+        self._due_ms = 0
+
+    def account(self, tenant: Tenant) -> TenantAccount:
+        account = self._accounts.get(tenant.name)
+        if account is None or account.tenant.id != tenant.id:
+            name = tenant.name
+            account = TenantAccount(tenant, self.config, self._clock, lambda: self._meter.storage(self._image(), name))
+            account.learn(self.exchange.others(key_of(tenant)))
+            self._accounts[name] = account
+        return account
+
+    def local_usage(self) -> dict[str, TenantUsage]:
+        """By tenant, for those that have used this node."""
+        return {name: account.current_usage() for name, account in self._accounts.items()}
+
+    def cluster_usage(self, name: str) -> TenantUsage:
+        """This broker's usage and what the others last reported."""
+        tenant, account = self._image().tenants.get(name), self._accounts.get(name)
+        others = [] if tenant is None else self.exchange.others(key_of(tenant))
+        return total_usage(others if account is None else [account.current_usage(), *others])
+
+    def rejected(self, reached: LimitReached) -> None:
+        """Count a rejection by this node's controller."""
+        tenant = self._image().tenants.get(reached.tenant)
+        if tenant is not None:
+            self.account(tenant).rejected(reached)
+
+    def tenants_changed(self) -> None:
+        tenants = self._image().tenants
+        for name, account in list(self._accounts.items()):
+            tenant = tenants.get(name)
+            if tenant is None or tenant.id != account.tenant.id:
+                del self._accounts[name]
+            elif tenant is not account.tenant:
+                account.set_tenant(tenant)
+        self.exchange.retain(lambda key: (now := tenants.get(key.partition("/")[0])) is not None and key_of(now) == key)
+        if not tenants:
+            self._meter.measure(self._image())  # drops what it remembers
+
+    def tick(self, now_ms: int) -> None:
+        image = self._image()
+        if not image.tenants or now_ms < self._due_ms:
+            return
+        self._due_ms = now_ms + self.config.usage_interval_ms - TICK_SLACK_MS
+        held = self._meter.measure(image)
+        for name in held.keys() - self._accounts.keys():
+            self.account(image.tenants[name])
+        for name, account in self._accounts.items():
+            if account.measured(held.get(name, _NOTHING), now_ms):
+                self.exchange.publish(key_of(account.tenant), account.usage)
+        if self._asks:
+            self.exchange.ask(image)
+
+    def _learned(self, key: str, more: tuple[int, int, int]) -> None:
+        account = self._accounts.get(key.partition("/")[0])
+        if account is not None and key_of(account.tenant) == key:
+            account.learn(self.exchange.others(key), more)

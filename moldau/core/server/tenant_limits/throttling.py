@@ -1,0 +1,61 @@
+"""Applies a tenant's rate limits to one request. As with client quotas, the response carries the throttle time and the
+connection is muted for that long (KIP-219).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from moldau.core.base.pending import Pending
+from moldau.core.coordinators.pending_results import map_pending
+from moldau.core.protocol.fetch_fast_path import SinglePartitionFetch
+from moldau.core.server.dispatch.api_registry import FETCH, ApiEndpoint
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.quotas.throttling import bytes_read, throttled_fetch_response
+from moldau.core.server.tenant_limits.account import MAX_FETCH, TenantAccount
+
+FETCHES_PER_SECOND = 4  # a response holds at most this part of the rate, so that consumers take turns
+
+
+def limit_fetch(account: TenantAccount, request: Any) -> None:
+    """Cap a Fetch before it is handled. Its first batch is returned whatever its size."""
+    if type(request) is SinglePartitionFetch:
+        request.metered = True
+    limit = account.fetched.limit
+    if limit is not None:
+        request.max_bytes = min(request.max_bytes, max(1, limit // FETCHES_PER_SECOND))
+
+
+def apply_tenant_limits(
+    ctx: RequestContext, endpoint: ApiEndpoint, answer: Any, wait_ms: int, mute: Callable[[int], None]
+) -> Any:
+    """The response with its throttle time, now or when it completes. `wait_ms`: the result of `account.begin`."""
+    account = ctx.account
+    if account is None:  # the request was a login as somebody else
+        return answer
+    if endpoint.api.forwarded:
+        wait_ms = max(wait_ms, account.controller_request())
+    elif not wait_ms and endpoint.api.key != FETCH:
+        return answer
+    mute(wait_ms)
+
+    def with_throttle_time(value: Any) -> Any:
+        if not endpoint.has_throttle_time(value):
+            return value
+        # A client quota or the controller may have set a longer time.
+        total_ms = wait_ms if type(value) is bytes else max(wait_ms, value.throttle_time_ms)
+        if endpoint.api.key == FETCH and (size := bytes_read(value)):
+            if account.far_ahead(account.fetched):
+                value = throttled_fetch_response(value, ctx.services.fetch_sessions)
+            else:
+                account.fetched.used += size
+            total_ms = max(total_ms, account.throttle(account.fetched, MAX_FETCH))
+        if total_ms > wait_ms:
+            mute(total_ms)
+        return endpoint.throttled(value, total_ms) if total_ms else value
+
+    made = map_pending(answer.value if isinstance(answer, Pending) and answer.done else answer, with_throttle_time)
+    if isinstance(made, Pending):
+        made.weight = answer.weight
+    return made

@@ -1,0 +1,36 @@
+"""Responds to another broker's request for this broker's usage: see `exchange`."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.protocol.messages.describe_configs import (
+    DescribeConfigsRequest,
+    DescribeConfigsResponse,
+    DescribeConfigsResult,
+)
+from moldau.core.server.authorization.access_check import AccessCheck
+from moldau.core.server.dispatch.api_registry import DispatchTable
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.tenant_limits.exchange import USAGE_RESOURCE, UsageExchange
+from moldau.security.acl import AclOperation
+
+DESCRIBE_CONFIGS = 32
+DENIED = "The usage of tenants needs ClusterAction on the cluster."
+
+
+def install_usage_handler(table: DispatchTable, exchange: UsageExchange) -> None:
+    """Call after adding guards and audit: like replication, this needs CLUSTER_ACTION and is not audited."""
+    describe = table.handler(DESCRIBE_CONFIGS)
+
+    def handle(ctx: RequestContext, request: DescribeConfigsRequest, version: int) -> Any:
+        asked = request.resources
+        if len(asked) != 1 or asked[0].resource_type != USAGE_RESOURCE or ctx.tenant is not None:
+            return describe(ctx, request, version)
+        if AccessCheck(ctx).cluster(AclOperation.CLUSTER_ACTION):
+            return exchange.report(asked[0].resource_name)
+        code = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+        return DescribeConfigsResponse(results=[DescribeConfigsResult(code, DENIED, USAGE_RESOURCE, asked[0].resource_name)])
+
+    table.set_handler(DESCRIBE_CONFIGS, handle)
