@@ -104,6 +104,7 @@ class FetchSession:
         "owner",
         "partitions",
         "size",
+        "tenant",
         "timer_due_ms",
         "used_ms",
         "waiter",
@@ -114,6 +115,7 @@ class FetchSession:
         self.id = session_id
         self.by_id = by_id
         self.owner = ""  # the principal that created it; no other may use it
+        self.tenant = ""  # whose share of the cache it uses; empty for none
         self.follower = -1  # the follower's broker id, or -1 for a consumer
         self.follower_epoch = -1  # the broker epoch in its last request
         self.alone = 0  # consecutive responses for which waiting brought no second record
@@ -232,9 +234,17 @@ class FetchSession:
 
 
 class FetchSessionCache:
-    """The sessions of one broker: at most `slots`, and at most `bytes_max` of memory."""
+    """The sessions of one broker: at most `slots`, and at most `bytes_max` of memory.
 
-    def __init__(self, slots: int, bytes_max: int, random: Callable[[int], bytes]) -> None:
+    One tenant gets `tenant_percentage` of both.
+    """
+
+    def __init__(
+        self, slots: int, bytes_max: int, random: Callable[[int], bytes], tenant_percentage: int = 100
+    ) -> None:
+        self._tenant_slots = -(-slots * tenant_percentage // 100)
+        self._tenant_bytes_max = bytes_max * tenant_percentage // 100
+        self._of_tenants: dict[str, set[FetchSession]] = {}
         self._slots = slots
         self._bytes_max = bytes_max
         self._random = random
@@ -256,6 +266,10 @@ class FetchSessionCache:
         if session is not None:
             self.bytes_used -= session.weight
             self.partitions -= session.size
+            if session.tenant:
+                self._of_tenants[session.tenant].remove(session)
+                if not self._of_tenants[session.tenant]:
+                    del self._of_tenants[session.tenant]
             if session.waiter is not None:
                 session.waiter.answer()
             session.close()
@@ -265,16 +279,23 @@ class FetchSessionCache:
         for session in [each for each in self._sessions.values() if by(each.owner)]:
             self.remove(session.id)
 
-    def create(self, places: list[RequestedPartition], now_ms: int, *, by_id: bool) -> FetchSession | None:
+    def create(
+        self, places: list[RequestedPartition], now_ms: int, *, by_id: bool, tenant: str = ""
+    ) -> FetchSession | None:
         """Create a session of these distinct partitions, in this order; None if the cache is full."""
         size = len(places)
         weight = SESSION_BYTES + size * PARTITION_BYTES + sum(len(name or topic_id) for name, topic_id, _ in places)
+        if tenant and not self._fits_share(tenant, 1, weight, now_ms):
+            return None
         if not self._fits(weight, now_ms) or not self._has_slot(size, now_ms):
             return None
         session = FetchSession(self._new_id(), now_ms, by_id=by_id)
         for place in places:
             session.add(*place)
         self._sessions[session.id] = session
+        if tenant:
+            session.tenant = tenant
+            self._of_tenants.setdefault(tenant, set()).add(session)
         self.bytes_used += session.weight
         self._use(session, now_ms)
         return session
@@ -300,7 +321,9 @@ class FetchSessionCache:
         self.bytes_used += grown
         if session.partitions:
             self._use(session, now_ms)
-            if grown <= 0 or self._fits(0, now_ms):
+            if grown <= 0:
+                return True
+            if (not session.tenant or self._fits_share(session.tenant, 0, 0, now_ms)) and self._fits(0, now_ms):
                 return True
         self.remove(session.id)
         return False
@@ -344,6 +367,14 @@ class FetchSessionCache:
                 return False
             self._evict(oldest)
         return True
+
+    def _fits_share(self, tenant: str, slots: int, more: int, now_ms: int) -> bool:
+        """Whether a tenant may have these slots and bytes more, after evicting its own stale sessions."""
+        own = self._of_tenants.get(tenant, set())
+        for stale in [session for session in own if now_ms - session.used_ms > EVICTION_MS]:
+            self._evict(stale)
+        weight = sum(session.weight for session in own)
+        return len(own) + slots <= self._tenant_slots and weight + more <= self._tenant_bytes_max
 
     def _has_slot(self, size: int, now_ms: int) -> bool:
         """Whether a slot is free, or can be freed by evicting a stale or smaller session."""

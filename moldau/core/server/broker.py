@@ -81,6 +81,9 @@ from moldau.core.server.network.tls_listeners import TlsListeners
 from moldau.core.server.quotas.client_quotas import ClientQuotaManager
 from moldau.core.server.subprocesses.cleaner_process import CleanerProcess
 from moldau.core.server.subprocesses.recompression_pool import RecompressionPool
+from moldau.core.server.tenant_limits.holdings import HoldingsMeter
+from moldau.core.server.tenant_limits.limiter import TenantLimiter
+from moldau.core.server.tenant_limits.usage_handler import install_usage_handler
 from moldau.core.server.tenants.table import TenantTables
 from moldau.core.server.ticker import Ticker
 from moldau.core.server.transactions.add_partitions import AddPartitionsToTxnManager
@@ -286,6 +289,7 @@ class BrokerServer:
         # Separate callbacks, so that one that fails does not block the others.
         ticks: list[Callable[[int], None]] = [self._connections.tick, self.replicas.tick, self.groups.tick]
         ticks += [self.transactions.tick, self._tenant_purge.tick, self._links.tick]
+        ticks.append(self.tenant_limits.tick)
         self._cleaner_process = CleanerProcess(self._loop)
         self.cleaner = LogCleaner(
             self._cleaner_process, self._clock, lambda: self.live.current.cleaner, lambda: self._opened
@@ -312,6 +316,19 @@ class BrokerServer:
             {(partition_log.topic_id, partition_log.partition): home.id}
         )
         return moves
+
+    def _make_tenant_limiter(self) -> TenantLimiter:
+        config, peers = self.configs.broker, self.replicas.peers
+        limiter = TenantLimiter(
+            self.configs.tenant_limits,
+            self._clock,
+            lambda: self.controller.image,
+            HoldingsMeter(self.replicas, self.groups, self.transactions),
+            (config.node_id, os.urandom(8).hex()),
+            peers.send if peers is not None and BROKER in config.process_roles else None,
+        )
+        self.controller.on_limit_reached = limiter.rejected
+        return limiter
 
     def _worker(self, name: str, threads: int = 1) -> ThreadExecutor:
         worker = ThreadExecutor(self._loop, name, threads)
@@ -398,18 +415,23 @@ class BrokerServer:
             ),
             marker_writer=self._marker_writer,
             fetch_sessions=FetchSessionCache(
-                config.fetch_session_slots, config.fetch_session_cache_bytes, self._random
+                config.fetch_session_slots,
+                config.fetch_session_cache_bytes,
+                self._random,
+                self.configs.tenant_limits.fetch_sessions_percentage,
             ),
             cold_reads=self._cold_reads,
             authorizer=create_authorizer(config, self._acl_image(self.controller.image)),
             logins=self.logins,
         )
+        self.tenant_limits = services.tenant_limits = self._make_tenant_limiter()
         around = (self._files, self._worker)
         self.auditor = create_auditor(self.configs.audit, services, table, around, self._random(4).hex())
         services.to_controller = self.member.channel("forwarding")
         services.controller_table = self.member.table
         install_forwarding(table)
         if config.authorizer_class_name:
+            install_usage_handler(table, self.tenant_limits.exchange)
             install_produce_fast_path(table)
         self.tenant_tables = TenantTables(table, services)
         services.tenant_table = self.tenant_tables.of
@@ -525,6 +547,7 @@ class BrokerServer:
                 services.authorizer = authorizer
         if self._services is not None and image.tenants is not before.tenants:
             self.tenant_tables.update(image.tenants)
+            self.tenant_limits.tenants_changed()
             for connections in filter(None, (self._connections, self._controllers)):
                 connections.tenants_changed()
         if self._services is not None and (deleted := deleted_principals(image, before)):

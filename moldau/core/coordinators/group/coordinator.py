@@ -220,6 +220,11 @@ class GroupCoordinator:
         ]
         return map_pending(gather_pending(answers), _joined_lists)
 
+    def would_create(self, group_id: str) -> bool:
+        """Whether this broker coordinates the group, and does not have it."""
+        shard = self._runtime.look(self.partition_for(group_id))
+        return shard is not None and group_id not in shard.groups and group_id not in shard.consumers.by_id
+
     def shards(self) -> list[GroupShard]:
         """The loaded shards, including uncommitted state. For metrics; read-only."""
         return self._runtime.loaded()

@@ -7,8 +7,9 @@ and their error codes live in the handlers.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
+from itertools import chain
 from typing import Any, Protocol, TypeVar
 
 from moldau.core.base.clock import Clock
@@ -212,6 +213,15 @@ class TransactionCoordinator:
             for index in self._runtime.indexes()
         ]
         return map_pending(gather_pending(answers), _joined)
+
+    def ids(self) -> Iterator[str]:
+        """The transactional ids in the loaded shards."""
+        return chain.from_iterable(shard.transactions for shard in self._runtime.loaded())
+
+    def would_create(self, name: str) -> bool:
+        """Whether this broker coordinates the transactional id, and does not have it."""
+        shard = self._runtime.look(self.partition_for(name))
+        return shard is not None and name not in shard.transactions
 
     def counts(self) -> dict[str, int]:
         """The number of ids in each state, including uncommitted changes. For metrics."""

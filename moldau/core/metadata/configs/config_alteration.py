@@ -26,6 +26,7 @@ from moldau.core.metadata.decision import Decision, MetadataRecord
 from moldau.core.metadata.image.metadata_image import CLUSTER_DEFAULT, MetadataImage, ResourceType
 from moldau.core.metadata.partitions import eligible_leader_replicas
 from moldau.core.metadata.topics import placement_constraints
+from moldau.core.metadata.topics.tenant_policy import TenantTopicPolicy
 from moldau.core.metadata.topics.topic_names import topic_name_problem
 from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX
 from moldau.core.protocol.stored.metadata import ConfigRecord
@@ -93,12 +94,14 @@ def decide_alterations(
     alterations: Sequence[ConfigAlteration],
     brokers: Mapping[str, Option],
     group_limits: Mapping[str, int] = NO_LIMITS,
+    policy: TenantTopicPolicy | None = None,
 ) -> Decision[list[AlterConfigResult]]:
     """Alter distinct resources, with one result each. `brokers` has the broker options by key."""
+    policy = policy or TenantTopicPolicy(image)
     records: list[MetadataRecord] = []
     outcomes: list[AlterConfigResult] = []
     for each in alterations:
-        new = _alter(image, each, brokers, group_limits)
+        new = _alter(image, each, brokers, group_limits, policy)
         new = eligible_leader_replicas.min_isr_problem(image, new) or new if isinstance(new, list) else new
         if isinstance(new, Refusal):
             outcomes.append(new)
@@ -144,12 +147,18 @@ def _changed(parts: list[str], op: AlterConfigOp, named: list[str]) -> list[str]
 
 
 def _alter(
-    image: MetadataImage, alteration: ConfigAlteration, brokers: Mapping[str, Option], group_limits: Mapping[str, int]
+    image: MetadataImage,
+    alteration: ConfigAlteration,
+    brokers: Mapping[str, Option],
+    group_limits: Mapping[str, int],
+    policy: TenantTopicPolicy,
 ) -> list[MetadataRecord] | Refusal:
     kind, name = alteration.resource_type, alteration.name
     before = image.config(kind, name)
     lists = {ResourceType.TOPIC: topic_options(), ResourceType.BROKER: brokers}.get(ResourceType(kind), {})
     after = apply_alteration(before, alteration, lists)
+    if kind == ResourceType.TOPIC and not isinstance(after, Refusal):
+        after = policy.bound_settings(name, after, before)
     if isinstance(after, Refusal):
         return after
     problem = group_problem(name, after, group_limits) if kind == ResourceType.GROUP else None

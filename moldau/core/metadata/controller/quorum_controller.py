@@ -35,9 +35,12 @@ from moldau.core.metadata.partitions.leader_elections import ElectionPartitions,
 from moldau.core.metadata.partitions.partition_change import TopicConfigLookup, default_settings
 from moldau.core.metadata.security import acls, client_quotas, scram
 from moldau.core.metadata.tenants import shares, tenant_alteration
+from moldau.core.metadata.tenants.limits_config import TenantLimitsConfig
+from moldau.core.metadata.tenants.metadata_caps import exceeded_cap
 from moldau.core.metadata.topics import partition_creation, topic_creation, topic_records
 from moldau.core.metadata.topics.partition_creation import NewPartitions, PartitionCreationResults
 from moldau.core.metadata.topics.replica_placer import usable_brokers
+from moldau.core.metadata.topics.tenant_policy import TenantTopicPolicy, ignore_rejection
 from moldau.core.metadata.topics.topic_creation import (
     CreatedTopic,
     NewTopic,
@@ -49,6 +52,7 @@ from moldau.core.metadata.topics.topic_records import TopicDeletionResult, Topic
 from moldau.core.net.node_client import ControllerChannel
 from moldau.core.quorum.driver import QuorumDriver
 from moldau.security.acl import AclBinding, AclFilter
+from moldau.security.tenants.limit_reached import LimitReached
 from moldau.security.tenants.settings import TENANT_RESOURCE
 
 log = logging.getLogger("moldau.metadata")
@@ -72,6 +76,7 @@ class ControllerSettings(NamedTuple):
     config: ControllerConfig = ControllerConfig()
     topics: TopicConfigLookup = default_settings
     side_by_side: bool = False
+    tenant_limits: TenantLimitsConfig = TenantLimitsConfig()
 
 
 class QuorumController:
@@ -97,6 +102,7 @@ class QuorumController:
         )
         self.on_image = self.writer.on_image
         self.membership = ClusterControlManager(self.writer, settings.config, settings.topics, clock)
+        self.on_limit_reached: Callable[[LimitReached], None] = ignore_rejection
         self.broker_id = -1
         self.broker_epoch = -1
         self.channel: ControllerChannel | None = None  # to the active controller, if it can be another node
@@ -158,7 +164,9 @@ class QuorumController:
     ) -> Pending[TopicCreationResults | Refusal]:
         if timeout_ms <= 0:
             return _completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
-        decision = topic_creation.decide_creation(self.latest, wanted, self._settings.defaults, self._random, admit)
+        decision = topic_creation.decide_creation(
+            self.latest, wanted, self._settings.defaults, self._random, admit, self._topic_policy()
+        )
         if validate_only:
             decision = Decision([], decision.answer)
         return self.writer.submit(decision, timeout_ms, _warn_about_ineffective_configs)
@@ -174,7 +182,9 @@ class QuorumController:
         """Add partitions to topics, with one result per name."""
         if timeout_ms <= 0:
             return _completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
-        decision = partition_creation.decide_partition_creation(self.latest, growths, self._random, admit)
+        decision = partition_creation.decide_partition_creation(
+            self.latest, growths, self._random, admit, self._topic_policy()
+        )
         if validate_only:
             decision = Decision([], decision.answer)
         return self.writer.submit(decision, timeout_ms)
@@ -284,19 +294,19 @@ class QuorumController:
         """Alter configs, with one result per resource. `brokers` has the broker options by key."""
         of_tenants = [each.resource_type == TENANT_RESOURCE for each in alterations]
         if not any(of_tenants):
-            decision = decide_alterations(self.latest, alterations, brokers, self._settings.group_limits)
+            decision = decide_alterations(
+                self.latest, alterations, brokers, self._settings.group_limits, self._topic_policy()
+            )
         elif all(of_tenants):
             voters = set(self.quorum.voters.ids) - {self.quorum.me.id}
             around = tenant_alteration.Surroundings(voters, self._random)
             decision = tenant_alteration.decide_tenants(self.latest, alterations, around)
         else:
             return _completed(Refusal(ErrorCode.INVALID_REQUEST, "Tenants and other resources need separate requests."))
-        if validate_only:
-            decision = Decision([], decision.answer)
-        return self.writer.submit(decision, COMMIT_TIMEOUT_MS)
+        return self._submit_within_caps(decision, validate_only=validate_only)
 
     def create_acls(self, wanted: Sequence[AclBinding]) -> Pending[list[acls.CreateAclOutcome] | Refusal]:
-        return self.writer.submit(acls.decide_creation(self.latest, wanted, self._random), COMMIT_TIMEOUT_MS)
+        return self._submit_within_caps(acls.decide_creation(self.latest, wanted, self._random))
 
     def delete_acls(self, filters: Sequence[AclFilter]) -> Pending[list[acls.DeleteAclsOutcome] | Refusal]:
         """Delete ACLs; each filter's result lists its matches."""
@@ -306,20 +316,18 @@ class QuorumController:
         self, deletions: Sequence[scram.ScramDeletion], upsertions: Sequence[scram.ScramUpsertion]
     ) -> Pending[scram.ScramResults | Refusal]:
         """Set and remove SCRAM credentials; one outcome for each user."""
-        return self.writer.submit(scram.decide_alteration(self.latest, deletions, upsertions), COMMIT_TIMEOUT_MS)
+        return self._submit_within_caps(scram.decide_alteration(self.latest, deletions, upsertions))
 
     def decide(self, decide: Callable[[MetadataImage, int], Decision[A]]) -> Pending[A | Refusal]:
         """Submit the decision that `decide` makes from the latest image and the wall clock."""
-        return self.writer.submit(decide(self.latest, self._clock.wall_ms()), COMMIT_TIMEOUT_MS)
+        return self._submit_within_caps(decide(self.latest, self._clock.wall_ms()))
 
     def alter_quotas(
         self, alterations: Sequence[client_quotas.QuotaAlteration], *, validate_only: bool = False
     ) -> Pending[list[Refusal | None] | Refusal]:
         """Set and remove client quotas, with one result per entity."""
         decision = client_quotas.decide_quotas(self.latest, alterations)
-        if validate_only:
-            decision = Decision([], decision.answer)
-        return self.writer.submit(decision, COMMIT_TIMEOUT_MS)
+        return self._submit_within_caps(decision, validate_only=validate_only)
 
     def reassign(
         self,
@@ -369,6 +377,17 @@ class QuorumController:
         """Handle timeouts and periodic work. Call it several times a second."""
         self.writer.tick()
         self.membership.tick()
+
+    def _topic_policy(self) -> TenantTopicPolicy:
+        return TenantTopicPolicy(self.latest, self._settings.topics(self.latest, ""), self.on_limit_reached)
+
+    def _submit_within_caps(self, decision: Decision[A], *, validate_only: bool = False) -> Pending[A | Refusal]:
+        """Reject the whole request if it would give a tenant more metadata than it may have."""
+        reached = exceeded_cap(self.latest, decision.records, self._settings.tenant_limits)
+        if reached is not None and self.writer.active:
+            self.on_limit_reached(reached)
+            return _completed(reached.refusal())
+        return self.writer.submit(Decision([], decision.answer) if validate_only else decision, COMMIT_TIMEOUT_MS)
 
     def auto_create_specs(self, names: Sequence[str]) -> list[NewTopic]:
         return [self._auto_create_spec(name) for name in names]

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from moldau.core.base.options import LONG_MAX
 from moldau.core.metadata.configs.config_records import topic_options
 from moldau.core.metadata.configs.config_view import ConfigEntry, ConfigSource, ConfigType
+from moldau.core.metadata.topics.tenant_policy import REPLICATION_FACTOR
 from moldau.security.tenants.settings import ADMINS, DELETING, ID, LIMITS, SHARE, SUSPENDED, TOPIC_MAX, TOPIC_MIN
 
 _NUMBER = re.compile(r"-?[0-9]{1,19}", re.ASCII)
@@ -43,6 +44,8 @@ def _problem(key: str, value: str) -> str | None:
     if key.startswith((TOPIC_MIN, TOPIC_MAX)):
         setting = key[len(TOPIC_MIN) :]
         option = topic_options().get(setting)
+        if setting == REPLICATION_FACTOR:
+            return _number_problem(key, value, 1)
         if option is None or option.type is not int:
             return f"{key}: {setting} is not a topic config with a whole number as its value."
         return _number_problem(key, value, 0)

@@ -10,6 +10,7 @@ from moldau.core.metadata.configs.config_records import is_conditional
 from moldau.core.metadata.decision import Decision, MetadataRecord, MutationQuotaCheck, unlimited
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType, TopicImage
 from moldau.core.metadata.topics import placement_constraints, replica_placer
+from moldau.core.metadata.topics.tenant_policy import TenantTopicPolicy
 from moldau.core.metadata.topics.topic_creation import DUPLICATE_TOPIC, TOO_MANY_PARTITIONS, RandomBytes, new_partition
 from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX
 
@@ -32,9 +33,14 @@ PartitionCreationResults = dict[str, Refusal | None]
 
 
 def decide_partition_creation(
-    image: MetadataImage, growths: Sequence[NewPartitions], random: RandomBytes, admit: MutationQuotaCheck = unlimited
+    image: MetadataImage,
+    growths: Sequence[NewPartitions],
+    random: RandomBytes,
+    admit: MutationQuotaCheck = unlimited,
+    policy: TenantTopicPolicy | None = None,
 ) -> Decision[PartitionCreationResults]:
     """Add partitions, with one result per name. A rejected topic does not affect the others."""
+    policy = policy or TenantTopicPolicy(image)
     counts: dict[str, int] = {}
     for growth in growths:
         counts[growth.name] = counts.get(growth.name, 0) + 1
@@ -44,17 +50,23 @@ def decide_partition_creation(
         if counts[growth.name] > 1:
             outcomes[growth.name] = DUPLICATE_TOPIC
             continue
-        new = _add_partitions(image, growth, OPERATIONS_MAX - len(records), random, admit)
+        new = _add_partitions(image, growth, OPERATIONS_MAX - len(records), random, admit, policy)
         if isinstance(new, Refusal):
             outcomes[growth.name] = new
         else:
             outcomes[growth.name] = None
             records += new
+            policy.add_partitions(growth.name, len(new))
     return Decision(records, outcomes)
 
 
 def _add_partitions(
-    image: MetadataImage, growth: NewPartitions, room: int, random: RandomBytes, admit: MutationQuotaCheck
+    image: MetadataImage,
+    growth: NewPartitions,
+    room: int,
+    random: RandomBytes,
+    admit: MutationQuotaCheck,
+    policy: TenantTopicPolicy,
 ) -> list[MetadataRecord] | Refusal:
     topic = image.topics_by_name.get(growth.name)
     if topic is None:
@@ -78,7 +90,7 @@ def _add_partitions(
         return Refusal(ErrorCode.INVALID_PARTITIONS, CONDITIONAL)
     if more > room:
         return TOO_MANY_PARTITIONS
-    refused = admit(more)
+    refused = policy.partitions_refusal(growth.name, more) or admit(more)
     if refused is not None:
         return refused
     placed = _place_replicas(image, topic, more, growth.assignments, random)

@@ -21,7 +21,7 @@ REPLICATION_FACTOR = "replication.factor"  # can be bounded like a topic setting
 AS_TOTAL_RETENTION = -2  # the value of local.retention.* that defers to retention.*
 
 
-def _ignore(_reached: LimitReached) -> None:
+def ignore_rejection(_reached: LimitReached) -> None:
     """Nobody counts rejections."""
 
 
@@ -29,7 +29,10 @@ class TenantTopicPolicy:
     """Decides the topics of one request. `defaults`: the config of a topic that sets nothing."""
 
     def __init__(
-        self, image: MetadataImage, defaults: LogConfig | None = None, report: Callable[[LimitReached], None] = _ignore
+        self,
+        image: MetadataImage,
+        defaults: LogConfig | None = None,
+        report: Callable[[LimitReached], None] = ignore_rejection,
     ) -> None:
         self._image = image
         self._defaults = defaults
@@ -42,7 +45,9 @@ class TenantTopicPolicy:
             return None
         if tenant.name not in self._partitions:
             topics, prefix = self._image.topics_by_name, tenant.prefix
-            self._partitions[tenant.name] = sum(len(topics[name].partitions) for name in topics if name.startswith(prefix))
+            self._partitions[tenant.name] = sum(
+                len(topics[name].partitions) for name in topics if name.startswith(prefix)
+            )
         used = self._partitions[tenant.name]
         if used + more <= tenant.limits.partitions:
             return None

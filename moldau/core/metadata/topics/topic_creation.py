@@ -17,6 +17,7 @@ from moldau.core.metadata.decision import Decision, MetadataRecord, MutationQuot
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
 from moldau.core.metadata.tenants.shares import taken_by_share
 from moldau.core.metadata.topics import placement_constraints, replica_placer
+from moldau.core.metadata.topics.tenant_policy import TenantTopicPolicy
 from moldau.core.metadata.topics.topic_names import CLUSTER_METADATA, collision_key, topic_name_problem
 from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX
 from moldau.core.protocol.stored.metadata import ConfigRecord, PartitionRecord, TopicRecord
@@ -65,8 +66,10 @@ def decide_creation(
     defaults: TopicDefaults,
     random: RandomBytes,
     admit: MutationQuotaCheck = unlimited,
+    policy: TenantTopicPolicy | None = None,
 ) -> Decision[TopicCreationResults]:
     """Create topics, with one result per name in request order. A rejected one does not affect the others."""
+    policy = policy or TenantTopicPolicy(image)
     answers: TopicCreationResults = {}
     wanted: list[NewTopic] = []
     counts: dict[str, int] = {}
@@ -85,13 +88,14 @@ def decide_creation(
         wanted = []
     records: list[MetadataRecord] = []
     for topic in wanted:
-        made = _name_refusal(image, topic.name) or _create(image, topic, defaults, random)
+        made = _name_refusal(image, topic.name) or _create(image, topic, defaults, random, policy)
         refused = made if isinstance(made, Refusal) else admit(made[0].num_partitions)
         if refused is not None:
             answers[topic.name] = refused
         else:
             answers[topic.name], new = made  # type: ignore[misc]
             records += new
+            policy.add_partitions(topic.name, _partition_count(topic, defaults))
     return Decision(records, {topic.name: answers[topic.name] for topic in topics})
 
 
@@ -119,13 +123,20 @@ def _name_refusal(image: MetadataImage, name: str) -> Refusal | None:
 
 
 def _create(
-    image: MetadataImage, topic: NewTopic, defaults: TopicDefaults, random: RandomBytes
+    image: MetadataImage, topic: NewTopic, defaults: TopicDefaults, random: RandomBytes, policy: TenantTopicPolicy
 ) -> tuple[CreatedTopic, list[MetadataRecord]] | Refusal:
     configs: dict[str, str] = {}
     for key, value in topic.configs:
         if value is None:
             return Refusal(ErrorCode.INVALID_CONFIG, f"Null value not supported for topic configs: {key}")
         configs[key] = value
+    bounded = policy.partitions_refusal(topic.name, _partition_count(topic, defaults)) or policy.bound_settings(
+        topic.name, configs
+    )
+    if isinstance(bounded, Refusal):
+        return bounded
+    configs = bounded
+    defaults = defaults._replace(replication_factor=policy.default_factor(topic.name, defaults.replication_factor))
     problem = topic_config_problem(configs)
     if problem is not None:
         return Refusal(ErrorCode.INVALID_CONFIG, problem)
@@ -136,6 +147,9 @@ def _create(
     )
     if isinstance(placed, Refusal):
         return placed
+    refused = policy.factor_refusal(topic.name, len(placed[0]))
+    if refused is not None:
+        return refused
     problem = placement_constraints.constraint_problem(image, configs, chain.from_iterable(placed))
     if problem is not None:
         return Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, problem)

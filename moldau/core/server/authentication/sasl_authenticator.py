@@ -13,6 +13,7 @@ from secrets import token_urlsafe
 
 from moldau.core.base.errors import InvariantBroken
 from moldau.core.base.pending import Pending
+from moldau.core.coordinators.pending_results import when_complete
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.security import delegation_tokens, scram
 from moldau.core.server.audit import login_events
@@ -25,6 +26,7 @@ from moldau.security.sasl.oauthbearer import OAuthBearerSaslServer
 from moldau.security.sasl.plain import PlainSaslServer
 from moldau.security.sasl.scram import ScramLookup, ScramLookupResult, ScramMechanism, ScramSaslServer
 from moldau.security.tenants.logins import login_problem
+from moldau.security.tenants.tenant import tenant_of_principal
 
 NONCE_BYTES = 24
 # Minimum time between two re-authentications, as in Kafka. The first one of an expiring session is allowed at any time.
@@ -69,6 +71,7 @@ class SaslAuthenticator:
         self._renewable_from_ms = 0
         self._session_ms = 0  # session lifetime, counted from authentication; 0: unlimited
         self.api_versions_requested = False
+        self.throttle_ms = 0  # the delay of this login, if its tenant logs in too often
         self.raw_tokens = False  # after SaslHandshake v0, tokens have no request header
         self.dialogue = SaslServerAuthenticator(
             {name: self._exchange_factory(name) for name in settings.mechanisms}, settings.token_bytes_max
@@ -111,11 +114,33 @@ class SaslAuthenticator:
             return refusal
         answer = self._step(token)
         if not isinstance(answer, Pending):
-            return self._on_step_result(answer)
+            return self._delayed(self._on_step_result(answer))
         outcome: Pending[SaslOutcome] = Pending(answer.abandon)
         self._checking = outcome
-        answer.then(lambda value: outcome.complete(self._on_step_result(value)))
+        answer.then(lambda value: when_complete(self._delayed(self._on_step_result(value)), outcome.complete))
         return outcome
+
+    def _delayed(self, outcome: SaslOutcome) -> SaslOutcome | Pending[SaslOutcome]:
+        """A throttled login completes late: muting alone would not slow a client that only logs in."""
+        if not self.throttle_ms:
+            return outcome
+        delayed: Pending[SaslOutcome] = Pending()
+        self._ctx.services.loop.call_later(self.throttle_ms / 1000, delayed.complete, outcome)
+        self.throttle_ms = 0
+        return delayed
+
+    def _tenant_problem(self) -> str | None:
+        """Count a first login with valid credentials for its tenant. Returns why the tenant cannot connect."""
+        ctx = self._ctx
+        tenant, limiter = (
+            tenant_of_principal(ctx.image.tenants, f"User:{self.dialogue.user}"),
+            ctx.services.tenant_limits,
+        )
+        if tenant is None or limiter is None or ctx.account is not None:
+            return None
+        account = limiter.account(tenant)
+        self.throttle_ms = account.login()
+        return account.connection_problem()
 
     def _step(self, token: bytes) -> SaslResult | Pending[SaslResult]:
         try:
@@ -126,7 +151,7 @@ class SaslAuthenticator:
     def _on_step_result(self, answer: SaslResult) -> SaslOutcome:
         guessed = self.dialogue.state is not SaslState.DONE  # valid credentials do not count against the address
         if not guessed:
-            problem = self._rejection_reason()
+            problem = self._rejection_reason() or self._tenant_problem()
             if problem:
                 self.dialogue.state = SaslState.FAILED
                 answer = AuthenticationFailed(f"Authentication failed: {problem}")

@@ -91,6 +91,7 @@ def make_controller(
         configs.controller,
         view.log_config,
         side_by_side=bool(config.shared_endpoints()),
+        tenant_limits=configs.tenant_limits,
     )
     return QuorumController(quorum, settings, around.clock, around.random)
 

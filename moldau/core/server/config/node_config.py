@@ -15,6 +15,7 @@ from moldau.core.log.config import DirectoryConfig, LogConfig
 from moldau.core.metadata.configs.config_records import topic_options
 from moldau.core.metadata.configs.resource_configs import client_metrics_options, group_options
 from moldau.core.metadata.controller.config import ControllerConfig
+from moldau.core.metadata.tenants.limits_config import TenantLimitsConfig
 from moldau.core.quorum.config import QuorumConfig
 from moldau.core.replication.config import ReplicationConfig
 from moldau.core.server.authentication.delegation_tokens import DelegationTokenOptions
@@ -46,6 +47,7 @@ _TABLES: tuple[type[Any], ...] = (
     DelegationTokenOptions,
     AuditConfig,
     ControllerConfig,
+    TenantLimitsConfig,
 )
 
 
@@ -71,6 +73,7 @@ class NodeConfig:
     audit: AuditConfig
     cluster: ClusterConfig = ClusterConfig()  # noqa: RUF009 - frozen
     controller: ControllerConfig = ControllerConfig()  # noqa: RUF009 - frozen
+    tenant_limits: TenantLimitsConfig = TenantLimitsConfig()  # noqa: RUF009 - frozen
 
 
 def options() -> dict[str, Option]:
@@ -124,6 +127,7 @@ def parse_node_config(settings: Mapping[str, str]) -> NodeConfig:
         _pick(AuditConfig, settings),
         cluster,
         _pick(ControllerConfig, settings),
+        _pick(TenantLimitsConfig, settings),
     )
 
 

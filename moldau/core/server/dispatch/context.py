@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from moldau.core.base.errors import ErrorCode
 from moldau.core.server.dispatch.services import BrokerServices, ClientIdentity
 from moldau.core.server.quotas.client_quotas import ClientMeters, ClientQuotaManager, MutationQuota, QuotaIdentity
+from moldau.core.server.tenant_limits.mutations import TenantMutationQuota
 
 if TYPE_CHECKING:
     from moldau.core.coordinators.group.coordinator import GroupCoordinator
@@ -108,8 +109,18 @@ class RequestContext(ClientIdentity):
         """The controller mutation quota for this request."""
         quotas = self.services.quotas
         if quotas is None:
-            return MutationQuota(None, 0, 0, strict=strict)
-        return quotas.mutations(self.quota_identity, self.clock.monotonic_ms(), strict=strict)
+            of_user = MutationQuota(None, 0, 0, strict=strict)
+        else:
+            of_user = quotas.mutations(self.quota_identity, self.clock.monotonic_ms(), strict=strict)
+        account = self.find_account()
+        if account is None:
+            return of_user
+        return TenantMutationQuota(account, of_user, self.clock.monotonic_ms(), strict=strict)
+
+    def group_limit_problem(self, group_id: str) -> str | None:
+        """For a request that creates its group if there is none: why the client's tenant cannot have one more."""
+        account = self.account
+        return account.add_group(group_id) if account is not None and self.groups.would_create(group_id) else None
 
     def leader_of(self, topic: str, topic_id: bytes, index: int) -> tuple[int, int]:
         """A partition's committed leader and leader epoch. The topic is given by name, or else by id."""

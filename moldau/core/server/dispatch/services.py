@@ -30,6 +30,8 @@ if TYPE_CHECKING:
     from moldau.core.server.dispatch.api_registry import DispatchTable
     from moldau.core.server.dispatch.response_cache import ResponseCache
     from moldau.core.server.quotas.client_quotas import ClientQuotaManager
+    from moldau.core.server.tenant_limits.account import TenantAccount
+    from moldau.core.server.tenant_limits.limiter import TenantLimiter
     from moldau.core.server.transactions.marker_writer import TxnMarkerWriter
     from moldau.core.server.transactions.partition_verification import PartitionVerifier
     from moldau.core.server.transactions.producer_ids import ProducerIdManager
@@ -67,19 +69,21 @@ class BrokerServices:
     to_controller: ControllerChannel | None = None  # forwards requests to the active controller
     controller_table: DispatchTable | None = None  # the guarded handlers of the controller listeners
     tenant_table: Callable[[Tenant], DispatchTable] | None = None  # for a tenant's connection
+    tenant_limits: TenantLimiter | None = None  # set when the node is assembled
     of_clients: BrokerServices | None = None  # on controller listeners: the services for forwarded client requests
 
 
 class ClientIdentity:
     """`client_id` is updated for each request, `principal` by authentication."""
 
-    __slots__ = ("client_host", "client_id", "listener_name", "principal", "principal_groups", "services")
+    __slots__ = ("account", "client_host", "client_id", "listener_name", "principal", "principal_groups", "services")
 
     def __init__(self, services: BrokerServices, listener_name: str, client_host: str) -> None:
         self.services = services
         self.listener_name = listener_name
         self.client_host = client_host
         self.client_id: str | None = None
+        self.account: TenantAccount | None = None  # of the tenant that this connection counts for
         self.principal = ANONYMOUS  # as Kafka writes principals: "User:alice"
         self.principal_groups: frozenset[str] = frozenset()  # from an OAuth token: "Group:devs"
 
@@ -92,6 +96,11 @@ class ClientIdentity:
         """The principal's tenant, as of the committed metadata."""
         tenants = self.services.controller.image.tenants
         return tenant_of_principal(tenants, self.principal) if tenants else None
+
+    def find_account(self) -> TenantAccount | None:
+        """The account of the principal's tenant. Unlike `account`, also during a login and for a forwarded request."""
+        tenant, limiter = self.tenant, self.services.tenant_limits
+        return None if tenant is None or limiter is None else limiter.account(tenant)
 
     @property
     def image(self) -> MetadataImage:

@@ -37,6 +37,8 @@ def consumer_group_heartbeat(
         problem = ctx.groups.unsupported_assignor(request.server_assignor)
     if problem is not None:
         return ConsumerGroupHeartbeatResponse(error_code=problem.code, error_message=problem.message)
+    if request.member_epoch == JOINING_EPOCH and (full := ctx.group_limit_problem(request.group_id)):
+        return ConsumerGroupHeartbeatResponse(error_code=ErrorCode.GROUP_MAX_SIZE_REACHED, error_message=full)
     names = request.subscribed_topic_names
     ask = ConsumerHeartbeatParams(
         group_id=request.group_id,

@@ -14,7 +14,7 @@ import json
 
 from moldau.core.base.errors import ErrorCode, Refusal, invalid_request
 from moldau.core.metadata.configs import resource_entries
-from moldau.core.metadata.configs.config_view import ConfigEntry, ConfigSource
+from moldau.core.metadata.configs.config_view import ConfigEntry, ConfigSource, ConfigType
 from moldau.core.metadata.image.metadata_image import CLUSTER_DEFAULT, ResourceType
 from moldau.core.metadata.tenants.tenant_settings import tenant_entries
 from moldau.core.metadata.topics.topic_names import topic_name_problem
@@ -30,6 +30,7 @@ from moldau.core.protocol.messages.describe_configs import (
 from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.monitoring import log_levels
+from moldau.core.server.tenant_limits.usage import usage_entries
 from moldau.security.tenants.settings import TENANT_RESOURCE, unknown_tenant
 
 STRING_MAX = 32_767  # the protocol's limit
@@ -80,7 +81,7 @@ def _rows(ctx: RequestContext, resource: DescribeConfigsResource) -> list[Config
         return _logger_rows(ctx, name)
     own = ctx.image.config(kind, name)
     if kind == TENANT_RESOURCE:
-        return tenant_entries(own) if own else unknown_tenant(name)
+        return tenant_entries(own) + _usage_rows(ctx, name) if own else unknown_tenant(name)
     if kind == ResourceType.CLIENT_METRICS:
         if not name:
             return invalid_request("Client metrics subscription name must not be empty")
@@ -90,6 +91,14 @@ def _rows(ctx: RequestContext, resource: DescribeConfigsResource) -> list[Config
             return invalid_request("Group name must not be empty")
         return resource_entries.group_entries(own, ctx.config_view.broker_rows(ctx.image))
     return invalid_request(f"Unexpected resource type UNKNOWN for resource {name}")
+
+
+def _usage_rows(ctx: RequestContext, tenant: str) -> list[ConfigEntry]:
+    limiter = ctx.services.tenant_limits
+    entries = {} if limiter is None else usage_entries(limiter.cluster_usage(tenant))
+    return [
+        ConfigEntry(key, value, ConfigSource.DEFAULT, True, ConfigType.STRING, [], "") for key, value in entries.items()
+    ]
 
 
 def _broker_rows(ctx: RequestContext, name: str) -> list[ConfigEntry] | Refusal:

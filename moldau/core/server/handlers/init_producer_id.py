@@ -27,6 +27,8 @@ def init_producer_id(
 ) -> InitProducerIdResponse | Pending[InitProducerIdResponse]:
     if (request.producer_id == NONE) != (request.producer_epoch == NONE):
         return _refused(ErrorCode.INVALID_REQUEST)
+    if (limited := _limit_error(ctx, request.transactional_id)) is not None:
+        return _refused(limited)
     if request.transactional_id is not None:
         caller = ProducerIdAndEpoch(request.producer_id, request.producer_epoch)
         answer = ctx.services.transactions.init(request.transactional_id, caller, request.transaction_timeout_ms)
@@ -46,6 +48,15 @@ def init_producer_id(
 
     ctx.services.producer_ids.next().then(given)
     return response
+
+
+def _limit_error(ctx: RequestContext, name: str | None) -> ErrorCode | None:
+    """The error if the client's tenant has too many producer ids. librdkafka would retry other codes for ever."""
+    if ctx.account is None or (name is not None and not ctx.services.transactions.would_create(name)):
+        return None
+    if ctx.account.add_producer_id(name) is None:
+        return None
+    return ErrorCode.CLUSTER_AUTHORIZATION_FAILED if name is None else ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
 
 
 def _refused(code: ErrorCode) -> InitProducerIdResponse:

@@ -43,6 +43,8 @@ def join_group(
     def refused(error: ErrorCode) -> JoinGroupResponse:
         return _response(JoinResult(error=error), version)
 
+    if not request.member_id and ctx.group_limit_problem(request.group_id):
+        return refused(ErrorCode.GROUP_MAX_SIZE_REACHED)
     return to_response(ctx.groups.join(ask), accepted, refused)
 
 

@@ -57,6 +57,8 @@ def offset_commit(
     def refused(error: ErrorCode) -> OffsetCommitResponse:
         return accepted([error] * len(parts))
 
+    if request.generation_id_or_member_epoch < 0 and ctx.group_limit_problem(request.group_id):
+        return refused(ErrorCode.POLICY_VIOLATION)
     ask = OffsetCommitParams(
         group_id=request.group_id,
         member_id=request.member_id,

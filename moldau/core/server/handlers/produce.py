@@ -90,6 +90,8 @@ def _produce_single(ctx: RequestContext, single: SingleBatchProduce, version: in
     partition = partitions[index] if partitions is not None and 0 <= index < len(partitions) else None
     if partition is None or partition.guarded or (acks != -1 and acks != 1) or replicas.refused:
         return _produce(ctx, single.whole(), version)
+    if ctx.account is not None and not ctx.account.admits(single.records):
+        return _produce(ctx, single.whole(), version)
     log = partition.log
     if partition.gate is None:
         result = log.append(single.records, partition.leader_epoch)
@@ -196,6 +198,8 @@ def _produce(ctx: RequestContext, request: ProduceRequest, version: int) -> Any:
             ):
                 _refuse_batch(partition, early, answer, part.records)
                 continue
+            elif ctx.account is not None and not ctx.account.admits(part.records):
+                _refuse_batch(partition, ctx.account.batch_refusal(), answer, part.records)
             else:
                 _append(partition, part.records, answer, acks, pending, admission)
             if answer.error_code:

@@ -64,6 +64,8 @@ def txn_offset_commit(
 
     if not request.group_id:
         return refused(ErrorCode.INVALID_GROUP_ID)
+    if request.generation_id < 0 and ctx.group_limit_problem(request.group_id):
+        return refused(ErrorCode.GROUP_AUTHORIZATION_FAILED)  # after which a producer can abort its transaction
     return to_response(_commit(ctx, request, offsets, version), accepted, refused)
 
 

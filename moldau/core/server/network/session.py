@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from time import thread_time_ns
+from time import perf_counter_ns, thread_time_ns
 from typing import TYPE_CHECKING, Any
 
 from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError, MoldauError
@@ -24,10 +24,11 @@ from moldau.core.protocol.framing import HEAD, HeaderReader, parse_request_heade
 from moldau.core.protocol.messages.api_versions import ApiVersion
 from moldau.core.server.audit import login_events
 from moldau.core.server.authentication.deleted_users import must_close
-from moldau.core.server.dispatch.api_registry import ApiEndpoint, DispatchTable
+from moldau.core.server.dispatch.api_registry import FETCH, PRODUCE, ApiEndpoint, DispatchTable
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.network.response_queue import ResponseQueue
 from moldau.core.server.quotas.throttling import apply_quotas
+from moldau.core.server.tenant_limits.throttling import apply_tenant_limits, limit_fetch
 from moldau.security.tenants.logins import login_problem
 
 if TYPE_CHECKING:
@@ -155,8 +156,23 @@ class ClientSession(asyncio.BufferedProtocol):
             raise PermissionError(f"{ctx.principal} belongs to a tenant, and this listener serves none")
         if ctx.services.authorizer is None:
             raise PermissionError(f"{ctx.principal} belongs to a tenant, and tenants need authorizer.class.name")
+        self._join_account()
         self._tenant_id = tenant.id
         return table_of(tenant)
+
+    def _join_account(self) -> None:
+        """Count this connection for its tenant, once. Raises PermissionError if the tenant has too many."""
+        ctx = self._ctx
+        account = ctx.find_account()
+        if account is None or ctx.account is not None:
+            return
+        # A SASL client has been checked and delayed within its login, where it can be told why.
+        problem = account.connection_problem() if ctx.authentication is None else None
+        if problem is not None:
+            raise PermissionError(problem)
+        ctx.account = account
+        account.connections += 1
+        self._mute(account.login() if ctx.authentication is None else ctx.authentication.throttle_ms)
 
     def tenants_changed(self) -> None:
         """Close the connection if its principal has joined or left a tenant: its names mean other things now."""
@@ -191,6 +207,8 @@ class ClientSession(asyncio.BufferedProtocol):
         self._closed = True
         if self._admitted:
             self._connections.remove(self)
+            if self._ctx.account is not None:
+                self._ctx.account.connections -= 1
             self._free_resources()
             if self._ctx.on_closed is not None:
                 self._ctx.on_closed()
@@ -321,7 +339,15 @@ class ClientSession(asyncio.BufferedProtocol):
         headers = self._headers
         body = headers.body_start(view, start, end, endpoint.request_flexible)
         ctx.client_id = headers.client_id
-        request = endpoint.decode(view, body, end)[0]
+        account = ctx.account
+        if account is None:
+            request = endpoint.decode(view, body, end)[0]
+        else:
+            began_ns = perf_counter_ns()
+            request = endpoint.decode(view, body, end)[0]
+            wait_ms = account.begin(key, end - start)
+            if key == FETCH:
+                limit_fetch(account, request)
         quotas = ctx.services.quotas
         begun = None if quotas is None else ctx.client(quotas).begin(request, end - start, self.last_active_ms)
         try:
@@ -336,14 +362,17 @@ class ClientSession(asyncio.BufferedProtocol):
             answer = self._error_response(endpoint, ErrorCode.UNKNOWN_SERVER_ERROR, None)
         if quotas is not None and begun is not None:
             answer = apply_quotas(ctx, quotas, endpoint, answer, begun, self._mute)
-        if answer is NO_RESPONSE:
-            return
-        if isinstance(answer, Pending):
-            if not answer.done:
-                self._responses.wait(answer, correlation, endpoint)
-                return
-            answer = answer.value
-        self._responses.send(answer, correlation, endpoint)
+        if account is not None and (wait_ms or key != PRODUCE):
+            answer = apply_tenant_limits(ctx, endpoint, answer, wait_ms, self._mute)
+        if not isinstance(answer, Pending):
+            if answer is not NO_RESPONSE:
+                self._responses.send(answer, correlation, endpoint)
+        elif answer.done:
+            self._responses.send(answer.value, correlation, endpoint)
+        else:
+            self._responses.wait(answer, correlation, endpoint)
+        if account is not None:
+            account.request_time.used += perf_counter_ns() - began_ns
 
     def _error_response(self, endpoint: ApiEndpoint, code: ErrorCode, message: str | None) -> Any:
         """An error-only response, if the API has a top-level error code; otherwise closes the connection."""

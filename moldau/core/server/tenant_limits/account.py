@@ -128,11 +128,17 @@ class TenantAccount:
         self._producer_ids.expire(now_ms)
         self._forget_storage_decision()
         usage = self.current_usage()
-        if usage == before and not (before.produce_bytes_per_second or before.fetch_bytes_per_second or before.request_percentage):
+        if usage == before and not (
+            before.produce_bytes_per_second or before.fetch_bytes_per_second or before.request_percentage
+        ):
             return False
         # Each rate is the mean of the last interval and of the rate before it.
-        usage.produce_bytes_per_second = int((before.produce_bytes_per_second + (usage.bytes_in - before.bytes_in) / elapsed_s) / 2)
-        usage.fetch_bytes_per_second = int((before.fetch_bytes_per_second + (usage.bytes_out - before.bytes_out) / elapsed_s) / 2)
+        usage.produce_bytes_per_second = int(
+            (before.produce_bytes_per_second + (usage.bytes_in - before.bytes_in) / elapsed_s) / 2
+        )
+        usage.fetch_bytes_per_second = int(
+            (before.fetch_bytes_per_second + (usage.bytes_out - before.bytes_out) / elapsed_s) / 2
+        )
         percentage = (usage.request_time_ns - before.request_time_ns) / NS_PER_PERCENT / elapsed_s
         usage.request_percentage = int((before.request_percentage + percentage) * 50) / 100
         self.usage = usage

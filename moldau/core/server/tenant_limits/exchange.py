@@ -98,7 +98,9 @@ class UsageExchange:
             if changed <= since:
                 break
             entries.append(DescribeConfigsResourceResult(key, msgspec.json.encode(usage).decode(), read_only=True))
-        result = DescribeConfigsResult(ErrorCode.NONE, "", USAGE_RESOURCE, f"{self._incarnation}:{self._serial}", entries)
+        result = DescribeConfigsResult(
+            ErrorCode.NONE, "", USAGE_RESOURCE, f"{self._incarnation}:{self._serial}", entries
+        )
         return DescribeConfigsResponse(results=[result])
 
     # -- asking
@@ -113,18 +115,21 @@ class UsageExchange:
             if not peer.asking:
                 peer.asking = True
                 request = DescribeConfigsRequest([DescribeConfigsResource(USAGE_RESOURCE, peer.cursor, None)])
-                self._send(id, PURPOSE, request, partial(self._heard, id, peer), TIMEOUT_MS)
+                self._send(id, PURPOSE, request, partial(self._heard, id, peer, peer.cursor), TIMEOUT_MS)
 
-    def _heard(self, id: int, peer: _Peer, outcome: DescribeConfigsResponse | RequestFailure) -> None:
+    def _heard(self, id: int, peer: _Peer, cursor: str, outcome: DescribeConfigsResponse | RequestFailure) -> None:
         peer.asking = False
         if self._peers.get(id) is not peer:
             return
+        rewound = peer.cursor != cursor
         problem = outcome.value if isinstance(outcome, RequestFailure) else self._take(peer, outcome)
         if problem is not None:
             self._forget(peer)
             if not peer.warned:
                 log.warning("tenants' limits do not count broker %d until it reports their usage: %s", id, problem)
         peer.warned = problem is not None
+        if rewound:
+            peer.cursor = ""
 
     def _take(self, peer: _Peer, response: DescribeConfigsResponse) -> str | None:
         """Apply a report, or say what is wrong with it."""
@@ -147,7 +152,11 @@ class UsageExchange:
             peer.usage[key] = usage
             self._learned(
                 key,
-                (usage.bytes_in - old.bytes_in, usage.bytes_out - old.bytes_out, usage.request_time_ns - old.request_time_ns),
+                (
+                    usage.bytes_in - old.bytes_in,
+                    usage.bytes_out - old.bytes_out,
+                    usage.request_time_ns - old.request_time_ns,
+                ),
             )
         return None
 

@@ -19,8 +19,8 @@ from moldau.core.replication.replica_manager import ReplicaManager
 from moldau.core.server.tenant_limits.account import Holdings
 from moldau.security.tenants.tenant import NAME_SEPARATOR, owner_of
 
-# A partition that came from another broker counts from this measurement on. Until then its previous leader's last report
-# may still include it, and counting it twice would reject writes within the limit.
+# A partition that came from another broker counts from this measurement on. Until then its previous leader's last
+# report may still include it, and counting it twice would reject writes within the limit.
 SETTLED_AFTER = 3
 
 
@@ -55,7 +55,9 @@ class _PartitionSize:
 
 
 class HoldingsMeter:
-    def __init__(self, replicas: ReplicaManager, groups: GroupCoordinator, transactions: TransactionCoordinator) -> None:
+    def __init__(
+        self, replicas: ReplicaManager, groups: GroupCoordinator, transactions: TransactionCoordinator
+    ) -> None:
         self._replicas = replicas
         self._groups = groups
         self._transactions = transactions

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-USAGE = "usage."  # the prefix of a tenant's read-only config entries
+from moldau.security.tenants.settings import USAGE
 
 
 class TenantUsage(msgspec.Struct, omit_defaults=True):

@@ -31,6 +31,8 @@ def install_usage_handler(table: DispatchTable, exchange: UsageExchange) -> None
         if AccessCheck(ctx).cluster(AclOperation.CLUSTER_ACTION):
             return exchange.report(asked[0].resource_name)
         code = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
-        return DescribeConfigsResponse(results=[DescribeConfigsResult(code, DENIED, USAGE_RESOURCE, asked[0].resource_name)])
+        return DescribeConfigsResponse(
+            results=[DescribeConfigsResult(code, DENIED, USAGE_RESOURCE, asked[0].resource_name)]
+        )
 
     table.set_handler(DESCRIBE_CONFIGS, handle)

@@ -86,7 +86,8 @@ def open_session(reading: FetchReader) -> None:
     places = [(name, topic_id, asked[name, topic_id, part.partition_index]) for name, topic_id, part in answers]
     services = reading.ctx.services
     by_id = reading.version >= TOPIC_IDS_SINCE
-    session = services.fetch_sessions.create(places, services.replicas.now_ms, by_id=by_id)
+    tenant = "" if reading.ctx.account is None else reading.ctx.account.tenant.name
+    session = services.fetch_sessions.create(places, services.replicas.now_ms, by_id=by_id, tenant=tenant)
     if session is None:
         return
     session.owner = reading.ctx.principal
