@@ -132,13 +132,10 @@ class SaslAuthenticator:
     def _tenant_problem(self) -> str | None:
         """Count a first login with valid credentials for its tenant. Returns why the tenant cannot connect."""
         ctx = self._ctx
-        tenant, limiter = (
-            tenant_of_principal(ctx.image.tenants, f"User:{self.dialogue.user}"),
-            ctx.services.tenant_limits,
-        )
-        if tenant is None or limiter is None or ctx.account is not None:
+        tenant = tenant_of_principal(ctx.image.tenants, f"User:{self.dialogue.user}")
+        if tenant is None or ctx.services.tenant_limits is None or ctx.account is not None:
             return None
-        account = limiter.account(tenant)
+        account = ctx.services.tenant_limits.account(tenant)
         self.throttle_ms = account.login()
         return account.connection_problem()
 

@@ -99,8 +99,10 @@ class ClientIdentity:
 
     def find_account(self) -> TenantAccount | None:
         """The account of the principal's tenant. Unlike `account`, also during a login and for a forwarded request."""
-        tenant, limiter = self.tenant, self.services.tenant_limits
-        return None if tenant is None or limiter is None else limiter.account(tenant)
+        tenant = self.tenant
+        if tenant is None or self.services.tenant_limits is None:
+            return None
+        return self.services.tenant_limits.account(tenant)
 
     @property
     def image(self) -> MetadataImage:

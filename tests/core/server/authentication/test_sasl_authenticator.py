@@ -37,6 +37,7 @@ class Rig:
             services=SimpleNamespace(loop=loop, logins=logins, audit=None),
             clock=SimpleNamespace(monotonic_ms=lambda: self.now_ms, wall_ms=lambda: NOW_MS + self.now_ms),
             principal=ANONYMOUS,
+            image=SimpleNamespace(tenants={}),
             client_host="10.0.0.1",
             listener_name="L",
         )
