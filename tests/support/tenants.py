@@ -41,7 +41,7 @@ SETTINGS = {
     "moldau.durability": "page-cache",
 }
 # Processes keep their PLAINTEXT listener, for the other nodes and for the helpers of `Cluster`.
-_OF_PROCESSES = {
+OF_PROCESSES = {
     **SETTINGS,
     "super.users": f"User:{ROOT};User:ANONYMOUS",
     "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT",
@@ -120,7 +120,7 @@ def tenant_process(
     directory: Path, settings: Mapping[str, str] | None = None, names: Sequence[str] = TENANTS
 ) -> Iterator[Site]:
     """One broker as a child process."""
-    broker = MoldauBroker(directory, {**_OF_PROCESSES, **(settings or {})})
+    broker = MoldauBroker(directory, {**OF_PROCESSES, **(settings or {})})
     port = _add_listener(broker)
     with broker:
         yield _with_tenants(Site(broker, [port]), names)
@@ -131,7 +131,7 @@ def tenant_cluster(
     directory: Path, settings: Mapping[str, str] | None = None, names: Sequence[str] = TENANTS
 ) -> Iterator[Site]:
     """Three child processes with the node ids 1 to 3."""
-    cluster = Cluster(directory, {**_OF_PROCESSES, **(settings or {})})
+    cluster = Cluster(directory, {**OF_PROCESSES, **(settings or {})})
     ports = [_add_listener(node) for node in cluster.nodes.values()]
     with cluster:
         yield _with_tenants(Site(cluster, ports), names)

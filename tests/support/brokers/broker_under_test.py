@@ -1,4 +1,7 @@
-"""Which broker the process tests run on: Moldau, or Apache Kafka as the oracle (TEST_BROKER=apache-kafka)."""
+"""Which broker the process tests run on: Moldau, or what TEST_BROKER names.
+
+`apache-kafka` is the oracle. `tenant` and `tenant-cluster` are a tenant of Moldau on one node and on three.
+"""
 
 from __future__ import annotations
 
@@ -8,9 +11,12 @@ from pathlib import Path
 from tests.support import requirements
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.process import BrokerProcess
+from tests.support.brokers.tenant_broker import TenantBroker, TenantCluster
 from tests.support.peer import ApacheKafka
 
-KINDS: dict[str, type[BrokerProcess]] = {kind.name: kind for kind in (MoldauBroker, ApacheKafka)}
+KINDS: dict[str, type[BrokerProcess]] = {
+    kind.name: kind for kind in (MoldauBroker, ApacheKafka, TenantBroker, TenantCluster)
+}
 
 
 def chosen_name() -> str:
