@@ -52,6 +52,7 @@ class ApiEndpoint:
         "requests",
         "response_flexible",
         "sampling",
+        "shared",
         "times",
         "version",
     )
@@ -71,6 +72,7 @@ class ApiEndpoint:
         self.request_flexible = api.flexible_request(version)
         self.response_flexible = api.flexible_response(version)
         self.counts: ResponseCounters | None = None
+        self.shared = self  # a tenant's copy of this endpoint keeps using its `requests` and `sampling`
         self.requests = 0
         self.sampling = False  # the next request is to be timed
         self.times: deque[int] = deque(maxlen=0)
@@ -107,7 +109,7 @@ class ApiEndpoint:
 
     def timed(self) -> ApiEndpoint:
         """A copy of this endpoint that times one request, from now until its response is encoded."""
-        self.sampling = False
+        self.shared.sampling = False
         once = copy(self)
         # Use the generic decoder: fast-path requests would bypass `encode`.
         once.decode = codec.decoder(self.api.request, self.version)

@@ -331,9 +331,10 @@ class ClientSession(asyncio.BufferedProtocol):
             if endpoint is None:
                 self._reject_version(key, version, correlation, (view, start, end))
                 return
-        endpoint.requests += 1
+        shared = endpoint.shared
+        shared.requests += 1
         self._connections.requests += 1
-        if endpoint.sampling:
+        if shared.sampling:
             endpoint = endpoint.timed()
         ctx = self._ctx
         headers = self._headers

@@ -12,7 +12,8 @@ from typing import Any, NamedTuple, TypeVar
 from msgspec.structs import force_setattr
 
 from moldau.core.protocol.schema import FieldSpec, schema_of
-from moldau.core.server.tenants.scope import ALWAYS_FITS, INVALID_MARK, LONGEST_RESERVED, TenantScope, fitting
+from moldau.core.server.tenants.scope import ALWAYS_FITS, TenantScope, fitting
+from moldau.core.server.tenants.topic_names import INVALID_MARK, LONGEST_RESERVED
 
 T = TypeVar("T")
 

@@ -17,6 +17,12 @@ from moldau.core.server.tenants.scope import TenantScope
 # Maps a message or struct. Returns None if the tenant must not see it.
 MessageMapper = Callable[[TenantScope, Any], Any]
 
+_FUNCTION = """
+def mapped(scope, given):
+    copied = {copied}
+{steps}
+    return Message({values}) if copied else given
+"""
 # Each leaves the mapped value of the field `{0}` in the variable `new_{0}`, and sets `copied` if it differs.
 _VALUE = """
     new_{0} = old = given.{0}
@@ -68,9 +74,7 @@ def message_mapper(
     if not steps:
         return None
     values = ", ".join(f"new_{each.name}" if f"map_{each.name}" in names else f"given.{each.name}" for each in fields)
-    text = (
-        f"def mapped(scope, given):\n    copied = {not above}{steps}    return Message({values}) if copied else given"
-    )
+    text = _FUNCTION.format(copied=not above, steps=steps, values=values)
     exec(compile(text, f"<tenant mapper of {message.__name__} v{version}>", "exec"), names)
     mapper: MessageMapper = names["mapped"]
     return mapper

@@ -6,6 +6,7 @@ A table exists only while a connection uses it, and its endpoints are created on
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from copy import copy
 from weakref import WeakValueDictionary
 
 from moldau.core.protocol.api_keys import ApiSpec
@@ -17,40 +18,6 @@ from moldau.security.tenants.tenant import Tenant
 
 # Wraps the handler of one API for one tenant, below the mapping: it sees stored names.
 TenantWrapper = Callable[[ApiSpec, TenantView, Handler], Handler]
-
-
-class TenantEndpoint(ApiEndpoint):
-    """A copy of the listener's endpoint, which keeps counting and sampling the requests."""
-
-    __slots__ = ("_shared",)
-
-    def __init__(self, shared: ApiEndpoint) -> None:
-        self._shared = shared
-        for name in ApiEndpoint.__slots__:
-            setattr(self, name, getattr(shared, name))
-
-    @property
-    def requests(self) -> int:
-        return self._shared.requests
-
-    @requests.setter
-    def requests(self, count: int) -> None:
-        self._shared.requests = count
-
-    @property
-    def sampling(self) -> bool:
-        return self._shared.sampling
-
-    @sampling.setter
-    def sampling(self, wanted: bool) -> None:
-        self._shared.sampling = wanted
-
-    def __copy__(self) -> ApiEndpoint:
-        """A plain endpoint, to time one request."""
-        plain = ApiEndpoint.__new__(ApiEndpoint)
-        for name in ApiEndpoint.__slots__:
-            setattr(plain, name, getattr(self, name))
-        return plain
 
 
 class TenantDispatchTable(DispatchTable):
@@ -68,7 +35,7 @@ class TenantDispatchTable(DispatchTable):
         shared = self._everybody.ready.get(key << 16 | version) or self._everybody.resolve(key, version)
         if shared is None:
             return None
-        endpoint = TenantEndpoint(shared)
+        endpoint = copy(shared)
         for wrap in self._wrappers:
             endpoint.handle = wrap(endpoint.api, self.view, endpoint.handle)
         map_endpoint(endpoint, self.view)

@@ -18,7 +18,7 @@ from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.handlers.common.fetch_reader import TOPIC_IDS_SINCE, partition_error
 from moldau.core.server.metrics.counters import FetchCounters
 from moldau.core.server.tenants.declarations import declare, rejection
-from moldau.core.server.tenants.scope import own_topic, stored_topic
+from moldau.core.server.tenants.topic_names import own_topic, stored_topic
 from moldau.core.server.tenants.view import TenantView
 
 DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED

@@ -1,74 +1,121 @@
-"""Produce. A single batch keeps its fast path: the response is encoded with the name that the client sent."""
+"""Produce. A request to existing topics of the tenant is mapped in place, without a second pending response.
+
+The response to a single batch is encoded with the name that the client sent. Other responses have all their topics
+when the handler returns, even if they wait. Error texts can be added later, so they are mapped by the encoder.
+"""
 
 from __future__ import annotations
 
 from typing import Any
 
 from moldau.core.protocol.messages.produce import ProduceRequest, ProduceResponse
-from moldau.core.protocol.produce_fast_path import SingleBatchProduce
+from moldau.core.protocol.produce_fast_path import IDS_SINCE, SingleBatchProduce
+from moldau.core.replication.delayed_operations import DelayedProduce
 from moldau.core.server.dispatch.api_registry import ApiEndpoint, Handler
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.handlers.produce import DelayedSingleProduce
 from moldau.core.server.tenants.declarations import declare, then
-from moldau.core.server.tenants.fields import TEXT
-from moldau.core.server.tenants.scope import TenantScope
+from moldau.core.server.tenants.error_texts import ErrorTexts
+from moldau.core.server.tenants.fields import FieldKind, unchanged
+from moldau.core.server.tenants.scope import ALWAYS_FITS, TenantScope
+from moldau.core.server.tenants.topic_names import stored_topic
 from moldau.core.server.tenants.view import TenantView
 
 KNOWN_TOPICS_MAX = 1000
+TEXT_AT_ENCODING = FieldKind(unchanged, unchanged)
 
 
-def _keep_fast_path(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> None:
-    general = endpoint.handle
-    # The tenant's own topics by their name or id on the wire: the stored name, or nothing for an id. The endpoint is
-    # replaced when the tenant's shares change.
-    known: dict[bytes, str] = {}
+def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> None:
+    general, prefix, by_id = endpoint.handle, view.tenant.prefix, endpoint.version >= IDS_SINCE
+    # The tenant's own topics: stored names by name, or empty ones by id. The endpoint is replaced when shares change.
+    known: dict[str | bytes, str] = {}
 
-    def learn(ctx: RequestContext, single: SingleBatchProduce) -> str | None:
-        image, tenant = ctx.image, view.tenant
-        if single.topic:
-            topic = image.topics_by_name.get(tenant.stored_topic(single.topic))
-        else:
-            topic = image.topics_by_id.get(single.key)
-        if topic is None or not topic.name.startswith(tenant.prefix) or single.topic in (".", ".."):
+    def learn(name: str, topic_id: bytes) -> str | None:
+        image = view.services.controller.image
+        topic = image.topics_by_id.get(topic_id) if by_id else image.topics_by_name.get(stored_topic(view.tenant, name))
+        if topic is None or not topic.name.startswith(prefix):
             return None
         if len(known) >= KNOWN_TOPICS_MAX:
             known.clear()
-        known[single.key] = single.topic and topic.name
-        return known[single.key]
+        stored = known[name or topic_id] = name and topic.name
+        return stored
 
     def produce(ctx: RequestContext, request: Any, version: int) -> Any:
-        if type(request) is not SingleBatchProduce:
-            return general(ctx, request, version)
-        stored = known.get(request.key)
-        if stored is None and (stored := learn(ctx, request)) is None:
-            return general(ctx, request.whole(), version)
-        name, request.topic = request.topic, stored
+        if type(request) is SingleBatchProduce:
+            name = request.topic
+            stored = known.get(name or request.key)
+            if stored is None and (stored := learn(name, request.key)) is None:
+                return general(ctx, request.whole(), version)
+            request.topic = stored
+            answer = handler(ctx, request, version)
+            if by_id or type(answer) is DelayedSingleProduce or type(answer) is bytes:
+                return answer
+            if isinstance(answer, DelayedProduce):
+                answer.response.responses[0].name = name
+                return answer
+            return then(TenantScope(ctx, view, ProduceRequest(), version), answer, lambda given: _named(given, name))
+        topics, transactional_id = request.topic_data, request.transactional_id
+        for topic in topics:
+            if (topic.name or topic.topic_id) not in known and learn(topic.name, topic.topic_id) is None:
+                return general(ctx, request, version)
+        if transactional_id is not None:
+            if len(transactional_id) >= ALWAYS_FITS:
+                return general(ctx, request, version)
+            request.transactional_id = prefix + transactional_id
+        if by_id:
+            return handler(ctx, request, version)
+        for topic in topics:
+            topic.name = prefix + topic.name
         answer = handler(ctx, request, version)
-        if type(answer) is bytes or type(answer) is DelayedSingleProduce:
+        if isinstance(answer, DelayedProduce):
+            without_prefix(answer.response)
             return answer
-        scope = TenantScope(ctx, view, ProduceRequest(), version)  # without the records, which a waiting response lacks
-        return then(scope, answer, lambda given: _own_single(scope, name, given))
+        if type(answer) is ProduceResponse:
+            return without_prefix(answer)
+        return then(TenantScope(ctx, view, ProduceRequest(), version), answer, without_prefix)
+
+    def without_prefix(answer: Any) -> Any:
+        if type(answer) is ProduceResponse:
+            for topic in answer.responses:
+                topic.name = topic.name.removeprefix(prefix)
+        return answer
 
     endpoint.handle = produce
+    _map_texts(endpoint, view)
 
 
-def _own_single(scope: TenantScope, name: str, answer: Any) -> Any:
-    """The response to a single batch that left the fast path. It was built for this request alone."""
+def _named(answer: Any, name: str) -> Any:
+    """The response to a single batch, which has either name."""
     if type(answer) is ProduceResponse:
         for topic in answer.responses:
             topic.name = name
+    return answer
+
+
+def _map_texts(endpoint: ApiEndpoint, view: TenantView) -> None:
+    encode = endpoint.encode
+    assert encode is not None
+
+    def with_own_texts(answer: ProduceResponse) -> bytes:
+        for topic in answer.responses:
             for part in topic.partition_responses:
                 if part.error_code:
-                    part.error_message = part.error_message and scope.own_text(part.error_message)
+                    own = ErrorTexts(view.tenant, view.services.controller.image, None).own
+                    part.error_message = part.error_message and own(part.error_message)
                     for error in part.record_errors:
                         text = error.batch_index_error_message
-                        error.batch_index_error_message = text and scope.own_text(text)
-    return answer
+                        error.batch_index_error_message = text and own(text)
+        return encode(answer)
+
+    endpoint.encode = with_own_texts
 
 
 declare(
     ProduceRequest,
     plain="host rack",
-    response={"responses.partition_responses.record_errors.batch_index_error_message": TEXT},
-    tune=_keep_fast_path,
+    response={
+        "responses.partition_responses.error_message": TEXT_AT_ENCODING,
+        "responses.partition_responses.record_errors.batch_index_error_message": TEXT_AT_ENCODING,
+    },
+    tune=_map_in_place,
 )

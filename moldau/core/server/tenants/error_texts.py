@@ -1,0 +1,72 @@
+"""Rewrites error messages in a tenant's own names."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.metadata.topics.topic_names import NAME_MAX, topic_name_problem
+from moldau.core.server.authorization.redaction import words_of
+from moldau.core.server.tenants.topic_names import own_topic
+from moldau.security.tenants.tenant import USER_SEPARATOR, Tenant
+
+_WORD = re.compile(r"[A-Za-z0-9._-]+(?:/(?=\S))?")
+_INVALID_TOPIC = re.compile(r"Topic name is invalid: (?:the length of )?'(.*)' (?:contains one|is longer) [^\n]*", re.S)
+
+
+class ErrorTexts:
+    """For the messages in the response to `request`, which is as the client sent it."""
+
+    __slots__ = ("_image", "_request", "_sent", "_tenant")
+
+    def __init__(self, tenant: Tenant, image: MetadataImage, request: Any) -> None:
+        self._tenant = tenant
+        self._image = image
+        self._request = request
+        self._sent: set[str] | None = None
+
+    def own(self, text: str) -> str:
+        """An error message with the tenant's own names in place of stored ones."""
+        invalid = _INVALID_TOPIC.fullmatch(text)
+        name = None if invalid is None else own_topic(self._tenant, invalid[1])
+        if name is not None:
+            return self._topic_name_problem(name)
+        return _WORD.sub(self._own_word, text)
+
+    def _topic_name_problem(self, name: str) -> str:
+        longest = NAME_MAX - len(self._tenant.prefix)
+        if len(name) <= longest:
+            return topic_name_problem(name) or "Topic name is invalid"
+        return (
+            f"Topic name is invalid: the length of '{name}' is longer than the max allowed length {longest} "
+            f"of this tenant ({NAME_MAX} minus its prefix)"
+        )
+
+    def _own_word(self, found: re.Match[str]) -> str:
+        word, tenant = found[0], self._tenant
+        if word == tenant.name + USER_SEPARATOR:
+            return ""
+        if word == tenant.prefix and not found.string[found.end() : found.end() + 1].strip():
+            return word  # the tenant's name at the end of a sentence
+        if word.startswith(tenant.prefix):
+            return word[len(tenant.prefix) :]
+        name = word.rstrip("./")
+        topic, _, partition = name.rpartition("-")
+        for stored in (name, topic) if partition.isdigit() else (name,):
+            if stored in tenant.aliases:
+                return tenant.aliases[stored] + word[len(stored) :]
+            if self._is_secret(stored):
+                return "(another topic)" + word[len(name) :]
+        return word
+
+    def _is_secret(self, word: str) -> bool:
+        """Whether a word names a foreign topic. One that the client sent stays, or it could probe for names.
+
+        Plain words are not names: messages name other topics only for collisions of '.' and '_'.
+        """
+        if ("." not in word and "_" not in word) or word not in self._image.topics_by_name:
+            return False
+        if self._sent is None:
+            self._sent = words_of(self._request)
+        return word not in self._sent
