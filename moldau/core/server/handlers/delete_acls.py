@@ -29,7 +29,7 @@ def delete_acls(
 ) -> DeleteAclsResponse | Pending[DeleteAclsResponse]:
     if not all(_known(each) for each in request.filters):
         raise CloseConnection("an ACL filter has an UNKNOWN resource type, pattern type, operation or permission")
-    filters = [filter_of(each) for each in request.filters]
+    filters = [filter_of(each, ctx.tenant) for each in request.filters]
     if ctx.services.authorizer is None:
         return DeleteAclsResponse(filter_results=[_result(NO_AUTHORIZER) for _ in filters])
 

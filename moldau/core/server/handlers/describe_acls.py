@@ -26,7 +26,7 @@ def describe_acls(ctx: RequestContext, request: DescribeAclsRequest, version: in
         raise CloseConnection("an ACL filter has an UNKNOWN resource type, pattern type, operation or permission")
     if ctx.services.authorizer is None:
         return DescribeAclsResponse(0, ErrorCode.SECURITY_DISABLED, "No Authorizer is configured on the broker")
-    meant = filter_of(request)
+    meant = filter_of(request, ctx.tenant)
     found: dict[tuple[int, str, int], list[AclDescription]] = {}
     for acl in ctx.image.acls.values():
         if meant.matches(acl):

@@ -45,8 +45,13 @@ def describe_delegation_token(
 def _may_see(ctx: RequestContext, token: Token) -> bool:
     if ctx.services.authorizer is None or is_owner_or_renewer(token, ctx.principal):
         return True
+    name, tenant = token.token_id, ctx.tenant
+    if tenant is not None:
+        if tenant.own_principal(token.owner) is None:
+            return False
+        name = tenant.stored_name(name)  # as in the tenant's ACLs
     ask = AccessCheck(ctx)
-    return ask.may(AclOperation.DESCRIBE, AclResourceType.DELEGATION_TOKEN, token.token_id) or ask.may(
+    return ask.may(AclOperation.DESCRIBE, AclResourceType.DELEGATION_TOKEN, name) or ask.may(
         AclOperation.DESCRIBE_TOKENS, AclResourceType.USER, token.owner
     )
 

@@ -198,6 +198,7 @@ class ConnectionManager:
         return self._client_quotas.connected(max(limit, 1), self.services.clock.monotonic_ms())
 
     def apply_quotas(self, quotas: Mapping[QuotaEntity, Mapping[str, float]]) -> None:
+        self._client_quotas.tenants = lambda: self.services.controller.image.tenants
         there = self._client_quotas.update(quotas)
         self.services.quotas = self._client_quotas if there else None
 

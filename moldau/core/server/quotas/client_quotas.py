@@ -23,11 +23,13 @@ from moldau.core.metadata.security.client_quotas import (
     USER,
     address_of,
 )
+from moldau.core.metadata.security.tenant_quotas import ANY_USER, DEFAULT_USER
 from moldau.core.protocol.fetch_fast_path import SinglePartitionFetch
 from moldau.core.protocol.messages.fetch import FetchRequest
 from moldau.core.protocol.messages.produce import ProduceRequest
 from moldau.core.protocol.produce_fast_path import SingleBatchProduce
 from moldau.core.server.quotas.rates import QuotaConfig, TokenBucket, WindowedRate
+from moldau.security.tenants.tenant import Tenant, tenant_of_principal
 
 METERS_MAX = 10_000  # above this, idle meters are dropped; if most are active, all are
 UNLIMITED = float(1 << 62)
@@ -39,6 +41,7 @@ QuotaIdentity = tuple[str, str]  # the user's name, and the client id
 MeteredLimit = tuple[float, WindowedRate]  # a limit, and the meter that counts for it
 RequestStart = tuple[int, int]  # a request's throttle time so far in ms, and its start time in ns
 QuotaLimit = tuple[float, tuple[str, str | None, str | None]]  # the limit, and the key of its meter
+QuotaLevel = tuple[tuple[tuple[str, str | None], ...], tuple[str | None, str | None]]  # an entity, and whose meter
 
 EXCEEDED = Refusal(ErrorCode.THROTTLING_QUOTA_EXCEEDED)
 
@@ -146,6 +149,7 @@ class ClientQuotaManager:
         "_meters",
         "_quotas",
         "epoch",
+        "tenants",
         "timing",
         "window_ms",
     )
@@ -159,6 +163,7 @@ class ClientQuotaManager:
         self._meters: dict[tuple[str, str | None, str | None], WindowedRate] = {}
         self._buckets: dict[tuple[str, str | None, str | None], TokenBucket] = {}
         self.epoch = 0  # incremented to invalidate cached lookups
+        self.tenants: Callable[[], Mapping[str, Tenant]] = dict  # returns the current ones
         self.timing = False  # whether any request quota exists
 
     def update(self, quotas: Mapping[QuotaEntity, Mapping[str, float]]) -> bool:
@@ -259,17 +264,24 @@ class ClientQuotaManager:
         return meter
 
     def _look_up(self, key: str, user: str, client_id: str) -> QuotaLimit | None:
-        both, one_user, one_client = (user, client_id), (user, None), (None, client_id)
-        levels: tuple[tuple[tuple[tuple[str, str | None], ...], tuple[str | None, str | None]], ...] = (
-            (((USER, user), (CLIENT_ID, client_id)), both),
-            (((USER, user), (CLIENT_ID, None)), both),
-            (((USER, user),), one_user),
-            (((USER, None), (CLIENT_ID, client_id)), both),
-            (((USER, None), (CLIENT_ID, None)), both),
-            (((USER, None),), one_user),
-            (((CLIENT_ID, client_id),), one_client),
-            (((CLIENT_ID, None),), one_client),
-        )
+        """A tenant's own defaults come before the cluster's. Tenants never share the meter of a client id."""
+        tenant = tenant_of_principal(self.tenants(), f"User:{user}")
+        any_user = None if tenant is None else tenant.stored_user(ANY_USER)
+        both, one_user, one_client = (user, client_id), (user, None), (any_user, client_id)
+
+        def of_user(name: str | None) -> list[QuotaLevel]:
+            return [
+                (((USER, name), (CLIENT_ID, client_id)), both),
+                (((USER, name), (CLIENT_ID, None)), both),
+                (((USER, name),), one_user),
+            ]
+
+        levels = of_user(user)
+        if tenant is not None:
+            levels += of_user(tenant.stored_user(DEFAULT_USER))
+            levels += [(((USER, any_user), (CLIENT_ID, name)), one_client) for name in (client_id, None)]
+        levels += of_user(None)
+        levels += [(((CLIENT_ID, name),), one_client) for name in (client_id, None)]
         for entity, whose in levels:
             limit = self._quotas.get(frozenset(entity), {}).get(key)
             if limit is not None:

@@ -76,6 +76,14 @@ def depending_on(sibling: str, kinds: Mapping[Any, FieldKind], otherwise: FieldK
     )
 
 
+def unless_empty(kind: FieldKind) -> FieldKind:
+    """A name that is invalid or absent when it is empty. It stays so, without a prefix."""
+    return FieldKind(
+        lambda scope, name, holder: name and kind.inward(scope, name, holder),
+        lambda scope, name, holder: name and kind.outward(scope, name, holder),
+    )
+
+
 def changed(message: T, **values: Any) -> T:
     """A shallow copy of a message or struct with other values."""
     result = copy(message)

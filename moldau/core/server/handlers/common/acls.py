@@ -6,6 +6,8 @@ from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.protocol.messages.delete_acls import DeleteAclsFilter
 from moldau.core.protocol.messages.describe_acls import DescribeAclsRequest
 from moldau.security.acl import AclFilter
+from moldau.security.tenants.acls import TenantAclFilter
+from moldau.security.tenants.tenant import Tenant
 
 NO_AUTHORIZER = Refusal(ErrorCode.SECURITY_DISABLED, "No Authorizer is configured.")
 
@@ -15,8 +17,9 @@ def has_no_unknown(resource: int, pattern: int, operation: int, permission: int)
     return 0 not in (resource, pattern, operation, permission)
 
 
-def filter_of(wire: DescribeAclsRequest | DeleteAclsFilter) -> AclFilter:
-    return AclFilter(
+def filter_of(wire: DescribeAclsRequest | DeleteAclsFilter, tenant: Tenant | None) -> AclFilter:
+    """A tenant's filter matches only its own ACLs."""
+    wanted = AclFilter(
         wire.resource_type_filter,
         wire.resource_name_filter,
         wire.pattern_type_filter,
@@ -25,3 +28,4 @@ def filter_of(wire: DescribeAclsRequest | DeleteAclsFilter) -> AclFilter:
         wire.operation,
         wire.permission_type,
     )
+    return wanted if tenant is None else TenantAclFilter.of(tenant, wanted)

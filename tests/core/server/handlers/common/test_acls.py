@@ -16,4 +16,6 @@ def test_zero_is_no_number() -> None:
 
 
 def test_a_filter() -> None:
-    assert filter_of(DeleteAclsFilter(2, "t", 4, "User:a", "h", 3, 2)) == AclFilter(2, "t", 4, "User:a", "h", 3, 2)
+    assert filter_of(DeleteAclsFilter(2, "t", 4, "User:a", "h", 3, 2), None) == AclFilter(
+        2, "t", 4, "User:a", "h", 3, 2
+    )

@@ -1,0 +1,95 @@
+"""ACLs. `moldau.security.tenants.acls` has their stored form.
+
+Filters are confined to the tenant by the handlers, so that the controller finds and deletes ACLs in one step.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.protocol.messages.create_acls import AclCreation, AclCreationResult, CreateAclsRequest
+from moldau.core.protocol.messages.delete_acls import DeleteAclsRequest, DeleteAclsResponse
+from moldau.core.protocol.messages.describe_acls import DescribeAclsRequest, DescribeAclsResponse
+from moldau.core.server.tenants.declarations import Serve, declare, then
+from moldau.core.server.tenants.fields import PLAIN, PRINCIPAL, FieldKind, changed
+from moldau.core.server.tenants.partial_requests import rejecting
+from moldau.core.server.tenants.scope import STRING_BYTES_MAX, TenantScope, fitting
+from moldau.security.tenants.acls import own_resource, stored_filter_name, stored_resource
+
+FILTER_NAME = FieldKind(
+    lambda scope, name, wanted: fitting(stored_filter_name(scope.tenant, wanted.resource_type_filter, name)),
+    PLAIN.outward,
+)
+
+
+# A wildcard changes its pattern type too, so resource names are mapped by steps, not by the kind of their field.
+
+
+def _stored(scope: TenantScope, acl: AclCreation) -> tuple[str, int] | None:
+    return stored_resource(scope.tenant, acl.resource_type, acl.resource_name, acl.resource_pattern_type)
+
+
+def _unstorable(scope: TenantScope, acl: AclCreation) -> AclCreationResult | None:
+    stored = _stored(scope, acl)
+    if stored is None:
+        return AclCreationResult(ErrorCode.INVALID_REQUEST, "The name of a USER resource must be User:NAME or *.")
+    if len(stored[0].encode(errors="replace")) > STRING_BYTES_MAX:
+        text = f"The resource name is longer than {STRING_BYTES_MAX} bytes, including the tenant's prefix."
+        return AclCreationResult(ErrorCode.INVALID_REQUEST, text)
+    return None
+
+
+def _create(scope: TenantScope, request: CreateAclsRequest, serve: Serve) -> Any:
+    creations = [
+        changed(acl, resource_name=stored[0], resource_pattern_type=stored[1])
+        for acl in request.creations
+        if (stored := _stored(scope, acl)) is not None
+    ]
+    return serve(changed(request, creations=creations))
+
+
+def _own_rows(scope: TenantScope, rows: list[Any]) -> list[Any]:
+    return [
+        changed(row, resource_name=own[0], pattern_type=own[1])
+        for row in rows
+        if (own := own_resource(scope.tenant, row.resource_type, row.resource_name, row.pattern_type)) is not None
+    ]
+
+
+def _describe(scope: TenantScope, request: DescribeAclsRequest, serve: Serve) -> Any:
+    def own(answer: DescribeAclsResponse) -> DescribeAclsResponse:
+        return changed(answer, resources=_own_rows(scope, answer.resources))
+
+    return then(scope, serve(request), own)
+
+
+def _delete(scope: TenantScope, request: DeleteAclsRequest, serve: Serve) -> Any:
+    def own(answer: DeleteAclsResponse) -> DeleteAclsResponse:
+        results = [changed(each, matching_acls=_own_rows(scope, each.matching_acls)) for each in answer.filter_results]
+        return changed(answer, filter_results=results)
+
+    return then(scope, serve(request), own)
+
+
+declare(
+    CreateAclsRequest,
+    plain="resource_name host",
+    request={"creations.principal": PRINCIPAL},
+    outside=rejecting("creations", "results", _unstorable),
+    inside=_create,
+)
+declare(
+    DescribeAclsRequest,
+    plain="resource_name host host_filter",
+    request={"resource_name_filter": FILTER_NAME, "principal_filter": PRINCIPAL},
+    response={"resources.acls.principal": PRINCIPAL},
+    inside=_describe,
+)
+declare(
+    DeleteAclsRequest,
+    plain="resource_name host host_filter",
+    request={"filters.resource_name_filter": FILTER_NAME, "filters.principal_filter": PRINCIPAL},
+    response={"filter_results.matching_acls.principal": PRINCIPAL},
+    inside=_delete,
+)

@@ -1,0 +1,152 @@
+"""Configs. A tenant describes and alters those of its topics and groups. It can also describe itself, and those
+settings of the brokers that explain how they treat its topics and clients.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from typing import Any
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.metadata.configs.config_view import ConfigSource
+from moldau.core.metadata.image.metadata_image import ResourceType
+from moldau.core.protocol.messages import alter_configs, incremental_alter_configs
+from moldau.core.protocol.messages.describe_configs import (
+    DAMAGED_REPLICAS,
+    DescribeConfigsRequest,
+    DescribeConfigsResponse,
+    DescribeConfigsResult,
+)
+from moldau.core.protocol.messages.describe_configs import DescribeConfigsResourceResult as ConfigEntry
+from moldau.core.protocol.messages.list_config_resources import ListConfigResourcesRequest
+from moldau.core.server.tenants.declarations import NOT_FOR_TENANTS, Serve, Step, declare, then
+from moldau.core.server.tenants.fields import GROUP, PLAIN, TOPIC, FieldKind, changed, depending_on, unless_empty
+from moldau.core.server.tenants.partial_requests import rejecting
+from moldau.core.server.tenants.scope import STRING_BYTES_MAX, TenantScope
+from moldau.security.tenants.settings import SHARE, TENANT_RESOURCE
+
+# A list of what is shown, so that a new setting is hidden until it is added here.
+BROKER_SETTINGS = frozenset(
+    """
+    node.id broker.id broker.rack auto.create.topics.enable delete.topic.enable num.partitions
+    default.replication.factor min.insync.replicas unclean.leader.election.enable moldau.durability
+    message.max.bytes fetch.max.bytes socket.request.max.bytes max.request.partition.size.limit compression.type
+    connections.max.idle.ms connections.max.reauth.ms authorizer.class.name
+    log.cleanup.policy log.retention.bytes log.retention.hours log.retention.minutes log.retention.ms
+    log.roll.hours log.roll.ms log.segment.bytes log.cleaner.enable log.cleaner.delete.retention.ms
+    log.cleaner.max.compaction.lag.ms log.cleaner.min.compaction.lag.ms log.cleaner.min.cleanable.ratio
+    log.message.timestamp.type log.message.timestamp.after.max.ms log.message.timestamp.before.max.ms
+    group.initial.rebalance.delay.ms group.max.session.timeout.ms group.min.session.timeout.ms group.max.size
+    group.consumer.assignors group.consumer.max.size group.consumer.migration.policy
+    group.consumer.assignment.interval.ms group.consumer.max.assignment.interval.ms
+    group.consumer.min.assignment.interval.ms group.consumer.heartbeat.interval.ms
+    group.consumer.max.heartbeat.interval.ms group.consumer.min.heartbeat.interval.ms
+    group.consumer.session.timeout.ms group.consumer.max.session.timeout.ms group.consumer.min.session.timeout.ms
+    offset.metadata.max.bytes offsets.retention.minutes offsets.topic.replication.factor
+    producer.id.expiration.ms transaction.max.timeout.ms transactional.id.expiration.ms
+    transaction.state.log.min.isr transaction.state.log.replication.factor
+    delegation.token.expiry.time.ms delegation.token.max.lifetime.ms
+    """.split()  # noqa: SIM905
+)
+
+_ALTERABLE = (ResourceType.TOPIC, ResourceType.GROUP)
+_HIDDEN = FieldKind(PLAIN.inward, lambda _scope, _name, _: None)
+_ITSELF = FieldKind(PLAIN.inward, lambda scope, name, _: name if name == scope.tenant.name else None)
+_NAMES = {ResourceType.TOPIC: TOPIC, ResourceType.GROUP: unless_empty(GROUP)}
+
+RESOURCE = depending_on("resource_type", _NAMES, PLAIN)
+LISTED = depending_on("resource_type", {**_NAMES, ResourceType.BROKER: PLAIN, TENANT_RESOURCE: _ITSELF}, _HIDDEN)
+
+
+def _only(results: str, row: type[Any], is_open: Callable[[TenantScope, Any], bool]) -> Step:
+    def rejection(scope: TenantScope, resource: Any) -> Any:
+        if is_open(scope, resource):
+            return None
+        code = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+        return row(code, NOT_FOR_TENANTS, resource.resource_type, resource.resource_name)
+
+    return rejecting("resources", results, rejection)
+
+
+def _is_alterable(_scope: TenantScope, resource: Any) -> bool:
+    return resource.resource_type in _ALTERABLE
+
+
+def _is_describable(scope: TenantScope, resource: Any) -> bool:
+    if resource.resource_type == TENANT_RESOURCE:
+        return bool(resource.resource_name == scope.tenant.name)
+    return resource.resource_type in (*_ALTERABLE, ResourceType.BROKER)
+
+
+def _describe(scope: TenantScope, request: DescribeConfigsRequest, serve: Serve) -> Any:
+    def own(answer: DescribeConfigsResponse) -> DescribeConfigsResponse:
+        return changed(answer, results=[_own_result(scope, each) for each in answer.results])
+
+    return then(scope, serve(request), own)
+
+
+def _own_result(scope: TenantScope, result: DescribeConfigsResult) -> DescribeConfigsResult:
+    if result.resource_type == ResourceType.BROKER:
+        configs = [own for each in result.configs if (own := _own_broker_setting(scope, each)) is not None]
+    elif result.resource_type == TENANT_RESOURCE:
+        configs = [_own_tenant_setting(each) for each in result.configs]
+    else:
+        return result
+    return changed(result, configs=configs)
+
+
+def _own_broker_setting(scope: TenantScope, entry: ConfigEntry) -> ConfigEntry | None:
+    """The authorizer's settings are shown as they apply inside the tenant, so that tools can explain its decisions."""
+    if entry.name in BROKER_SETTINGS:
+        return changed(entry, read_only=True)
+    if entry.name == DAMAGED_REPLICAS:
+        return _own_damage(scope, entry)
+    if entry.name == "super.users":
+        value = ";".join(sorted(scope.tenant.admins))
+    elif entry.name == "allow.everyone.if.no.acl.found":
+        value = "false"
+    else:
+        return None
+    return ConfigEntry(entry.name, value, True, ConfigSource.DEFAULT, config_type=entry.config_type)
+
+
+def _own_tenant_setting(entry: ConfigEntry) -> ConfigEntry:
+    """The source of a shared topic is a name of another tenant."""
+    if entry.name.startswith(SHARE):
+        return changed(entry, read_only=True, value=None, is_sensitive=True)
+    return changed(entry, read_only=True)
+
+
+def _own_damage(scope: TenantScope, entry: ConfigEntry) -> ConfigEntry:
+    """The reasons name files of the broker, so they are left to its operator."""
+    damaged = [
+        {"topic": name, "partition": each["partition"], "reason": "damaged; the cluster's operator can see why"}
+        for each in json.loads(entry.value or "[]")
+        if (name := scope.own_topic(each["topic"])) is not None
+    ]
+    while len(value := json.dumps(damaged)) > STRING_BYTES_MAX:
+        del damaged[len(damaged) // 2 :]
+    return changed(entry, value=value)
+
+
+declare(
+    DescribeConfigsRequest,
+    plain="configuration_keys name value documentation",
+    request={"resources.resource_name": RESOURCE},
+    response={"results.resource_name": RESOURCE},
+    outside=_only("results", DescribeConfigsResult, _is_describable),
+    inside=_describe,
+)
+for _request, _row in (
+    (alter_configs.AlterConfigsRequest, alter_configs.AlterConfigsResourceResponse),
+    (incremental_alter_configs.IncrementalAlterConfigsRequest, incremental_alter_configs.AlterConfigsResourceResponse),
+):
+    declare(
+        _request,
+        plain="configs.name configs.value",
+        request={"resources.resource_name": RESOURCE},
+        response={"responses.resource_name": RESOURCE},
+        outside=_only("responses", _row, _is_alterable),
+    )
+declare(ListConfigResourcesRequest, response={"config_resources.resource_name": LISTED})

@@ -1,0 +1,98 @@
+"""Client quotas. `moldau.core.metadata.security.tenant_quotas` has their stored form.
+
+An entity can gain a part when it is stored, so it is mapped as a whole by steps, not by the kinds of its fields.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.metadata.security.client_quotas import IP, SPECIFIED, USER, parts_of, quota_filter
+from moldau.core.metadata.security.tenant_quotas import ANY_USER, DEFAULT_USER, Names, own_entity, stored_entity
+from moldau.core.protocol.messages.alter_client_quotas import (
+    AlterClientQuotasRequest,
+    AlterClientQuotasResponse,
+    AlterEntityData,
+    AlterResponseEntryData,
+)
+from moldau.core.protocol.messages.describe_client_quotas import (
+    ComponentData,
+    DescribeClientQuotasRequest,
+    DescribeClientQuotasResponse,
+    EntityData,
+)
+from moldau.core.server.tenants.declarations import Serve, declare, then
+from moldau.core.server.tenants.fields import changed
+from moldau.core.server.tenants.partial_requests import rejecting
+from moldau.core.server.tenants.scope import STRING_BYTES_MAX, TenantScope
+
+NO_IP_QUOTAS = "IP quotas concern the whole cluster and are not available to a tenant."
+
+
+def _names(entry: Any) -> Names:
+    return {part.entity_type: part.entity_name for part in entry.entity}
+
+
+def _with_entity(entry: Any, names: Names, part: type[Any]) -> Any:
+    return changed(entry, entity=[part(*each) for each in parts_of(frozenset(names.items()))])
+
+
+def _describe(scope: TenantScope, request: DescribeClientQuotasRequest, serve: Serve) -> Any:
+    components = [(each.entity_type, each.match_type, each.match) for each in request.components]
+    wanted = quota_filter(components, strict=request.strict)
+    if isinstance(wanted, Refusal):
+        return serve(request)  # the handler rejects it
+
+    def own(answer: DescribeClientQuotasResponse) -> DescribeClientQuotasResponse:
+        if answer.entries is None:
+            return answer
+        entries = [
+            _with_entity(entry, names, EntityData)
+            for entry in answer.entries
+            if (names := own_entity(scope.tenant, _names(entry))) and wanted.matches(frozenset(names.items()))
+        ]
+        return changed(answer, entries=entries)
+
+    return then(scope, serve(DescribeClientQuotasRequest([ComponentData(USER, SPECIFIED, None)], strict=False)), own)
+
+
+def _unstorable(scope: TenantScope, entry: Any) -> AlterResponseEntryData | None:
+    names = _names(entry)
+    user = names.get(USER) or ""
+    if IP in names:
+        return AlterResponseEntryData(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, NO_IP_QUOTAS, entry.entity)
+    if user in (ANY_USER, DEFAULT_USER):
+        text = f"The user name {user} is reserved. Use the default entity to set a quota for all users."
+    elif len(scope.tenant.stored_user(user).encode(errors="replace")) > STRING_BYTES_MAX:
+        text = f"The user name is longer than {STRING_BYTES_MAX} bytes, including the tenant's prefix."
+    else:
+        return None
+    return AlterResponseEntryData(ErrorCode.INVALID_REQUEST, text, entry.entity)
+
+
+def _alter(scope: TenantScope, request: AlterClientQuotasRequest, serve: Serve) -> Any:
+    tenant = scope.tenant
+
+    def own_row(row: AlterResponseEntryData) -> Any:
+        names = own_entity(tenant, _names(row))
+        if names is None:
+            return row  # invalid, and so not mapped
+        if row.error_message and row.error_message.startswith("Ignoring duplicate entity"):
+            row = changed(row, error_message="Ignoring duplicate entity")  # the text spells out the stored form
+        return _with_entity(row, names, AlterEntityData)
+
+    def own(answer: AlterClientQuotasResponse) -> AlterClientQuotasResponse:
+        return changed(answer, entries=[own_row(row) for row in answer.entries])
+
+    entries = [_with_entity(each, stored_entity(tenant, _names(each)), AlterEntityData) for each in request.entries]
+    return then(scope, serve(changed(request, entries=entries)), own)
+
+
+declare(DescribeClientQuotasRequest, plain="entity_type entity_name match key", inside=_describe)
+declare(
+    AlterClientQuotasRequest,
+    plain="entity_type entity_name key",
+    outside=rejecting("entries", "entries", _unstorable),
+    inside=_alter,
+)
