@@ -38,17 +38,17 @@ def join_group(
     )
 
     def accepted(answer: JoinResult) -> JoinGroupResponse:
-        return _response(answer, version)
+        return join_response(answer, version)
 
     def refused(error: ErrorCode) -> JoinGroupResponse:
-        return _response(JoinResult(error=error), version)
+        return join_response(JoinResult(error=error), version)
 
     if not request.member_id and ctx.group_limit_problem(request.group_id):
         return refused(ErrorCode.GROUP_MAX_SIZE_REACHED)
     return to_response(ctx.groups.join(ask), accepted, refused)
 
 
-def _response(answer: JoinResult, version: int) -> JoinGroupResponse:
+def join_response(answer: JoinResult, version: int) -> JoinGroupResponse:
     return JoinGroupResponse(
         error_code=answer.error,
         generation_id=answer.generation,

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from moldau.core.base.errors import ErrorCode
+from moldau.core.coordinators.group.requests import JoinResult
 from moldau.core.protocol.api_keys import APIS
 from moldau.core.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest, DescribedGroup
 from moldau.core.protocol.messages.consumer_group_heartbeat import (
@@ -26,6 +27,7 @@ from moldau.core.protocol.messages.offset_delete import OffsetDeleteRequest
 from moldau.core.protocol.messages.offset_fetch import OffsetFetchRequest
 from moldau.core.protocol.messages.sync_group import SyncGroupRequest
 from moldau.core.protocol.schema import schema_of
+from moldau.core.server.handlers.join_group import join_response
 from moldau.core.server.tenants.declarations import Serve, declare, rejection
 from moldau.core.server.tenants.fields import TEXT, TOPIC, FieldKind
 from moldau.core.server.tenants.partial_requests import rejecting
@@ -63,6 +65,12 @@ def _reject_empty_id(scope: TenantScope, request: Any, serve: Serve) -> Any:
     return rejection(APIS[schema_of(type(request)).key], request, scope.version, ErrorCode.INVALID_GROUP_ID)
 
 
+def _reject_empty_join(scope: TenantScope, request: JoinGroupRequest, serve: Serve) -> Any:
+    if request.group_id:
+        return serve(request)
+    return join_response(JoinResult(error=ErrorCode.INVALID_GROUP_ID, member_id=request.member_id), scope.version)
+
+
 def _reject_blank_id(_scope: TenantScope, request: ConsumerGroupHeartbeatRequest, serve: Serve) -> Any:
     if request.group_id.strip():
         return serve(request)
@@ -79,7 +87,7 @@ declare(OffsetDeleteRequest, outside=_reject_empty_id)
 declare(
     JoinGroupRequest,
     plain=f"{MEMBER} protocol_type protocol_name protocols.name metadata reason leader",
-    outside=_reject_empty_id,
+    outside=_reject_empty_join,
 )
 declare(SyncGroupRequest, plain=f"{MEMBER} protocol_type protocol_name assignment", outside=_reject_empty_id)
 declare(HeartbeatRequest, plain=MEMBER, outside=_reject_empty_id)
