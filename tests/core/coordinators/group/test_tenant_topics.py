@@ -109,7 +109,7 @@ def test_a_group_migrates_in_both_directions_with_the_tenants_names(consumers: C
     assert len(new.partitions) == 2
 
     consumers.ask("new", -1, group_id=GROUP)
-    assert assigned_in(consumers.shard().groups[GROUP].members.get(old).assignment) == kept  # type: ignore[union-attr]
+    assert [assigned_in(each.assignment) for each in consumers.shard().groups[GROUP].members] == [kept]
 
 
 @pytest.mark.parametrize("how", [{"topics": frozenset({"blue.t", "blue.sales"})}, {"regex": "t|sal.*"}])
