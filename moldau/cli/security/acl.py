@@ -12,8 +12,10 @@ import click
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message
-from moldau.client.admin.acls import acls, authorizer_settings, create_acls, delete_acls
+from moldau.client.admin.acls import AuthorizerSettings, acls, authorizer_settings, create_acls, delete_acls
+from moldau.client.admin.tenants import describe_tenant
 from moldau.client.config import Connection
+from moldau.core.base.errors import MoldauError
 from moldau.core.base.text import decode_text
 from moldau.security import acl_text
 from moldau.security.acl import (
@@ -26,6 +28,8 @@ from moldau.security.acl import (
     PatternType,
 )
 from moldau.security.acl_text import OPERATIONS, RESOURCE_TYPES, AclSyntaxError, format_acl, value_of, word
+from moldau.security.tenants.authorizer import TenantAuthorizer
+from moldau.security.tenants.tenant import USER_SEPARATOR, Tenant
 
 C = TypeVar("C", bound=Callable[..., Any])
 
@@ -138,9 +142,10 @@ def delete(connection: Connection, yes: bool, **options: Any) -> None:
 @click.argument("kind")
 @click.argument("name", default=CLUSTER_NAME)
 @click.option("--host", default="127.0.0.1", show_default=True, help="The client's address.")
+@click.option("--member-of", metavar="GROUP", multiple=True, help="A group in the user's token; may be repeated.")
 @connection_options
 @output_option
-def explain(connection: Connection, output: str, host: str, **asked: str) -> int:
+def explain(connection: Connection, output: str, host: str, member_of: tuple[str, ...], **asked: str) -> int:
     """Show whether an operation is allowed, and by which ACL.
 
     KIND is the resource type. Exits with 4 if the operation is denied.
@@ -156,7 +161,19 @@ def explain(connection: Connection, output: str, host: str, **asked: str) -> int
         raise CliError(str(error), code=Exit.USAGE) from None
     about = acls(connection, AclFilter(kind, asked["name"], PatternType.MATCH))
     settings = authorizer_settings(connection)
-    found = settings.authorizer(about).explain(asked["principal"], host, operation, kind, asked["name"])
+    groups = frozenset(each if ":" in each else f"Group:{each}" for each in member_of)
+    authorizer = settings.authorizer(about)
+    if own := _tenant_of(connection, connection.settings.get("sasl.username", "")):
+        settings = AuthorizerSettings(own.admins, allow_without_acl=False)
+        authorizer = settings.authorizer(about)
+    elif tenant := _tenant_of(connection, asked["principal"].partition(":")[2]):
+        if kind == AclResourceType.TOPIC and asked["name"] in tenant.aliases:
+            about = acls(
+                connection, AclFilter(kind, tenant.stored_name(tenant.aliases[asked["name"]]), PatternType.MATCH)
+            )
+        authorizer = TenantAuthorizer({b"%d" % at: each for at, each in enumerate(about)}, {tenant.name: tenant})
+        groups = frozenset(each if tenant.own_principal(each) else tenant.stored_principal(each) for each in groups)
+    found = authorizer.explain(asked["principal"], host, operation, kind, asked["name"], groups)
     rule = None if found.acl is None else format_acl(found.acl)
     if not found.allowed and settings.super_users is None:
         message("the broker does not report super.users; super users are allowed every operation")
@@ -165,6 +182,15 @@ def explain(connection: Connection, output: str, host: str, **asked: str) -> int
     row = {"allowed": found.allowed, "why": found.why, "entry": rule}
     emit_object(output, row, lambda: [f"{'yes' if found.allowed else 'no'}: {found.why}{f': {rule}' if rule else ''}"])
     return Exit.OK if found.allowed else Exit.DENIED
+
+
+def _tenant_of(connection: Connection, user: str) -> Tenant | None:
+    """The tenant of `TENANT/USER`; None if there is none, or the caller may not describe it."""
+    name, separator, _ = user.partition(USER_SEPARATOR)
+    try:
+        return describe_tenant(connection, name).tenant if separator else None
+    except MoldauError:
+        return None
 
 
 @acl.command()

@@ -1,0 +1,39 @@
+"""The claims for a tenant and for groups."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from moldau.security.errors import InvalidToken
+from moldau.security.jwt.claims import validate_claims
+from moldau.security.sasl.oauthbearer import ExpectedClaims, ValidatedToken
+
+WANTED = ExpectedClaims(tenant_claim="https://example.org/team", groups_claim="access.my.app.roles", groups_max=2)
+
+
+def validated(claims: dict[str, Any], wanted: ExpectedClaims = WANTED) -> ValidatedToken:
+    return validate_claims({"sub": "a", "iat": 1, "exp": 9, **claims}, wanted, 0)
+
+
+def test_nested_claims_and_names_with_dots() -> None:
+    found = validated({"https://example.org/team": ["red"], "access": {"my.app": {"roles": ["x", "y"]}}})
+    assert (found.tenant, found.groups) == ("red", {"x", "y"})
+    assert (validated({}).tenant, validated({}).groups) == ("", set())
+    with pytest.raises(InvalidToken, match="one tenant"):
+        validated({}, WANTED._replace(tenant_required=True))
+
+
+@pytest.mark.parametrize(
+    "claims",
+    [
+        *({WANTED.tenant_claim: each} for each in ("", "red/x", "Red", ["red", "blue"], [], 1)),
+        *({WANTED.groups_claim: each} for each in (["x", "y", "z"], [1], {"x": 1}, ["a\nb"])),
+        {"access": "none"},
+        {"_claim_names": {WANTED.groups_claim: "source"}},
+    ],
+)
+def test_a_claim_is_never_used_in_part(claims: dict[str, Any]) -> None:
+    with pytest.raises(InvalidToken):
+        validated(claims)
