@@ -8,6 +8,7 @@ import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -26,8 +27,10 @@ from moldau.core.protocol.messages.produce import (
     TopicProduceData,
 )
 from moldau.core.server.config.oauth_config import CALLBACK_HANDLER_KEY, UNSIGNED_HANDLER
+from moldau.core.server.dispatch.forwarding import pack_principal
 from moldau.security import acl_text
 from moldau.security.sasl.scram import ScramMechanism
+from tests.support import peer
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
 from tests.support.clients.group_members import wait_until
@@ -223,3 +226,11 @@ def test_on_every_broker_of_a_cluster(tmp_path: Path) -> None:
         assert all(wire.closed_by_broker() for wire in freds)
         tenants.suspend_tenant(site.root, "red")
         assert all(wire.closed_by_broker() for wire in members)
+
+
+@pytest.mark.peer
+def test_kafka_reads_a_forwarded_principal_with_groups() -> None:
+    ctx: Any = SimpleNamespace(principal="User:dana", by_token=False, principal_groups=frozenset({"Group:devs"}))
+    packed = pack_principal(ctx)
+    assert b"Group:devs" in packed
+    assert peer.run_source("ReadPrincipal", stdin=packed.hex()).strip() == "User:dana"
