@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
 from moldau.core.base.errors import ErrorCode, KafkaError
@@ -70,11 +71,18 @@ def may_on_real_cluster(ctx: RequestContext, operation: AclOperation) -> bool:
     return AccessCheck(ctx).cluster(operation) and ctx.tenant is None
 
 
+def may_alter_users(ctx: RequestContext, users: Iterable[str]) -> bool:
+    """ALTER on the cluster; a tenant's reaches only its own users. An empty name is left for the handler to reject."""
+    tenant = ctx.tenant
+    inside = tenant is None or all(tenant.own_user(name) is not None for name in users if name)
+    return AccessCheck(ctx).cluster(AclOperation.ALTER) and inside
+
+
 def create_acls(handler: Handler) -> Handler:
     """ALTER on the cluster."""
 
     def guarded(ctx: RequestContext, request: CreateAclsRequest, version: int) -> Any:
-        if AccessCheck(ctx).cluster(AclOperation.ALTER):
+        if may_alter_users(ctx, (each.principal.partition(":")[2] for each in request.creations)):
             return handler(ctx, request, version)
         return CreateAclsResponse(
             results=[AclCreationResult(CLUSTER_DENIED, CLUSTER_DENIED_TEXT) for _ in request.creations]

@@ -20,7 +20,7 @@ from moldau.core.protocol.messages.create_delegation_token import (
     CreateDelegationTokenResponse,
 )
 from moldau.core.server.authorization.access_check import AccessCheck
-from moldau.core.server.authorization.cluster_guards import CLUSTER_DENIED, CLUSTER_DENIED_TEXT
+from moldau.core.server.authorization.cluster_guards import CLUSTER_DENIED, CLUSTER_DENIED_TEXT, may_alter_users
 from moldau.core.server.dispatch.api_registry import Handler
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.handlers.common.delegation_tokens import requester, split_principal, token_request_error
@@ -32,9 +32,9 @@ def alter_scram_credentials(handler: Handler) -> Handler:
     """ALTER on the cluster."""
 
     def guarded(ctx: RequestContext, request: AlterUserScramCredentialsRequest, version: int) -> Any:
-        if AccessCheck(ctx).cluster(AclOperation.ALTER):
-            return handler(ctx, request, version)
         names = dict.fromkeys([*(each.name for each in request.deletions), *(each.name for each in request.upsertions)])
+        if may_alter_users(ctx, names):
+            return handler(ctx, request, version)
         return AlterUserScramCredentialsResponse(
             results=[AlterUserScramCredentialsResult(name, CLUSTER_DENIED, CLUSTER_DENIED_TEXT) for name in names]
         )

@@ -233,4 +233,4 @@ def test_kafka_reads_a_forwarded_principal_with_groups() -> None:
     ctx: Any = SimpleNamespace(principal="User:dana", by_token=False, principal_groups=frozenset({"Group:devs"}))
     packed = pack_principal(ctx)
     assert b"Group:devs" in packed
-    assert peer.run_source("ReadPrincipal", stdin=packed.hex()).strip() == "User:dana"
+    assert peer.run_source("ReadPrincipal.java", stdin=packed.hex()).strip() == "User:dana"
