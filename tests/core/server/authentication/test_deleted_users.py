@@ -14,6 +14,7 @@ from moldau.security import acl_text
 from moldau.security.acl import Authorizer
 
 SETTINGS = {
+    "log.dirs": "unused",
     "listeners": "INSIDE://127.0.0.1:0,OUTSIDE://127.0.0.1:0",
     "listener.security.protocol.map": "INSIDE:SASL_PLAINTEXT,OUTSIDE:SASL_PLAINTEXT",
     "inter.broker.listener.name": "INSIDE",
