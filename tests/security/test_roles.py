@@ -201,7 +201,7 @@ def test_a_writer_a_stream_program_and_a_reader(site: Site, tmp_path: Path, tena
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("tenant", ["", "red"])
+@pytest.mark.parametrize("tenant", [pytest.param("", marks=pytest.mark.prove), "red"])
 def test_a_source_and_a_sink(site: Site, tmp_path: Path, tenant: str) -> None:
     source = ConnectRig(tmp_path, holder(site, tenant, "lines", role="connector", writes="lines"))
     source.grow(3)

@@ -13,6 +13,7 @@ from itertools import chain
 from moldau.security.acl import (
     ANY_NAME,
     ANY_USER,
+    CACHED_NAME_MAX,
     NO_GROUPS,
     AclBinding,
     AclOperation,
@@ -118,6 +119,18 @@ class TenantAuthorizer(Authorizer):
 
     def allows(
         self, principal: str, host: str, operation: int, resource: int, name: str, groups: frozenset[str] = NO_GROUPS
+    ) -> bool:
+        # A shortcut that all share, for what is allowed. When it is cleared, each tenant still has its own cache.
+        key = (principal, host, operation, resource, name, groups)
+        if key in self._cache:
+            return True
+        allowed = self._decide(*key)
+        if allowed and len(name) <= CACHED_NAME_MAX:
+            self._remember(key, allowed)
+        return allowed
+
+    def _decide(
+        self, principal: str, host: str, operation: int, resource: int, name: str, groups: frozenset[str]
     ) -> bool:
         rules = self._rules_of(principal)
         if rules is not None:
