@@ -34,9 +34,15 @@ class EventFeed:
         log = self._parts.log
         return Position(tuple([await _acknowledged_end(log, each) for each in range(log.partitions)]), log.identity)
 
+    async def require_reachable(self, position: Position, end: Position) -> None:
+        """As `require_within_log`, for each partition."""
+        for partition, offsets in enumerate(zip(position.offsets, end.offsets, strict=True)):
+            await require_within_log(self._parts.log, partition, *offsets)
+
     async def read_all(self, after: Position | None) -> AsyncIterator[Recorded]:
         log = self._parts.log
         position, end = self._parts.begin(after), await self.end()
+        await self.require_reachable(position, end)
         for partition in range(log.partitions):
             while position.offsets[partition] < end.offsets[partition]:
                 page = await _fetch_acknowledged(log, partition, position.offsets[partition])
@@ -99,6 +105,15 @@ class EventFeed:
     def _deleted(self, partition: int, offset: int, page: EventPage) -> str:
         offsets = f"offsets {offset} to {page.start_offset - 1}"
         return f"{self._parts.topic}-{partition}: {offsets} were deleted before they were read"
+
+
+async def require_within_log(log: EventLog, partition: int, offset: int, end: int) -> None:
+    """Raises StoreError if the log ends before `offset`, which a reader that stops at `end` would never notice.
+
+    `end` may be outdated, so the broker decides.
+    """
+    if offset > end:
+        await log.fetch(partition, offset)
 
 
 async def _acknowledged_end(log: EventLog, partition: int) -> int:

@@ -30,6 +30,8 @@ class StoreParts:
 
     async def encode(self, stream: str, events: Sequence[Any], metadata: bytes) -> tuple[list[EncodedEvent], list[Any]]:
         """The stored form of new events, and the events that readers will get from it. Raises InvalidEvent."""
+        if type(events) in self.codec.names:
+            raise TypeError(f"events must be a list: write [{type(events).__name__}(...)]")
         stored, read_back = [], []
         for event in events:
             encoded, decoded = self.codec.round_trip(event)
@@ -71,6 +73,8 @@ class StoreParts:
         partitions, identity = self.log.partitions, self.log.identity
         if after is None:
             return Position((0,) * partitions, identity)
+        if not isinstance(after, Position):
+            raise TypeError(f"after must be a Position, not {type(after).__name__}: use Position.parse(text)")
         if len(after.offsets) != partitions:
             raise ValueError(f"position {after} is from another store: this topic has {partitions} partitions")
         if after.topic_id not in ("", identity):

@@ -49,7 +49,8 @@ class Store:
     fields to a current event. `keys`: the URL of the database with the keys of personal fields. `settings`: Kafka
     client settings, including TLS and SASL. `index`: on Apache Kafka, a file that avoids reading the whole topic at the
     next start. `conflict_timeout`: for how many seconds a call retries after conflicts. `cache_bytes`: memory for
-    snapshots, and for the events of mutable states. `log`: a `MemoryLog`, in tests.
+    snapshots, and for the events of mutable states. `log`: a `MemoryLog`, in tests. `keys_cache_size`: how many keys
+    are kept in memory. `keys_timeout`: how many seconds a call of the key database may take.
     """
 
     def __init__(
@@ -61,6 +62,8 @@ class Store:
         settings: Mapping[str, str] | None = None,
         upcast: Mapping[str, Upcast] | None = None,
         keys: str | None = None,
+        keys_cache_size: int = 50_000,
+        keys_timeout: float = 15.0,
         index: str | os.PathLike[str] | None = None,
         partitions: int = 1,
         replication_factor: int | None = None,
@@ -75,6 +78,8 @@ class Store:
             raise ValueError("replication_factor must be at least 1")
         if not conflict_timeout >= 0 or cache_bytes < 0:
             raise ValueError("conflict_timeout and cache_bytes must be 0 or more")
+        if keys_cache_size < 1 or not 0 < keys_timeout < float("inf"):
+            raise ValueError("keys_cache_size must be at least 1, and keys_timeout a positive number of seconds")
         self.topic = topic
         self._partitions = partitions
         self._replication_factor = replication_factor
@@ -84,7 +89,8 @@ class Store:
         if log is None:
             given = from_java(dict(settings or {}))
             log = self._topic_log(Connection.build(bootstrap_servers, DEFAULT_SERVER, overrides=given))
-        self.parts = StoreParts(topic, log, codec, privacy_for(codec, keys, topic))  # not for users
+        privacy = privacy_for(codec, keys, topic, cache_size=keys_cache_size, timeout_s=keys_timeout)
+        self.parts = StoreParts(topic, log, codec, privacy)  # not for users
         self._feed = EventFeed(self.parts)
         self._start_empty()
 
@@ -252,6 +258,8 @@ class Store:
         """
         stream, parts = text_of(stream, "stream"), self.parts
         parts.require_open()
+        if not isinstance(after, int) or not isinstance(before, int | None) or not isinstance(limit, int | None):
+            raise TypeError("after and before must be versions, and limit an int")
         if limit is not None and limit < 0:
             raise ValueError("limit must be 0 or more")
         after, upto = max(after, 0), None if before is None else before - 1

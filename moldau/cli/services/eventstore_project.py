@@ -14,6 +14,7 @@ from moldau.cli.common.errors import TRACEBACK, CliError, Exit
 from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import message
 from moldau.cli.common.signals import interrupted_by_signals
+from moldau.cli.services.eventstore_subscriptions import find_store
 from moldau.cli.services.listener_options import listener_options
 from moldau.cli.services.user_objects import find_object
 from moldau.client.config import Connection, split_address
@@ -58,7 +59,7 @@ def project(
     """
     from moldau.cli.common.readiness import notify_ready
     from moldau.client.pipeline.reports import ProjectionReport
-    from moldau.eventstore import Projection, Store
+    from moldau.eventstore import Projection
     from moldau.eventstore.projections.projection_status import ProjectionStatus
     from moldau.worker.failures import LastFailure, caused_by, record_of
     from moldau.worker.listener import open_listener
@@ -69,10 +70,9 @@ def project(
     host, port = split_address(http) if http else ("", 0)
     last_failure = LastFailure(port, ProjectionReport)
     with last_failure.recording():
-        view, events = find_object(projection, Projection), find_object(store, Store)
+        view, events = find_object(projection, Projection), find_store(store, connection)
     status = ProjectionStatus(view.name, events.topic, [str(table.name) for table in view.tables])
     status.last_failure = last_failure
-    events.connect(connection)
     events.tracer = tracer_from_environment("moldau-eventstore")
     told = _ProgressPrinter()
 

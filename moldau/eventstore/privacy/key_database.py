@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import math
 import os
 import secrets
 from collections.abc import Iterator, Sequence
@@ -23,7 +24,6 @@ from moldau.eventstore.errors import KeysUnavailable, StoreError
 logger = logging.getLogger(__name__)
 
 _SUBJECTS_PER_STATEMENT = 500
-_WAIT_S = 10  # for a connection or a lock
 _SECRET_BYTES = 32
 
 _METADATA = sql.MetaData()
@@ -71,8 +71,8 @@ class KeyRow(NamedTuple):
 class KeyDatabase:
     """The keys of one topic. Methods raise KeysUnavailable."""
 
-    def __init__(self, url: str, topic: str) -> None:
-        """Does not connect. Raises ValueError or StoreError for a URL that cannot work."""
+    def __init__(self, url: str, topic: str, *, wait_s: float = 10) -> None:
+        """Does not connect. `wait_s`: for a connection or a lock. Raises ValueError or StoreError for a bad URL."""
         try:
             parsed = sql.make_url(url)
         except (ArgumentError, ValueError):
@@ -92,10 +92,10 @@ class KeyDatabase:
         if self.is_sqlite:
             # A connection per call: none crosses a fork, and a file that was replaced is noticed.
             pool = sql.StaticPool if self.in_memory else sql.NullPool
-            options = {"poolclass": pool, "connect_args": {"timeout": _WAIT_S, "check_same_thread": False}}
+            options = {"poolclass": pool, "connect_args": {"timeout": wait_s, "check_same_thread": False}}
         else:
             parsed = parsed.set(drivername="postgresql+psycopg") if parsed.drivername == backend else parsed
-            limits = {"connect_timeout": _WAIT_S, "tcp_user_timeout": _WAIT_S * 1000}
+            limits = {"connect_timeout": math.ceil(wait_s), "tcp_user_timeout": math.ceil(wait_s * 1000)}
             arguments = {name: value for name, value in limits.items() if name not in parsed.query}
             options = {"pool_pre_ping": True, "isolation_level": "READ COMMITTED", "connect_args": arguments}
         try:

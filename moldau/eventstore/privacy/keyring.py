@@ -26,9 +26,8 @@ T = TypeVar("T")
 
 REFRESH_S = 1.0  # the database is asked for changes when the last response is older
 STALE_S = 4.0  # an older response is never relied on, however long the next one takes
-TIMEOUT_S = 15.0
-SCRUB_TIMEOUT_S = 600.0
-CACHED_KEYS = 50_000
+_LOCK_SHARE = 2 / 3  # of the timeout, for a connection or a lock: the database's own error says more than ours
+_SCRUB_TIMEOUTS = 40  # a vacuum rewrites all keys, so it gets this many times the timeout
 
 _SUBJECT_BYTES_MAX = 1000
 SUBJECT_RULE = f"a subject must have 1 to {_SUBJECT_BYTES_MAX} bytes and no NUL character"
@@ -42,9 +41,20 @@ def is_subject(text: str) -> bool:
 class Keyring:
     """Methods raise KeysUnavailable if the database fails."""
 
-    def __init__(self, url: str, topic: str, *, now: Callable[[], float] = time.monotonic) -> None:
+    def __init__(
+        self,
+        url: str,
+        topic: str,
+        *,
+        cache_size: int = 50_000,
+        timeout_s: float = 15.0,
+        now: Callable[[], float] = time.monotonic,
+    ) -> None:
         self.generation = 0  # rises whenever the cache is dropped
-        self._database = KeyDatabase(url, topic)
+        self._database = KeyDatabase(url, topic, wait_s=timeout_s * _LOCK_SHARE)
+        self._cache_size = cache_size
+        self._timeout_s = timeout_s
+        self._scrub_timeout_s = _SCRUB_TIMEOUTS * timeout_s
         self._topic = topic
         self._now = now
         self._pid = os.getpid()
@@ -89,7 +99,7 @@ class Keyring:
         if not force and self._now() - self._checked_at < REFRESH_S:
             return
         try:
-            async with asyncio.timeout(SCRUB_TIMEOUT_S if force else 2 * TIMEOUT_S), self._refreshing:
+            async with asyncio.timeout(self._scrub_timeout_s if force else 2 * self._timeout_s), self._refreshing:
                 age_max_s = REFRESH_S
                 while force or self._now() - self._checked_at >= age_max_s:
                     asked_at, status = await self._call(lambda: (self._now(), self._database.status()))
@@ -169,7 +179,7 @@ class Keyring:
         await self._call(self._database.destroy, [subject])
         await self.refresh(force=True)
         await self._ledger.announce(subject)
-        await self._call(self._database.scrub, timeout_s=SCRUB_TIMEOUT_S)
+        await self._call(self._database.scrub, timeout_s=self._scrub_timeout_s)
         return id is not None
 
     async def _bind(self, *, claim: bool = True, replace: bool = False) -> None:
@@ -207,12 +217,12 @@ class Keyring:
             else:
                 break
         if had_keys:
-            await self._call(self._database.scrub, timeout_s=SCRUB_TIMEOUT_S)
+            await self._call(self._database.scrub, timeout_s=self._scrub_timeout_s)
         return await self._call(self._database.status)
 
     def _remember(self, rows: dict[str, KeyRow]) -> None:
         self._rows.update(rows)
-        while len(self._rows) > CACHED_KEYS:
+        while len(self._rows) > self._cache_size:
             self._recorded.discard(self._rows.popitem(last=False)[0])
 
     def _drop_cache(self) -> None:
@@ -226,7 +236,7 @@ class Keyring:
         if self._threads is None:
             raise RuntimeError("the store is not open: use it inside `async with`")
         try:
-            async with asyncio.timeout(timeout_s or TIMEOUT_S):
+            async with asyncio.timeout(timeout_s or self._timeout_s):
                 return await asyncio.get_running_loop().run_in_executor(self._threads, function, *arguments)
         except TimeoutError:
             raise self._timed_out() from None
@@ -242,7 +252,9 @@ class Keyring:
         return ThreadPoolExecutor(1 if self._database.is_sqlite else 4, "moldau-keys")
 
     def _timed_out(self) -> KeysUnavailable:
-        return KeysUnavailable(f"the key database {self._database.name} did not respond in time. Check it, and retry")
+        return KeysUnavailable(
+            f"the key database {self._database.name} did not respond in time. Check it and retry, or raise keys_timeout"
+        )
 
     def _missing(self, subject: str) -> KeyMissing:
         return KeyMissing(

@@ -8,7 +8,9 @@ from moldau.eventstore.events.codec import EventCodec
 from moldau.eventstore.privacy.privacy import Privacy
 
 
-def privacy_for(codec: EventCodec, keys: str | None, topic: str) -> Privacy | None:
+def privacy_for(
+    codec: EventCodec, keys: str | None, topic: str, *, cache_size: int, timeout_s: float
+) -> Privacy | None:
     """`keys` is an SQLAlchemy URL. Raises ValueError if it is None although a type has personal fields."""
     if keys is None:
         if codec.personal_types:
@@ -20,7 +22,7 @@ def privacy_for(codec: EventCodec, keys: str | None, topic: str) -> Privacy | No
     from moldau.eventstore.privacy.keyring import Keyring
 
     codec.discreet = True  # retired types may have personal fields, even if no current one has
-    return FieldEncryption(codec, Keyring(keys, topic))
+    return FieldEncryption(codec, Keyring(keys, topic, cache_size=cache_size, timeout_s=timeout_s))
 
 
 def require_extra() -> None:

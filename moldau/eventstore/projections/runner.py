@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING
 
 from moldau.client.errors import Unreachable
 from moldau.client.pipeline.model import RecordPosition
-from moldau.eventstore.errors import EventsDeleted, KeysUnavailable
+from moldau.eventstore.errors import EventsDeleted, KeysUnavailable, StoreError
+from moldau.eventstore.feed import EventFeed
 from moldau.eventstore.positions import Position
 from moldau.eventstore.projections.bridges import Bridge
 from moldau.eventstore.projections.checkpoints import CheckpointConflict
@@ -85,6 +86,7 @@ class ProjectionRunner:
         opening = partial(view.open, store.identity, len(end.offsets), rebuild=self.rebuild, revert=self.revert)
         position = first = await self.bridge.call(opening)
         self.rebuild = self.revert = False
+        await EventFeed(store.parts).require_reachable(position, end)
         begun_s = time.monotonic()
         if self.status is not None:
             self.status.committed(position.offsets)
@@ -136,7 +138,8 @@ class ProjectionRunner:
             if (failed := vars(error).pop(FAILED_EVENT, None)) is not None:
                 caused_by(error, _record_of(failed, self.store.topic, position))
             if span is not None:
-                span.end(error)
+                # The error's message may quote personal values.
+                span.end(error if self.store.parts.privacy is None else StoreError(type(error).__name__))
             raise
         if span is not None:
             span.add(messaging__batch__message_count=len(batch.events))

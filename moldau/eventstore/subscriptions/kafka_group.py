@@ -42,11 +42,26 @@ _FATAL = (
 
 
 class KafkaGroup:
-    """A `Group`. A rebalance waits for the member's handlers for `stop_timeout_s`, plus the time for a commit."""
+    """A `Group`. A rebalance waits for the member's handlers for `stop_timeout_s`, plus the time for a commit.
+
+    An offset is committed with `TOPIC_ID/PARKING_ID`, because it has passed the events that are parked in that topic.
+    `parking_lost` is called for an offset that names another parking topic, and may raise.
+    """
 
     poll_s = 0.25
 
-    def __init__(self, connection: Connection, log: EventLog, topic: str, group: str, stop_timeout_s: float) -> None:
+    def __init__(
+        self,
+        connection: Connection,
+        log: EventLog,
+        topic: str,
+        group: str,
+        stop_timeout_s: float,
+        parking_id: str,
+        parking_lost: Callable[[], None],
+    ) -> None:
+        self._parking_id = parking_id
+        self._parking_lost = parking_lost
         self._connection = connection.with_settings({"group.id": group, "enable.auto.commit": "false"})
         self._log = log
         self._topic = topic
@@ -66,12 +81,17 @@ class KafkaGroup:
     async def committed(self) -> Mapping[int, int]:
         asked = [TopicPartition(self._topic, each) for each in range(self._log.partitions)]
         found = await self._call(lambda consumer: _checked(consumer.committed(asked, self._connection.timeout_s)))
-        # An offset that an operator has set has no topic id.
-        valid = (None, "", self._log.identity)
-        return {each.partition: each.offset for each in found if each.offset >= 0 and each.metadata in valid}
+        offsets = {}
+        for each in found:
+            topic_id, _, parking_id = (each.metadata or "").partition("/")
+            if each.offset >= 0 and topic_id in ("", self._log.identity):  # an operator's offset has no ids
+                if parking_id not in ("", self._parking_id):
+                    self._parking_lost()
+                offsets[each.partition] = each.offset
+        return offsets
 
     async def commit(self, partition: int, offset: int) -> None:
-        offsets = [TopicPartition(self._topic, partition, offset, self._log.identity)]
+        offsets = [TopicPartition(self._topic, partition, offset, f"{self._log.identity}/{self._parking_id}")]
 
         def commit(consumer: Consumer) -> None:
             # Between two generations the client commits as a non-member, which an empty group would accept.

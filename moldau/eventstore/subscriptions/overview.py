@@ -49,14 +49,13 @@ def subscriptions_of(connection: Connection, topic: str) -> list[SubscriptionSum
                     group = parking.group_id(topic, name)
                     members, committed = await asyncio.to_thread(_describe, connection, group, topic)
                     ledgers = await parking.load_ledgers(parked, name, registration)
-                    lag = None
+                    lag, count = None, 0
                     if registration.topic_id == log.identity:
-                        lag = 0
+                        lag, count = 0, sum(len(parking.parked_in(ledger)) for ledger in ledgers)
                         for partition, ledger in enumerate(ledgers):
                             owner = ledger.get(OWNER_KEY)
                             backup = owner.offset if isinstance(owner, Owner) else registration.offsets[partition]
                             lag += max(0, await log.end(partition) - committed.get(partition, backup))
-                    count = sum(len(parking.parked_in(ledger)) for ledger in ledgers)
                     found.append(SubscriptionSummary(name, registration.kind, group, members, lag, count))
         return found
 

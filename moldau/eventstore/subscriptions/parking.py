@@ -28,11 +28,15 @@ Request = Literal["", "replay", "discard"]
 
 
 class Registration(msgspec.Struct, frozen=True):
-    """Written at a subscription's first start, so that all its processes begin at the same `offsets`."""
+    """Written at a subscription's first start, so that all its processes begin at the same `offsets`.
+
+    `steps_id`: the id of the topic with a process manager's steps.
+    """
 
     kind: str
     topic_id: str
     offsets: tuple[int, ...]
+    steps_id: str = ""
 
 
 class Owner(msgspec.Struct, frozen=True, tag="owner"):
@@ -113,7 +117,8 @@ async def _ledgers(log: EventLog, name: str) -> AsyncIterator[list[Ledger]]:
             registration = known.get(name)
             if registration is None:
                 raise missing
-            yield await load_ledgers(parking, name, registration)
+            # After the topic was recreated, the positions would name other events.
+            yield await load_ledgers(parking, name, registration) if registration.topic_id == log.identity else []
     except NotFound:
         if is_open:
             raise

@@ -18,7 +18,7 @@ from typing import Any, Protocol
 from moldau.core.base.errors import MoldauError
 from moldau.core.protocol.event_records import RECEIPT_PREFIX
 from moldau.eventstore.errors import EventsDeleted, KeyMissing
-from moldau.eventstore.feed import wait_for_more
+from moldau.eventstore.feed import require_within_log, wait_for_more
 from moldau.eventstore.logs.log import StoredEvent, StreamQuery
 from moldau.eventstore.records import Recorded
 from moldau.eventstore.subscriptions.attempts import Attempts
@@ -118,6 +118,8 @@ class PartitionWorker:
         before = self._ledger.get(OWNER_KEY)
         backup = before.offset if isinstance(before, Owner) else run.first_offsets[self.partition]
         self._next = self._committed = (await run.group.committed()).get(self.partition, backup)
+        if run.last_offsets is not None:
+            await require_within_log(run.parts.log, self.partition, self._next, run.last_offsets[self.partition])
         await run.group.commit(self.partition, self._next)
         claim = {OWNER_KEY: Owner(self.attempts.token, self._next)}
         await self._ledger.update(lambda: claim if self._ledger.get(OWNER_KEY) == before else {})

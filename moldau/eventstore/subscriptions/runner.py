@@ -8,8 +8,11 @@ import logging
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Sequence
+from functools import partial
 from typing import ClassVar, Unpack
 from uuid import UUID
+
+from msgspec import structs
 
 from moldau.client.errors import NotFound
 from moldau.core.base.errors import MoldauError
@@ -25,6 +28,7 @@ from moldau.eventstore.subscriptions.groups import Group, LocalGroup
 from moldau.eventstore.subscriptions.options import OptionArguments, Options
 from moldau.eventstore.subscriptions.parking import PARKED_SUFFIX, Parked, Registration, Request
 from moldau.eventstore.subscriptions.partition import Handling, PartitionWorker, Timeouts
+from moldau.eventstore.subscriptions.processes.step_log import PROCESSES_SUFFIX
 from moldau.eventstore.subscriptions.status import PartitionReport, SubscriptionStatus
 from moldau.eventstore.writing.arguments import text_of
 from moldau.worker.backoff import Backoff
@@ -105,6 +109,7 @@ class Subscriber(ABC):
         skip_deleted: bool,
         status: SubscriptionStatus | None,
         is_private: bool,
+        steps_id: str = "",
     ) -> None:
         async with parking.opened_sibling(parts.log, PARKED_SUFFIX) as parked:
             context = RunContext(
@@ -113,8 +118,8 @@ class Subscriber(ABC):
                 types=frozenset(self._event_types()),
                 parts=parts,
                 parking=parked,
-                first_offsets=(await self._register(parts, parked, skip_deleted=skip_deleted)).offsets,
-                group=self._group(parts),
+                first_offsets=(await self._register(parts, parked, steps_id, skip_deleted=skip_deleted)).offsets,
+                group=self._group(parts, parked, skip_deleted=skip_deleted),
                 status=status or SubscriptionStatus(self.name, parts.topic),
                 slots=asyncio.Semaphore(self.options.concurrency),
                 last_offsets=await end_offsets(parts.log) if once else None,
@@ -123,22 +128,41 @@ class Subscriber(ABC):
             )
             await _GroupMember(context, factory).run()
 
-    def _group(self, parts: StoreParts) -> Group:
+    def _group(self, parts: StoreParts, parked: EventLog, *, skip_deleted: bool) -> Group:
         if not isinstance(parts.log, TopicLog):
             return LocalGroup(parts.log, self.name)
         from moldau.eventstore.subscriptions.kafka_group import KafkaGroup
 
         group = parking.group_id(parts.topic, self.name)
-        return KafkaGroup(parts.log.connection, parts.log, parts.topic, group, self.options.stop_timeout)
+        what = "its parked events, and those held behind them,"
+        lost = partial(self._topic_lost, f"{parts.topic}-{PARKED_SUFFIX}", what, skip_deleted=skip_deleted)
+        stop_timeout_s = self.options.stop_timeout
+        return KafkaGroup(parts.log.connection, parts.log, parts.topic, group, stop_timeout_s, parked.identity, lost)
 
-    async def _register(self, parts: StoreParts, parked: EventLog, *, skip_deleted: bool) -> Registration:
+    def _topic_lost(self, topic: str, what: str, *, skip_deleted: bool) -> None:
+        text = f"{topic} was deleted since {self.kind} {self.name} last ran, so {what} are lost"
+        if not skip_deleted:
+            raise StoreError(
+                f"{text}. Restore the brokers from a backup, or continue without them: skip_deleted=True, or "
+                "--skip-deleted"
+            )
+        logger.warning("%s", text)
+
+    async def _register(
+        self, parts: StoreParts, parked: EventLog, steps_id: str, *, skip_deleted: bool
+    ) -> Registration:
         log, known = parts.log, parking.registrations(parked)
         await known.refresh()
         before = known.get(self.name)
         if before is not None and before.kind != self.kind:
             raise StoreError(f"{parts.topic} already has a {before.kind} named {self.name}: choose another name")
         if before is not None and before.topic_id == log.identity:
-            return before
+            if before.steps_id and before.steps_id != steps_id:
+                what = "the states and timeouts of its processes"
+                self._topic_lost(f"{parts.topic}-{PROCESSES_SUFFIX}", what, skip_deleted=skip_deleted)
+            same = structs.replace(before, steps_id=steps_id)
+            await known.update(lambda: {self.name: same} if known.get(self.name) == before != same else {})
+            return same
         if before is not None:
             text = f"{parts.topic} was deleted and created again since {self.kind} {self.name} last ran"
             if not skip_deleted:
@@ -153,7 +177,7 @@ class Subscriber(ABC):
             offsets = tuple([(await log.fetch(partition, 0)).start_offset for partition in range(log.partitions)])
             if any(offsets):
                 logger.warning("%s %s: the first events of %s were deleted", self.kind, self.name, parts.topic)
-        new = Registration(self.kind, log.identity, offsets)
+        new = Registration(self.kind, log.identity, offsets, steps_id)
         await known.update(lambda: {self.name: new} if known.get(self.name) == before else {})
         return known.get(self.name) or new
 

@@ -8,6 +8,7 @@ from uuid import UUID
 from moldau.core.protocol.event_records import ID_BYTES_MAX, RECEIPT_PREFIX
 from moldau.eventstore.events.personal import FORGOTTEN_TYPE
 
+_VERSION_LIMIT = 10**17
 _RESERVED = (RECEIPT_PREFIX, f"{FORGOTTEN_TYPE}.")
 
 
@@ -41,7 +42,7 @@ def checked_id(id: object) -> str:
 def check_append(count: int, expected: int | None) -> None:
     if not count:
         raise ValueError("append: at least one event is required")
-    if expected is not None and expected < 0:
+    if expected is not None and (type(expected) is not int or not 0 <= expected < _VERSION_LIMIT):
         raise ValueError("append: `expected` must be a version of 0 or more, or None")
 
 

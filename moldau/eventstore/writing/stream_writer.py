@@ -123,7 +123,10 @@ async def decide(
     metadata: bytes,
 ) -> tuple[list[EncodedEvent], Any]:
     """The events of a command, and the state after them if there are any."""
-    decided = list(sync_result(decider.decide(command, state), "a decider's decide"))
+    result = sync_result(decider.decide(command, state), "a decider's decide")
+    if result is None or type(result) in parts.codec.names:  # a pydantic model would iterate over its fields
+        raise TypeError(f"decide must return a list of events, not {type(result).__name__}; [] changes nothing")
+    decided = list(result)
     if not decided:
         return [], state
     events, read_back = await parts.encode(stream, decided, metadata)

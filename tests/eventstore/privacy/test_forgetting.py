@@ -25,7 +25,7 @@ from moldau.eventstore import (
     SubjectForgotten,
 )
 from moldau.eventstore.logs.log import EventLog
-from moldau.eventstore.privacy import key_database, keyring
+from moldau.eventstore.privacy import keyring
 from moldau.eventstore.privacy.field_encryption import FieldEncryption
 from moldau.eventstore.privacy.key_database import KeyDatabase
 from moldau.eventstore.privacy.ledger import Ledger
@@ -47,11 +47,13 @@ class Clock:
 
 
 @contextlib.asynccontextmanager
-async def opened(log: EventLog, keys: Path | str, clock: Clock | None = None) -> AsyncIterator[Store]:
+async def opened(log: EventLog, keys: Path | str, clock: Clock | None = None, **limits: Any) -> AsyncIterator[Store]:
     """A store whose cache of keys ages only with `clock`."""
     url, own = keys if isinstance(keys, str) else f"sqlite:///{keys}", clock or Clock()
     store = Store("accounts", [Opened], keys=url, log=log)
-    store.parts.privacy = FieldEncryption(store.parts.codec, keyring.Keyring(url, "accounts", now=lambda: own.now))
+    store.parts.privacy = FieldEncryption(
+        store.parts.codec, keyring.Keyring(url, "accounts", now=lambda: own.now, **limits)
+    )
     async with store:
         yield store
 
@@ -108,7 +110,7 @@ def test_every_store_sees_the_mask_in_time_or_at_the_event(run: Run, keys: Path)
 
 
 def test_cached_keys_are_not_used_while_the_database_fails(keys: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(key_database, "_WAIT_S", 0)
+    monkeypatch.setattr(keyring, "_LOCK_SHARE", 0)
 
     async def main() -> None:
         clock = Clock()
@@ -198,7 +200,7 @@ def test_a_restored_backup_forgets_again_and_replaces_no_key(keys: Path, tmp_pat
 
 @pytest.mark.parametrize("journal", ["delete", "wal"])
 def test_the_key_is_gone_from_the_files(keys: Path, journal: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(key_database, "_WAIT_S", 0)
+    monkeypatch.setattr(keyring, "_LOCK_SHARE", 0)
 
     async def main(other: sqlite3.Connection) -> None:
         async with opened(MemoryLog(), keys) as store:
@@ -222,11 +224,9 @@ def test_the_key_is_gone_from_the_files(keys: Path, journal: str, monkeypatch: p
         asyncio.run(main(other))
 
 
-def test_sealed_data_needs_all_its_subjects(keys: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(keyring, "CACHED_KEYS", 1)  # fewer than one call needs
-
+def test_sealed_data_needs_all_its_subjects(keys: Path) -> None:
     async def main() -> None:
-        async with opened(MemoryLog(), keys) as store:
+        async with opened(MemoryLog(), keys, cache_size=1) as store:  # fewer than one call needs
             privacy = store.parts.privacy
             assert privacy is not None
             both, none = await privacy.seal({"a", "b"}, b"PLANTED") or b"", await privacy.seal((), b"open") or b""

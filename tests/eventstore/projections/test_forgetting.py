@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 from typing import Annotated
 
 import msgspec
 import pytest
 
-from moldau.eventstore import Forgotten, MemoryLog, Personal, Projection, Store
+from moldau.eventstore import Forgotten, KeysUnavailable, MemoryLog, Personal, Projection, Store
+from tests.support.apps.subscription_shop import until
 
 
 class Registered(msgspec.Struct, frozen=True, tag="registered"):
@@ -32,3 +35,37 @@ def test_a_view_learns_of_forgetting_or_is_warned(tmp_path: Path, caplog: pytest
     asyncio.run(case())
     assert seen == [Registered("Ann"), Forgotten("user-1"), Registered("(forgotten)"), Forgotten("user-1")]
     assert caplog.text.count("projection names handles events with personal fields (Registered) but not Forgotten") == 1
+
+
+def test_a_view_waits_for_the_key_database(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    keys, view, seen = tmp_path / "keys.db", Projection("names", []), list[object]()
+    view.on(Registered, Forgotten)(lambda _, recorded: seen.append(recorded.event))
+
+    async def case() -> None:
+        log = MemoryLog()
+        async with Store("users", [Registered], keys=f"sqlite:///{keys}", log=log) as store:
+            await store.append("user-1", [Registered("Ann")])
+        async with Store("users", [Registered], keys=f"sqlite:///{keys}", log=log) as store:
+            content = keys.read_bytes()
+            keys.write_bytes(b"not a database" * 100)
+            run = asyncio.create_task(view.run(store, f"sqlite:///{tmp_path}/view.db", once=True))
+            await until(lambda: "trying again" in caplog.text or run.done())
+            assert seen == []
+            keys.write_bytes(content)
+            await run
+
+    asyncio.run(case())
+    assert seen == [Registered("Ann")]
+
+
+def test_the_key_timeout_is_an_argument(tmp_path: Path) -> None:
+    keys = tmp_path / "keys.db"
+
+    async def case() -> None:
+        store = Store("users", [Registered], keys=f"sqlite:///{keys}", keys_timeout=0.05, log=MemoryLog())
+        with pytest.raises(KeysUnavailable):
+            await asyncio.wait_for(store.__aenter__(), 9)  # the default waits longer
+
+    with closing(sqlite3.connect(keys, isolation_level=None)) as other:
+        other.execute("BEGIN EXCLUSIVE")
+        asyncio.run(case())

@@ -222,12 +222,13 @@ def _projection(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     _require("eventstore", "sqlalchemy")
     from sqlalchemy import create_engine
 
-    from moldau.eventstore import Projection, Store
+    from moldau.cli.services.eventstore_subscriptions import find_store
+    from moldau.eventstore import Projection
 
     with _blaming(f"{spec.name}.projection"):
         find_object(names[0], Projection)
     with _blaming(f"{spec.name}.store"):
-        find_object(names[1], Store)
+        find_store(names[1])
     with _blaming(f"{spec.name}.database"):
         create_engine(spec.values["database"]).dispose()  # parses the URL and imports the driver; does not connect
     return CheckResult(), _runner(project, [*flags, *names], spec, settings)

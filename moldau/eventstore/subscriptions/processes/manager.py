@@ -126,6 +126,7 @@ class ProcessManager(Subscriber, ProcessRules[S]):
                 skip_deleted=skip_deleted,
                 status=status,
                 is_private=sender.is_private,
+                steps_id=log.identity,
             )
 
     async def load(self, store: Store, id: str | UUID) -> Process[S] | None:

@@ -7,6 +7,8 @@ from datetime import UTC, datetime
 from typing import Any, Generic, NamedTuple, TypeVar
 from uuid import UUID
 
+import msgspec
+
 from moldau.eventstore.events.typed_json import JsonMismatch, TypedJson
 from moldau.eventstore.positions import Position
 from moldau.eventstore.records import Recorded
@@ -96,8 +98,12 @@ class ProcessRules(Generic[S]):
             raise TypeError(f"a process's state cannot be stored as {self._state_type.__name__}: {error}") from None
 
     def decode_state(self, data: bytes) -> S:
-        """Raises JsonMismatch."""
-        return self._json.decode(data)
+        """Raises JsonMismatch, also if the type has lost a field: a renamed one would get its default."""
+        state = self._json.decode(data)
+        current = self._json.encode(state)
+        if current != data and not _has_fields(msgspec.json.decode(data), msgspec.json.decode(current)):
+            raise JsonMismatch("it was stored with a field that the type does not have")
+        return state
 
     def _timeout_rule(self, name: str) -> Callable[..., object]:
         if name not in self.timeout_rules:
@@ -113,3 +119,12 @@ class ProcessRules(Generic[S]):
         for name in process.timeouts.keys() - timeouts:
             self._timeout_rule(name)
         return process.commands[before:]
+
+
+def _has_fields(stored: object, current: object) -> bool:
+    """Whether `current` has all fields of `stored`. Values are not compared: a set may be written in another order."""
+    if isinstance(stored, dict) and isinstance(current, dict):
+        return stored.keys() <= current.keys() and all(_has_fields(stored[key], current[key]) for key in stored)
+    if isinstance(stored, list) and isinstance(current, list):
+        return len(stored) == len(current) and all(map(_has_fields, stored, current))
+    return True
