@@ -32,7 +32,8 @@ async def run_once(supervisor: PlatformSupervisor) -> None:
     for part in workers:
         if part.checked.sinks:
             await _run_stage(supervisor, part, StartRequest(part.checked.sinks))
-    for part in (*supervisor.of_kind(PartKind.SUBSCRIPTIONS), *supervisor.of_kind(PartKind.PROJECTIONS)):
+    await _run_subscriptions(supervisor)
+    for part in supervisor.of_kind(PartKind.PROJECTIONS):
         await _run_stage(supervisor, part, StartRequest())
     for part in supervisor.of_kind(PartKind.SERVICES):
         if part.spec.values["once"] == "last":
@@ -77,6 +78,30 @@ async def _run_programs(supervisor: PlatformSupervisor) -> None:
         await _run_stage(supervisor, supervisor.parts[name], StartRequest())
         after = await asyncio.to_thread(topic_sizes, supervisor.platform.connection, loops)
         due.update(each for each in done if any(before.get(t) != after.get(t) for t in programs[each].inputs))
+
+
+async def _run_subscriptions(supervisor: PlatformSupervisor) -> None:
+    """Handlers and process managers append events, so each runs again if its store has grown since it last began."""
+    parts = supervisor.of_kind(PartKind.SUBSCRIPTIONS)
+    if not parts:
+        return
+    from moldau.cli.platform.resources import topic_sizes
+
+    began_at: dict[str, dict[str, int]] = {}
+    for _ in range(supervisor.platform.file.config.once_runs_max):
+        before = dict(began_at)
+        for part in parts:
+            size: dict[str, int] = {}
+            with suppress(MoldauError):  # the stage itself reports an outage, and may have rights that `up` lacks
+                size = await asyncio.to_thread(topic_sizes, supervisor.platform.connection, [part.checked.store])
+            if began_at.get(part.spec.name) != size:
+                began_at[part.spec.name] = size
+                await _run_stage(supervisor, part, StartRequest())
+        if began_at == before:
+            return
+    supervisor.note(
+        "warning: subscriptions may have new events left for the next run; once.runs.max in [up] is reached"
+    )
 
 
 async def _run_stage(supervisor: PlatformSupervisor, part: SupervisedPart, request: StartRequest) -> None:

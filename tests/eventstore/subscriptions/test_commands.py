@@ -25,11 +25,16 @@ from tests.support.cli.projects import MOLDAU, running
 
 ROOT = str(Path(__file__).parents[3])
 SHOP = """
-from moldau.eventstore import Store, SyncStore
-from tests.support.apps.subscription_shop import EVENTS, manager, notes
+from moldau.eventstore import Projection, Store, Subscription, SyncStore
+from tests.support.apps.subscription_shop import EVENTS, Noted, Requested, manager, notes
 
 store = Store({topic!r}, EVENTS, partitions=2)
 blocking = SyncStore({topic!r}, EVENTS, partitions=2)
+
+relay = Subscription("relay")
+relay.on(Requested)(lambda recorded: blocking.append("relayed", [Noted()]))
+view = Projection("view", [])
+view.on(Noted)(lambda _, recorded: print(recorded.event_id, file=open("view.txt", "a"), flush=True))
 """
 
 
@@ -167,3 +172,22 @@ def test_up_runs_a_subscription_and_waits_for_it_at_the_end(shop: Shop, tmp_path
         asyncio.run(until(lambda: len(status_at(port)["partitions"]) == 2))
         shop.note("a", *[""] * 200)
     assert Path("notes.txt").read_text().split() == [f"a@{version}" for version in range(1, 201)]
+
+
+@pytest.mark.slow
+def test_up_once_delivers_the_events_that_handlers_append(shop: Shop) -> None:
+    Path("platform.toml").write_text(
+        f'bootstrap = "{shop.server}"\nstate = "state"\n'
+        f'[subscriptions.notes]\nsubscription = "{shop.topic}:notes"\nstore = "{shop.topic}:blocking"\n'
+        f'[subscriptions.relay]\nsubscription = "{shop.topic}:relay"\nstore = "{shop.topic}:blocking"\n'
+        f'[projections.view]\nprojection = "{shop.topic}:view"\nstore = "{shop.topic}:blocking"\n'
+        'database = "sqlite:///view.db"\n'
+    )
+
+    async def request() -> None:
+        async with shop.store() as store:
+            await store.append("t", [Requested("a", "b", 1)])
+
+    asyncio.run(request())
+    subprocess.run([*MOLDAU, "up", "--once"], env={**clean_environment(), "PYTHONPATH": ROOT}, check=True)
+    assert Path("notes.txt").read_text() == Path("view.txt").read_text() == "relayed@1\n"

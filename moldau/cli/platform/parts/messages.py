@@ -65,6 +65,7 @@ class CheckResult(msgspec.Struct, frozen=True):
     data_dirs: list[str] = []  # a broker's
     application: str = ""  # a stream program's name, which is also its consumer group
     group: str = ""  # a subscription's consumer group
+    store: str = ""  # the topic of a subscription's store
     files: list[str] = []  # the user's, on which it depends
 
 

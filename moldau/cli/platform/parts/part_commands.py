@@ -250,7 +250,7 @@ def _subscription(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     with _blaming(f"{spec.name}.target"):
         for target in split_list(spec.values.get("target", "")):
             find_store(target)
-    found = CheckResult(group=group_id(store.topic, subscription.name))
+    found = CheckResult(group=group_id(store.topic, subscription.name), store=store.topic)
     return found, _runner(subscribe, [*flags, *names], spec, settings)
 
 
