@@ -100,7 +100,7 @@ class EventFeed:
                 if not isinstance(error, UnknownEvent) or needed is None or parts.codec.may_be(stored, needed):
                     caused_by(error, RecordPosition(parts.topic, partition, stored.offset))
                     raise
-        return Batch(events, position.behind(partition, page.next_offset), page.traces)
+        return Batch(events, position.behind(partition, page.next_offset), dict.fromkeys(page.traces.values()))
 
     def _deleted(self, partition: int, offset: int, page: EventPage) -> str:
         offsets = f"offsets {offset} to {page.start_offset - 1}"

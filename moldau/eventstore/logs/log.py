@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
+from types import MappingProxyType
 from typing import NamedTuple, Protocol
 
 PAGE = 2000  # events per read of a stream
@@ -41,7 +42,7 @@ class EventPage(NamedTuple):
     next_offset: int
     end_offset: int
     start_offset: int = 0
-    traces: Collection[str] = ()  # `traceparent` of the appends
+    traces: Mapping[int, str] = MappingProxyType({})  # `traceparent` of the appends, by offset
 
 
 class StreamQuery(NamedTuple):

@@ -40,7 +40,7 @@ class MemoryLog:
         self._streams: dict[str, list[StoredEvent]] = {}
         self._ids: dict[tuple[str, str], IdMatch] = {}
         self._siblings: dict[str, MemoryLog] = {}
-        self._traces: dict[str, None] = {}  # unbounded, which is fine for a test
+        self._traces: dict[tuple[int, int], str] = {}  # by partition and offset
         self._lock = threading.RLock()
         self._waiting: dict[asyncio.Event, asyncio.AbstractEventLoop] = {}
 
@@ -70,13 +70,13 @@ class MemoryLog:
             }
 
     def _write(self, stream: str, events: Sequence[EncodedEvent], id: str, trace: str) -> int:
-        if trace:
-            self._traces[trace] = None
         partition, stored = self.partition_of(stream), self._streams.setdefault(stream, [])
         log = self._events[partition]
         first, now_ms = len(log), self._now_ms()
         for type, data, metadata in events:
             event = StoredEvent(stream, len(stored) + 1, partition, len(log), now_ms, type, id, data, metadata)
+            if trace:
+                self._traces[partition, event.offset] = trace
             log.append(event)
             stored.append(event)
         if id:
@@ -107,7 +107,8 @@ class MemoryLog:
                     await self._wait_for(log, offset)
         with self._lock:
             events = log[offset : offset + PAGE]
-            return EventPage(events, offset + len(events), len(log), traces=tuple(self._traces))
+            traces = {each.offset: trace for each in events if (trace := self._traces.get((partition, each.offset)))}
+            return EventPage(events, offset + len(events), len(log), traces=traces)
 
     async def _wait_for(self, log: Sequence[StoredEvent], offset: int) -> None:
         while True:

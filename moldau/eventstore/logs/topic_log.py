@@ -215,13 +215,13 @@ class TopicLog:
                     raise
                 first = await self._start_after_deletion(partition, offset)
                 found = await self._topic.fetch(partition, first)
-            events, traces = [], dict[str, None]()
+            events, traces = [], dict[int, str]()
             for batch in found.batches:
                 for at, time_ms, stream, version, type, id, data, trace, metadata in read_events(batch):
                     if at >= first:
                         events.append(StoredEvent(stream, version, partition, at, time_ms, type, id, data, metadata))
                         if trace:
-                            traces[trace] = None
+                            traces[at] = trace
             page = EventPage(events, found.next_offset, found.end_offset, found.start_offset, traces)
             if self._watch is not None:
                 self._watch.observe(partition, offset, page)

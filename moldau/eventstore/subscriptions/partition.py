@@ -24,6 +24,7 @@ from moldau.eventstore.records import Recorded
 from moldau.eventstore.subscriptions.attempts import Attempts
 from moldau.eventstore.subscriptions.context import RunContext, is_outage
 from moldau.eventstore.subscriptions.parking import OWNER_KEY, Owner, Parked, ledger_of, parked_in
+from moldau.eventstore.subscriptions.spans import handler_span
 from moldau.eventstore.subscriptions.status import PartitionReport
 
 logger = logging.getLogger("moldau.eventstore")
@@ -203,7 +204,7 @@ class PartitionWorker:
                         await self._has_room.wait()
                     self._unfinished[stored.offset] = None
                     self._next = stored.offset + 1
-                    self._enqueue(stored.stream, partial(self._process, stored))
+                    self._enqueue(stored.stream, partial(self._process, stored, page.traces.get(stored.offset, "")))
                 self._next = max(self._next, stop)
                 self._publish()
                 await asyncio.sleep(0)  # a log in memory never suspends
@@ -236,11 +237,11 @@ class PartitionWorker:
             await queue.popleft()()
         del self._queues[stream]
 
-    async def _process(self, stored: StoredEvent) -> None:
+    async def _process(self, stored: StoredEvent, trace: str) -> None:
         if stored.stream not in self._held:
             entry = self._entry(stored, holds_stream=self.context.options.hold_stream)
             if self._ledger.get(entry.key) is None:
-                is_handled = await self.attempts.deliver(entry, partial(self._handle, stored))
+                is_handled = await self.attempts.deliver(entry, partial(self._handle, stored, trace))
                 if not is_handled and entry.holds_stream:
                     self._held.add(stored.stream)
         del self._unfinished[stored.offset]
@@ -252,11 +253,12 @@ class PartitionWorker:
             stored.stream, stored.version, self.partition, stored.offset, stored.type, holds_stream=holds_stream
         )
 
-    async def _handle(self, stored: StoredEvent) -> None:
+    async def _handle(self, stored: StoredEvent, trace: str = "") -> None:
         subjects: set[str] = set()
         recorded = await self._decode(stored, subjects)
         if type(recorded.event) in self.context.types:
-            await self._handling.handle(recorded, subjects)
+            with handler_span(self.context, stored, trace):
+                await self._handling.handle(recorded, subjects)
 
     async def _decode(self, stored: StoredEvent, subjects: set[str]) -> Recorded:
         """For each attempt anew, so that a retry does not use values that were forgotten meanwhile."""

@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
+import sys
 from contextlib import closing
 from pathlib import Path
+from types import ModuleType
 from typing import Annotated
 
 import msgspec
 import pytest
 
+from moldau.cli.main import run
 from moldau.eventstore import Forgotten, KeysUnavailable, MemoryLog, Personal, Projection, Store
 from tests.support.apps.subscription_shop import until
+from tests.support.brokers.in_process import InProcessBroker
 
 
 class Registered(msgspec.Struct, frozen=True, tag="registered"):
@@ -69,3 +73,26 @@ def test_the_key_timeout_is_an_argument(tmp_path: Path) -> None:
     with closing(sqlite3.connect(keys, isolation_level=None)) as other:
         other.execute("BEGIN EXCLUSIVE")
         asyncio.run(case())
+
+
+@pytest.mark.slow
+def test_the_command_hides_a_handlers_message(
+    store_broker: InProcessBroker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    server, view = f"127.0.0.1:{store_broker.port}", Projection("names", [])
+    view.on(Registered)(lambda _, recorded: int(recorded.event.name))
+    store = Store("hidden-errors", [Registered], keys=f"sqlite:///{tmp_path}/keys.db", bootstrap_servers=server)
+    module = ModuleType("hidden_errors")
+    vars(module).update(view=view, store=store)
+    monkeypatch.setitem(sys.modules, module.__name__, module)
+
+    async def write() -> None:
+        async with store:
+            await store.append("user-1", [Registered("PLANTED")])
+
+    asyncio.run(write())
+    command = ["eventstore", "project", "hidden_errors:view", "hidden_errors:store", "--once", "-b", server]
+    assert run([*command, "--database", f"sqlite:///{tmp_path}/view.db"]) == 1
+    shown = capsys.readouterr().err
+    assert "ValueError" in shown
+    assert "PLANTED" not in shown
