@@ -18,7 +18,12 @@ from tests.support.manual_clock import ManualClock
 def test_who_came_and_who_did_not() -> None:
     trail = AuditEventQueue(AuditConfig(topic="t"), AuditEventFactory("c", 1, "r"), ManualClock(), lambda: None)
     ctx: Any = SimpleNamespace(
-        principal="User:a", client_host="h", listener_name="L", client_id="c", services=SimpleNamespace(audit=trail)
+        principal="User:a",
+        principal_groups=frozenset(),
+        client_host="h",
+        listener_name="L",
+        client_id="c",
+        services=SimpleNamespace(audit=trail),
     )
     login_events.login_succeeded(ctx, "PLAIN")
     login_events.login_failed(ctx, "PLAIN", "wrong", "bob")
@@ -38,7 +43,12 @@ def test_nobody_comes_by_a_certificate_that_nobody_could_tell_of() -> None:
     config = AuditConfig(topic="t", when_full="refuse")
     trail = AuditEventQueue(config, AuditEventFactory("c", 1, "r"), ManualClock(), lambda: None)
     ctx: Any = SimpleNamespace(
-        principal="", client_host="h", listener_name="L", client_id=None, services=SimpleNamespace(audit=trail)
+        principal="",
+        principal_groups=frozenset(),
+        client_host="h",
+        listener_name="L",
+        client_id=None,
+        services=SimpleNamespace(audit=trail),
     )
     login_events.tls_login_succeeded(ctx, "User:CN=a")
     assert ctx.principal == "User:CN=a"
