@@ -128,11 +128,22 @@ def test_the_same_name_is_a_different_topic(red: Wire, blue: Wire, root: Wire, w
     assert ask(red, fetch_request(Topic(name)), 12).responses[0].topic == name
 
 
-def test_a_rejected_single_batch_keeps_the_name(red: Wire) -> None:
+@pytest.mark.parametrize("version", [8, 9, 13])
+def test_a_rejected_batch_is_reported_in_the_tenants_names(red: Wire, root: Wire, version: int) -> None:
     topic = new_topic(red, name=f"red.{new_name()}", cleanup_policy="compact")
-    (row,) = ask(red, produce_request(topic, batches.build([b"no key"])), 9).responses
-    assert (row.name, row.partition_responses[0].error_code) == (topic.name, ErrorCode.INVALID_RECORD)
-    assert "red.red." not in repr(row)
+    stored = Topic(f"red.{topic.name}", topic.id)
+    ours = ask(red, produce_request(topic, batches.build([b"no key"])), version)
+    theirs = ask(root, produce_request(stored, batches.build([b"no key"])), version)
+    assert stored.name in repr(theirs.responses[0].partition_responses)
+    assert repr(ours) == repr(theirs).replace(stored.name, topic.name)
+
+
+def test_one_request_with_own_unknown_and_invalid_topics(red: Wire) -> None:
+    names = [new_topic(red).name, "missing", "."]
+    request = produce_request(Topic(names[0]), batches.build([b"x"]))
+    request.topic_data += [produce_request(Topic(name), batches.build([b"x"])).topic_data[0] for name in names[1:]]
+    rows = [(row.name, row.partition_responses[0].error_code) for row in ask(red, request, 9).responses]
+    assert rows == list(zip(names, [0] + [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION] * 2, strict=True))
 
 
 def test_a_foreign_topic_id_gets_the_response_of_an_unknown_one(red: Wire, blue: Wire) -> None:
