@@ -34,7 +34,7 @@ def test_every_broker_maps_forwarded_and_replicated_requests(tmp_path: Path) -> 
             leader = red.call(MetadataRequest(None), MetadataResponse, 12).topics[0].partitions[0].leader_id
         for node in range(3):
             with site.wire("red/admin", node) as red, site.wire("blue/admin", node) as blue:
-                wait_until("the topic is known", lambda: topics(red) == ["orders"])  # noqa: B023
+                wait_until("the topic is known", lambda: topics(red) == ["orders"])
                 assert topics(blue) == []
                 (again,) = red.call(ORDERS, CreateTopicsResponse, 7).topics
                 assert (again.name, again.error_message) == ("orders", "Topic 'orders' already exists.")
