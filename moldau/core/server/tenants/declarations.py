@@ -23,6 +23,7 @@ from moldau.core.base.pending import Pending
 from moldau.core.protocol import codec
 from moldau.core.protocol.api_keys import APIS, ApiSpec
 from moldau.core.protocol.schema import schema_of
+from moldau.core.server.audit.login_events import peer_fields
 from moldau.core.server.dispatch.api_registry import ApiEndpoint, Handler
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.dispatch.error_responses import error_response
@@ -37,6 +38,8 @@ from moldau.core.server.tenants.fields import (
 from moldau.core.server.tenants.mapper_generator import MessageMapper, message_mapper
 from moldau.core.server.tenants.scope import TenantScope
 from moldau.core.server.tenants.view import TenantView
+from moldau.security.acl import CLUSTER_NAME, AclOperation, AclResourceType
+from moldau.security.acl_text import word
 
 log = logging.getLogger("moldau.server")
 
@@ -162,14 +165,22 @@ def then(scope: TenantScope, answer: Any, change: Callable[[Any], Any]) -> Any:
     return change(answer.value) if answer.done else MappedResponse(scope, answer, lambda _scope, value: change(value))
 
 
+def _not_for_tenants(api: ApiSpec, ctx: RequestContext, request: Any, version: int) -> Any:
+    trail = ctx.services.audit
+    if trail is not None and trail.watches_denials:
+        denied = [
+            {"operation": word(AclOperation.ALL), "resource": word(AclResourceType.CLUSTER), "name": CLUSTER_NAME}
+        ]
+        trail.denied(ctx.client_host, {**peer_fields(ctx), "request": api.name, "denied": denied})
+    return rejection(api, request, version, ErrorCode.CLUSTER_AUTHORIZATION_FAILED, NOT_FOR_TENANTS)
+
+
 def map_endpoint(endpoint: ApiEndpoint, view: TenantView) -> None:
     """Put the API's mapping around the handler of a tenant's endpoint."""
     api, handler = endpoint.api, endpoint.handle
     mapping = declared().get(api.key)
     if mapping is None or mapping.rejected or mapping.undeclared:
-        endpoint.handle = lambda _ctx, request, version: rejection(
-            api, request, version, ErrorCode.CLUSTER_AUTHORIZATION_FAILED, NOT_FOR_TENANTS
-        )
+        endpoint.handle = partial(_not_for_tenants, api)
         return
     endpoint.handle = _mapped_handler(mapping, endpoint.version, view, handler)
     if mapping.tune is not None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from copy import copy
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar, cast
 
 from msgspec.structs import force_setattr
 
@@ -86,10 +86,10 @@ def unless_empty(kind: FieldKind) -> FieldKind:
 
 def changed(message: T, **values: Any) -> T:
     """A shallow copy of a message or struct with other values."""
-    result = copy(message)
+    result: Any = copy(message)
     for name, value in values.items():
         force_setattr(result, name, value)
-    return result
+    return cast("T", result)
 
 
 TEXTUAL = frozenset({"string", "bytes", "uuid"})

@@ -44,7 +44,8 @@ def test_what_is_not_declared_is_rejected(monkeypatch: pytest.MonkeyPatch, plain
         assert declared[DESCRIBE_CLUSTER.key].undeclared == ("DescribeClusterResponse.brokers.rack",)
     endpoint = ApiEndpoint(DESCRIBE_CLUSTER, 0, lambda *_: pytest.fail("the handler was called"))
     declarations.map_endpoint(endpoint, scope().view)
-    assert endpoint.handle(None, DescribeClusterRequest(), 0).error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+    ctx = SimpleNamespace(services=SimpleNamespace(audit=None))
+    assert endpoint.handle(ctx, DescribeClusterRequest(), 0).error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
 
 
 def test_a_misspelt_path_is_an_error() -> None:

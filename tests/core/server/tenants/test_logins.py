@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
 from moldau.client.admin import tenants
+from moldau.core.protocol.messages.elect_leaders import ElectLeadersRequest, ElectLeadersResponse
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
+from tests.support.clients.group_members import wait_until
 from tests.support.security import certificates
 from tests.support.security.sasl_logins import by_password, by_scram, by_token, new_token
 from tests.support.tenants import PASSWORD, ROOT, Site, tenant_broker
@@ -25,7 +28,12 @@ def issuer(tmp_path_factory: pytest.TempPathFactory) -> certificates.Site:
 
 
 @pytest.fixture(scope="module")
-def site(issuer: certificates.Site, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+def audit(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return tmp_path_factory.mktemp("audit")
+
+
+@pytest.fixture(scope="module")
+def site(issuer: certificates.Site, audit: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     users = " ".join(f'"user_{user}"="{PASSWORD}"' for user in PLAIN_USERS)
     settings = {
         **issuer.keys(),
@@ -34,6 +42,7 @@ def site(issuer: certificates.Site, tmp_path_factory: pytest.TempPathFactory) ->
         "ssl.truststore.location": issuer.ca,
         "ssl.client.auth": "required",
         "ssl.principal.mapping.rules": r"RULE:^CN=(.*)$/red\/$1/",
+        "moldau.audit.dir": str(audit),
         "connections.max.reauth.ms": "3600000",
         "listener.name.sasl_plaintext.plain.sasl.jaas.config": (
             f"org.apache.kafka.common.security.plain.PlainLoginModule required {users};"
@@ -87,3 +96,14 @@ def test_a_connection_is_closed_when_its_principal_joins_a_tenant(site: Site) ->
         assert early.closed_by_broker()
         assert by_password(late, "later/plain", PASSWORD).error_code == 0
         assert cluster_id(late) == id_of(site, "later") != cluster_id(root)
+
+
+def test_a_request_for_the_real_cluster_is_audited(site: Site, audit: Path) -> None:
+    with site.wire("red/admin") as wire:
+        assert wire.call(ElectLeadersRequest(0, None), ElectLeadersResponse, 2).error_code != 0
+
+    def recorded() -> bool:
+        lines = [line for file in audit.rglob("*") if file.is_file() for line in file.read_text().splitlines()]
+        return any("ElectLeaders" in line and "User:red/admin" in line for line in lines)
+
+    wait_until("the denial is recorded", recorded)

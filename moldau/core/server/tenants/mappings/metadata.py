@@ -23,6 +23,7 @@ from moldau.core.server.handlers.metadata import CACHED_TOPICS_MAX
 from moldau.core.server.tenants.declarations import Serve, declare
 from moldau.core.server.tenants.fields import changed
 from moldau.core.server.tenants.scope import TenantScope
+from moldau.core.server.tenants.topic_names import stored_topic
 from moldau.security.acl import AclOperation
 
 
@@ -34,9 +35,9 @@ def _describable(scope: TenantScope) -> list[str]:
 
 def _cached_metadata(scope: TenantScope, request: MetadataRequest, serve: Serve) -> Any:
     """Responses are cached in the tenant's names. One with an error is not: it may be audited, or create a topic."""
-    ctx, version, topics = scope.ctx, scope.version, request.topics
-    asks_for_all = topics is None or (version == 0 and not topics)
-    if not asks_for_all and len(topics) > CACHED_TOPICS_MAX:
+    ctx, version, topics = scope.ctx, scope.version, request.topics or []
+    asks_for_all = request.topics is None or (version == 0 and not topics)
+    if len(topics) > CACHED_TOPICS_MAX:
         return serve(request)
     question = None if asks_for_all else tuple([(topic.name, topic.topic_id) for topic in topics])
     operations = (request.include_cluster_authorized_operations, request.include_topic_authorized_operations)
@@ -87,7 +88,7 @@ def _ascending_runs(scope: TenantScope, names: list[str]) -> Iterator[list[str]]
     run: list[str] = []
     last = ""
     for name in names:
-        stored = scope.tenant.stored_topic(name)
+        stored = stored_topic(scope.tenant, name)
         if stored < last:
             yield run
             run = []
