@@ -6,6 +6,7 @@ import dataclasses
 import functools
 import typing
 from collections.abc import Mapping
+from datetime import datetime
 from typing import Any, NamedTuple
 
 import msgspec
@@ -56,6 +57,9 @@ def difference(given: Any, read: Any, path: str = "$") -> str | None:
         return None
     if type(given) is not type(read):
         return path
+    if isinstance(given, datetime):  # in an hour that a change of clocks repeats or skips, `==` is always false
+        same = given.utcoffset() == read.utcoffset() and given.replace(tzinfo=None) == read.replace(tzinfo=None)
+        return None if same else path
     fields = fields_of(given.__class__)
     if fields is not None:
         names = [*(field.name for field in fields), "__pydantic_extra__", "__pydantic_private__"]

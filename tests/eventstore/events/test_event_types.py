@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Any, Literal
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 import msgspec
 import pydantic
@@ -146,6 +147,12 @@ def test_the_stored_form(event: Any, data: bytes) -> None:
 def test_what_would_change_is_rejected(event: Any, problem: str) -> None:
     with pytest.raises(InvalidEvent, match=problem):
         EventCodec(TYPES, {}).encode(event)
+
+
+@pytest.mark.parametrize(("fold", "offset"), [(0, "+02:00"), (1, "+01:00")])
+def test_a_time_in_the_repeated_hour_is_stored(fold: int, offset: str) -> None:
+    time = datetime(2026, 10, 25, 2, 30, fold=fold, tzinfo=ZoneInfo("Europe/Berlin"))
+    assert TypedJson[list[datetime]](list[datetime]).encode([time]) == f'["2026-10-25T02:30:00{offset}"]'.encode()
 
 
 def test_other_producers_and_earlier_classes_are_read() -> None:
