@@ -50,7 +50,8 @@ class Store:
     client settings, including TLS and SASL. `index`: on Apache Kafka, a file that avoids reading the whole topic at the
     next start. `conflict_timeout`: for how many seconds a call retries after conflicts. `cache_bytes`: memory for
     snapshots, and for the events of mutable states. `log`: a `MemoryLog`, in tests. `keys_cache_size`: how many keys
-    are kept in memory. `keys_timeout`: how many seconds a call of the key database may take.
+    are kept in memory. `keys_timeout`: how many seconds a call of the key database may take. `concurrent_commits`: how
+    many transactions across partitions commit at the same time.
     """
 
     def __init__(
@@ -68,6 +69,7 @@ class Store:
         partitions: int = 1,
         replication_factor: int | None = None,
         conflict_timeout: float = 30.0,
+        concurrent_commits: int = 16,
         cache_bytes: int = 64 << 20,
         log: EventLog | None = None,
     ) -> None:
@@ -80,7 +82,10 @@ class Store:
             raise ValueError("conflict_timeout and cache_bytes must be 0 or more")
         if keys_cache_size < 1 or not 0 < keys_timeout < float("inf"):
             raise ValueError("keys_cache_size must be at least 1, and keys_timeout a positive number of seconds")
+        if concurrent_commits < 1:
+            raise ValueError("concurrent_commits must be at least 1")
         self.topic = topic
+        self._concurrent_commits = concurrent_commits
         self._partitions = partitions
         self._replication_factor = replication_factor
         self._index_path = "" if index is None else os.fspath(index)
@@ -95,8 +100,10 @@ class Store:
         self._start_empty()
 
     def _topic_log(self, connection: Connection) -> TopicLog:
-        factor, index = self._replication_factor, self._index_path
-        return TopicLog(connection, self.topic, self._partitions, replication_factor=factor, index=index)
+        factor, index, limit = self._replication_factor, self._index_path, self._concurrent_commits
+        return TopicLog(
+            connection, self.topic, self._partitions, replication_factor=factor, index=index, producers_max=limit
+        )
 
     def _start_empty(self) -> None:
         """Caches and locks belong to one opening: the next may find another topic, or run on another event loop."""

@@ -77,6 +77,7 @@ class SyncStore:
         partitions: int = 1,
         replication_factor: int | None = None,
         conflict_timeout: float = 30.0,
+        concurrent_commits: int = 16,
         cache_bytes: int = 64 << 20,
         log: EventLog | None = None,
     ) -> None:
@@ -95,6 +96,7 @@ class SyncStore:
                 "partitions": partitions,
                 "replication_factor": replication_factor,
                 "conflict_timeout": conflict_timeout,
+                "concurrent_commits": concurrent_commits,
                 "cache_bytes": cache_bytes,
                 "log": log,
             }

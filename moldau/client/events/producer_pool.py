@@ -27,7 +27,9 @@ T = TypeVar("T")
 class ProducerPool:
     """Belongs to one event loop. Raises ValueError for an invalid `transaction.timeout.ms`."""
 
-    def __init__(self, connection: Connection, topic: AsyncTopic, *, admit: Admit | None = None) -> None:
+    def __init__(
+        self, connection: Connection, topic: AsyncTopic, *, admit: Admit | None = None, size: int = PRODUCERS_MAX
+    ) -> None:
         timeout = str(connection.settings.get(TIMEOUT_SETTING, TIMEOUT_MS))
         if not timeout.isdecimal() or not 0 < int(timeout) < 1 << 31:
             raise ValueError(f"{TIMEOUT_SETTING} must be a positive number of milliseconds, not {timeout!r}")
@@ -35,7 +37,7 @@ class ProducerPool:
         self._connection = connection
         self._topic = topic
         self._admit = admit
-        self._slots = asyncio.Semaphore(PRODUCERS_MAX)
+        self._slots = asyncio.Semaphore(size)
         self._idle: list[TransactionalProducer] = []
         self._running: set[asyncio.Task[Any]] = set()
         self._closed = False

@@ -22,7 +22,7 @@ from moldau.client.diagnostics.permission_check import CODES, TOPIC, TRANSACTION
 from moldau.client.errors import NotFound, Unreachable
 from moldau.client.events.async_topic import AsyncTopic
 from moldau.client.events.event_batches import encode_events
-from moldau.client.events.producer_pool import ProducerPool
+from moldau.client.events.producer_pool import PRODUCERS_MAX, ProducerPool
 from moldau.client.events.transactional import Admit, ProducerFenced, TransactionalProducer
 from moldau.core.base.errors import KafkaError, MoldauError
 from moldau.core.protocol.event_records import receipt_name
@@ -52,10 +52,19 @@ class _CommitInDoubt(MoldauError):
 class CheckedWriter:
     """`append` and `commit` are those of `EventLog`. `admit` is passed to the transactional producers."""
 
-    def __init__(self, log: EventLog, topic: AsyncTopic, connection: Connection, *, admit: Admit | None = None) -> None:
+    def __init__(
+        self,
+        log: EventLog,
+        topic: AsyncTopic,
+        connection: Connection,
+        *,
+        admit: Admit | None = None,
+        producers_max: int = PRODUCERS_MAX,
+    ) -> None:
         self._log = log
         self._topic = topic
         self._admit = admit
+        self._producers_max = producers_max
         self._connection = connection
         self._broker = BrokerChecks(topic)
         self._producers: ProducerPool | None = None
@@ -132,7 +141,7 @@ class CheckedWriter:
 
     async def _commit_transaction(self, plan: CommitPlan) -> Mapping[int, int]:
         if self._producers is None:
-            self._producers = ProducerPool(self._connection, self._topic, admit=self._admit)
+            self._producers = ProducerPool(self._connection, self._topic, admit=self._admit, size=self._producers_max)
         producers, loop = self._producers, asyncio.get_running_loop()
         deadline = loop.time() + self._connection.timeout_s
 

@@ -15,6 +15,7 @@ from moldau.client.config import Connection
 from moldau.client.diagnostics.permission_check import RequiredAcl, explanation, missing_permissions
 from moldau.client.errors import NotFound
 from moldau.client.events.event_batches import read_events
+from moldau.client.events.producer_pool import PRODUCERS_MAX
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.event_records import partition_of_stream
 from moldau.core.protocol.messages.describe_configs import DescribeConfigsResponse
@@ -55,6 +56,7 @@ class TopicLog:
         replication_factor: int | None = None,
         retention_ms: int = -1,
         index: str = "",
+        producers_max: int = PRODUCERS_MAX,
     ) -> None:
         self.partitions = partitions
         self.identity = ""
@@ -63,7 +65,9 @@ class TopicLog:
         self._configs = {**CONDITIONS, "retention.ms": str(retention_ms)}
         self._index_path = index
         self._topic = GuardedTopic(connection, topic, checked=True)
-        self._writer = CheckedWriter(self, self._topic, connection, admit=self._topic.admit)
+        self._writer = CheckedWriter(
+            self, self._topic, connection, admit=self._topic.admit, producers_max=producers_max
+        )
         self._streams = BrokerStreams(self, self._topic, connection, index)
         self._is_checked = True  # by the brokers
         self._came_from_kafka = False  # known even if the topic is empty

@@ -83,7 +83,6 @@ def test_a_cancelled_call_leaves_nothing_open(store_broker: InProcessBroker, mon
 
 def test_transactional_ids_are_few(store_broker: InProcessBroker, monkeypatch: pytest.MonkeyPatch) -> None:
     used, commit = set[str](), TransactionalProducer.commit
-    monkeypatch.setattr(producer_pool, "PRODUCERS_MAX", 2)
     monkeypatch.setattr(TransactionalProducer, "commit", lambda self: used.add(self.transactional_id) or commit(self))
 
     async def spread(number: int, tx: Transaction) -> None:
@@ -91,7 +90,9 @@ def test_transactional_ids_are_few(store_broker: InProcessBroker, monkeypatch: p
             await tx.append(f"{number}-{each}", [Booked(1)])
 
     async def case() -> None:
-        async with store_on(store_broker, "pooled") as store:
+        async with Store(
+            "pooled", EVENTS, bootstrap_servers=f"127.0.0.1:{store_broker.port}", partitions=3, concurrent_commits=2
+        ) as store:
             await asyncio.gather(*(store.atomically(partial(spread, number)) for number in range(6)))
 
     asyncio.run(case())
