@@ -92,4 +92,6 @@ def test_which_cluster_a_command_talks_to(connected: list[Connection], home: Pat
         ("x:1", "me"),
         ("a:1", "it"),
     ]
+    assert run(["probe", "--command-config", "client.properties"]) == Exit.OK
+    assert (connected[-1].bootstrap, connected[-1].settings["client.id"]) == ("a:1", "file")
     assert run(["probe", "--profile", "nope"]) == Exit.USAGE

@@ -11,7 +11,7 @@ from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import client_overrides, connection_options_without_x
 from moldau.cli.common.output import confirm, message
 from moldau.client.admin.admin_client import Admin
-from moldau.client.admin.tenants import TenantsUnsupported, tenant_names
+from moldau.client.admin.tenants import TenantsUnsupported, list_tenants
 from moldau.client.config import Connection
 from moldau.client.connect_rest import ConnectClient
 from moldau.client.declarative.applier import Applier
@@ -35,6 +35,7 @@ from moldau.client.declarative.ledger import Ledger
 from moldau.client.declarative.loader import read
 from moldau.client.declarative.planner import ApplyPlan, PlannedChange, plan
 from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.security.tenants.tenant import Tenant
 
 C = TypeVar("C", bound=Callable[..., Any])
 
@@ -157,9 +158,15 @@ def export(connection: Connection, sections: tuple[str, ...], form: str, connect
     if "connectors" in sections and connect is None:
         raise CliError("exporting connectors needs --connect URL, the REST API of their worker", code=Exit.USAGE)
     kinds = [kind for section in sections or SECTIONS for kind in SECTIONS[section]]
-    if not sections and not _may_list_tenants(connection):
+    cluster = Admin(connection)
+    visible = _visible_tenants(connection, required="tenants" in sections)
+    # A tenant's administrator exports what it can apply: neither the tenant itself nor the topics shared with it.
+    own = visible[0] if len(visible) == 1 and visible[0].id == cluster.id() else None
+    if not visible or (own is not None and "tenants" not in sections):
         kinds = [kind for kind in kinds if kind not in TENANT_KINDS]
-    found, _ = current_state(connection, Admin(connection), kinds, _connect_client(connect, connection))
+    found, _ = current_state(connection, cluster, kinds, _connect_client(connect, connection))
+    shared = own.shares if own else {}
+    found = {key: value for key, value in found.items() if key.kind not in (TOPIC, SETTING) or key.name not in shared}
     click.echo(render(found, form), nl=False)
     message("passwords are not exported")
 
@@ -209,17 +216,15 @@ def _compare(
     return _Comparison(wanted, found, Applier(connection, cluster, ledger, client))
 
 
-def _may_list_tenants(connection: Connection) -> bool:
-    """False for a tenant's administrator, whose export is what is inside the tenant."""
+def _visible_tenants(connection: Connection, *, required: bool) -> list[Tenant]:
     try:
-        tenant_names(connection)
+        return [each.tenant for each in list_tenants(connection)]
     except TenantsUnsupported:
-        return False
+        return []
     except KafkaError as error:
-        if error.code != ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+        if required or error.code != ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
             raise
-        return False
-    return True
+        return []
 
 
 def _connect_client(url: str | None, connection: Connection) -> ConnectClient | None:

@@ -23,8 +23,9 @@ from moldau.client.errors import InvalidAddress
 from moldau.core.base import config_providers
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import option, parse, table
+from moldau.core.base.properties import decode_properties, parse_properties
 
-_RESOURCES = ("tenants", "topics", "users", "acls", "quotas")
+_RESOURCES = ("tenants", "topics", "users", "acls", "roles", "quotas")
 _KEYS = ("bootstrap", "state", "up", "client", *PartKind, "connectors", *_RESOURCES)
 _NAMED = (PartKind.STREAMS, PartKind.PROJECTIONS, PartKind.SUBSCRIPTIONS, PartKind.SERVICES)
 _REQUIRED = {
@@ -119,6 +120,9 @@ def parse_platform(
     for key in tables:
         if key not in _KEYS and not key.startswith("x-"):
             raise InvalidPlatform(name, key, unknown_key(key, _KEYS))
+    client = _client(name, tables)
+    if "broker" not in tables and "bootstrap.servers" in client:
+        tables.setdefault("bootstrap", client["bootstrap.servers"])
     bootstrap = _bootstrap(name, tables)
     registry_url = _registry_url(name, tables)
     sections = list(_sections(name, tables))
@@ -134,7 +138,7 @@ def parse_platform(
     resources = DeclaredState()
     native_format.declare({key: tables[key] for key in _RESOURCES if key in tables}, name, resources)
     state = Path(os.path.expanduser(text_of(tables.get("state", ".moldau"), f"{name}: state"))).absolute()
-    client, config = _client(name, tables), _supervisor_config(name, tables)
+    config = _supervisor_config(name, tables)
     return PlatformFile(name, state, sections, bootstrap, registry_url, client, connectors, resources, config)
 
 
@@ -300,8 +304,14 @@ def _shell_syntax(command: str) -> str:
 
 
 def _client(name: str, tables: Mapping[str, Any]) -> dict[str, str]:
+    """`config` names a properties file, such as a tenant's login. The section's own keys override it."""
+    own = texts(_table(name, "client", tables.get("client", {})), f"{name}: client")
     try:
-        return from_java(texts(_table(name, "client", tables.get("client", {})), f"{name}: client"))
+        path = own.pop("config", "")
+        file = parse_properties(decode_properties(Path(path).expanduser().read_bytes(), path)) if path else {}
+        return from_java(file | own)
+    except OSError as error:
+        raise InvalidPlatform(name, "client.config", f"{path}: {error.strerror}") from None
     except ValueError as error:
         raise InvalidPlatform(name, "client", str(error)) from None
 

@@ -214,16 +214,17 @@ def resume(connection: Connection, name: str) -> None:
 
 @tenant.command()
 @click.argument("name")
+@click.option("--keep-data", is_flag=True, help="Keep its topics and groups, under names such as red.orders.")
 @click.option("--dry-run", is_flag=True, help="List what would be deleted, and change nothing.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @connection_options
 @output_option
-def delete(connection: Connection, output: str, name: str, dry_run: bool, yes: bool) -> None:
+def delete(connection: Connection, output: str, name: str, keep_data: bool, dry_run: bool, yes: bool) -> None:
     """Delete a tenant with its topics, records, groups, users and everything else in it.
 
     Lists all of that first. If it is interrupted, the tenant stays suspended: run the same command again.
     """
-    contents = tenant_contents(connection, name).by_kind()
+    contents = tenant_contents(connection, name).by_kind(keep_data=keep_data)
     lines = [f"- {kind[:-1].replace('_', ' ')} {each}" for kind, names in contents.items() for each in names]
     emit_object(output, {"tenant": name, **contents}, lambda: [f"- tenant {name}", *lines])
     if dry_run:
@@ -231,7 +232,7 @@ def delete(connection: Connection, output: str, name: str, dry_run: bool, yes: b
         return
     confirm(f"Delete tenant {name} and all of this?", yes=yes)
     try:
-        delete_tenant(connection, name)
+        delete_tenant(connection, name, keep_data=keep_data)
     except BaseException:
         message(f"tenant {name} is not deleted completely: run this command again")
         raise

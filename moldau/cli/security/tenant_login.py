@@ -22,8 +22,10 @@ from moldau.client.admin.configs import describe_broker_configs
 from moldau.client.admin.propagation import read_until
 from moldau.client.config import Connection, split_address
 from moldau.client.errors import NotFound, Unreachable
+from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import MoldauError
+from moldau.core.protocol.messages.sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
 from moldau.security.sasl.scram import ScramMechanism
 from moldau.security.tenants.tenant import Tenant
 
@@ -112,7 +114,9 @@ def login_file(connection: Connection, path: str, user: str, address: str | None
     else:
         protocol, bootstrap = _sasl_listener(configs, hosts)
     tls = _trust(connection) if protocol == "SASL_SSL" else {}
-    return LoginFile(Path(path), user, bootstrap, protocol, _mechanism(connection, configs[0]), tls)
+    return LoginFile(
+        Path(path), user, bootstrap, protocol, _mechanism(connection, protocol, bootstrap, configs[0]), tls
+    )
 
 
 def _parse_address(address: str) -> tuple[str, str]:
@@ -150,15 +154,20 @@ def _items(config: dict[str, str], key: str) -> list[str]:
     return [each.strip() for each in config.get(key, "").split(",") if each.strip()]
 
 
-def _mechanism(connection: Connection, config: dict[str, str]) -> ScramMechanism:
-    own = connection.settings.get("sasl.mechanism") or connection.settings.get("sasl.mechanisms", "")
-    of_listeners = [each for key in config if key.endswith(".sasl.enabled.mechanisms") for each in _items(config, key)]
-    for enabled in ([own.upper()], of_listeners, _items(config, "sasl.enabled.mechanisms")):
-        for mechanism in MECHANISMS:
-            if mechanism.sasl_name in enabled:
-                return mechanism
+def _mechanism(connection: Connection, protocol: str, bootstrap: str, config: dict[str, str]) -> ScramMechanism:
+    """Only the listener knows its own mechanisms. If it cannot be reached from here, the broker's default is used."""
+    without_login = {**connection.settings, "security.protocol": protocol.removeprefix("SASL_")}
+    try:
+        address = split_address(bootstrap.partition(",")[0])
+        with BrokerConnection(address, "moldau", connection.timeout_s, without_login) as link:
+            enabled = link.ask(SaslHandshakeRequest(MECHANISMS[0].sasl_name), SaslHandshakeResponse).mechanisms
+    except MoldauError:
+        enabled = _items(config, "sasl.enabled.mechanisms")
+    for mechanism in MECHANISMS:
+        if mechanism.sasl_name in enabled:
+            return mechanism
     raise CliError(
-        "--save creates a SCRAM login, but the brokers do not enable SCRAM",
+        f"--save creates a SCRAM login, but {bootstrap} does not offer SCRAM",
         hint="add SCRAM-SHA-512 to sasl.enabled.mechanisms, or name an administrator with --admin instead",
     )
 

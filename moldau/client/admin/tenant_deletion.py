@@ -23,7 +23,7 @@ from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, Del
 from moldau.core.protocol.messages.list_config_resources import ListConfigResourcesRequest, ListConfigResourcesResponse
 from moldau.security import acl_text
 from moldau.security.tenants.ownership import is_tenants_acl
-from moldau.security.tenants.settings import DELETING, ID, SUSPENDED, TENANT_RESOURCE
+from moldau.security.tenants.settings import DELETING, ID, KEEP_DATA, SUSPENDED, TENANT_RESOURCE
 from moldau.security.tenants.tenant import Tenant, some_of
 
 TOPIC_RESOURCE, GROUP_RESOURCE = 2, 32
@@ -46,8 +46,9 @@ class TenantContents:
     group_configs: list[str]
     shares: list[str]
 
-    def by_kind(self) -> dict[str, list[str]]:
-        return {field.name: getattr(self, field.name) for field in fields(self)}
+    def by_kind(self, *, keep_data: bool = False) -> dict[str, list[str]]:
+        kept = ("topics", "groups", "transactional_ids", "group_configs") if keep_data else ()
+        return {field.name: [] if field.name in kept else getattr(self, field.name) for field in fields(self)}
 
 
 def tenant_contents(connection: Connection, name: str) -> TenantContents:
@@ -94,17 +95,24 @@ def _tokens(connection: Connection, tenant: Tenant) -> list[str]:
     return sorted(each.id for each in found if any(map(tenant.own_user, (each.owner, each.requester, *each.renewers))))
 
 
-def delete_tenant(connection: Connection, name: str) -> None:
-    """Delete a tenant and everything in it. After a failure, call it again. Raises NotFound."""
-    tenants.alter_tenant(connection, name, {SUSPENDED: "true", DELETING: "true"})
-    _await_coordinators(connection, name)
+def delete_tenant(connection: Connection, name: str, *, keep_data: bool = False) -> None:
+    """Delete a tenant and everything in it. After a failure, call it again. Raises NotFound.
+
+    `keep_data`: its topics, groups and transactional ids stay, under their stored names and without ACLs.
+    """
+    if keep_data:
+        tenants.alter_tenant(connection, name, {SUSPENDED: "true"}, [DELETING])
+    else:
+        tenants.alter_tenant(connection, name, {SUSPENDED: "true", DELETING: "true"})
+        _await_coordinators(connection, name)
     deadline = time.monotonic() + connection.timeout_s
     with BrokerPool(connection) as brokers:
         while True:
-            if _delete_topics(brokers, _resources(brokers, Tenant(name=name), TOPIC_RESOURCE), connection.timeout_s):
+            doomed = [] if keep_data else _resources(brokers, Tenant(name=name), TOPIC_RESOURCE)
+            if _delete_topics(brokers, doomed, connection.timeout_s):
                 deadline = time.monotonic() + connection.timeout_s
             try:
-                alter_configs(brokers.any, TENANT_RESOURCE, name, {}, [ID])
+                alter_configs(brokers.any, TENANT_RESOURCE, name, {KEEP_DATA: "true"} if keep_data else {}, [ID])
                 break
             except KafkaError as error:
                 # The controller has removed one batch, or knows a topic that this broker does not know yet.

@@ -62,8 +62,6 @@ def parse_size(text: str) -> int:
 
 def parse_bound(key: str, text: str) -> int:
     """The value of a bound on the topic config `key`. Raises ValueError."""
-    if text == "-1":  # Kafka's "no limit" in retention.ms and retention.bytes
-        return -1
     return parse_size(text) if key.endswith(".bytes") else parse_count(text)
 
 

@@ -55,7 +55,7 @@ def current_state(
     if any(kind in kinds for kind in TENANT_KINDS):
         with suppress(TenantsUnsupported):  # `Applier.check` rejects new ones
             found |= tenant_items(list_tenants(connection))
-    if TOPIC in kinds or SETTING in kinds or SHARE in kinds:
+    if TOPIC in kinds or SETTING in kinds or (SHARE in kinds and names is not None):
         topics = {each.name: each for each in cluster.topics() if not is_internal(each) or each.name in (names or ())}
     for name, topic in topics.items():
         found[ItemKey(TOPIC, name)] = TopicSize(len(topic.partitions), topic.replication_factor)

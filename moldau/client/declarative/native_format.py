@@ -4,6 +4,7 @@ tenants:     see tenant_section.py
 topics:      {orders: {partitions: 6, replicas: 3, config: {retention.ms: 604800000}}}
 users:       {alice: {password: {file: alice.password}, mechanisms: [SCRAM-SHA-512]}}
 acls:        [allow User:alice read,describe on topic prefixed team-a.]
+roles:       [{principal: User:app, role: reader, topics: [orders]}]; `tenant: red` for a principal of that tenant
 quotas:      [{user: alice, producer_byte_rate: 1048576}]
 connectors:  {logs: {connector.class: ..., ...}}
 x-...:       anything, for YAML's anchors
@@ -34,9 +35,11 @@ from moldau.client.declarative.items import (
 from moldau.client.declarative.tenant_section import declare_tenant
 from moldau.security import acl_text
 from moldau.security.acl_text import AclSyntaxError
+from moldau.security.roles import role_acls
 from moldau.security.sasl.scram import ScramMechanism
+from moldau.security.tenants.tenant import Tenant, tenant_name_problem
 
-SECTIONS = ("tenants", "topics", "users", "acls", "quotas", "connectors")
+SECTIONS = ("tenants", "topics", "users", "acls", "roles", "quotas", "connectors")
 ENTITIES = ("user", "client-id", "ip")
 DEFAULT_ENTITY = "<default>"  # the default entity
 MECHANISMS = {each.sasl_name: each for each in ScramMechanism}
@@ -66,6 +69,9 @@ def declare(document: dict[str, Any], source: str, wanted: DeclaredState) -> Non
         user.end("password, mechanisms")
     for line in whole.rows("acls"):
         for key in acl_keys(text_of(line, f"{source}: acls"), source):
+            wanted.add(key, None, source)
+    for row in whole.rows("roles"):
+        for key in _role_keys(DocumentTable(row, f"{source}: roles")):
             wanted.add(key, None, source)
     for row in whole.rows("quotas"):
         _quota(DocumentTable(row, f"{source}: quotas"), source, wanted)
@@ -106,6 +112,20 @@ def acl_keys(line: str, where: str) -> list[ItemKey]:
         return [ItemKey(ACL, acl_text.format_acl(each)) for each in acl_text.parse(line)]
     except AclSyntaxError as error:
         raise InvalidDeclaration(f"{where}: acls: {line}: {error}") from None
+
+
+def _role_keys(row: DocumentTable) -> list[ItemKey]:
+    """A role is its ACLs. With `tenant`, the principal and the names are as that tenant sees them."""
+    principal, tenant = row.text("principal"), row.text("tenant")
+    if not principal:
+        raise InvalidDeclaration(f"{row.where}: `principal` is missing, such as User:app")
+    if tenant and (problem := tenant_name_problem(tenant)) is not None:
+        raise InvalidDeclaration(f"{row.where}: {problem}")
+    stored = Tenant(name=tenant).stored_principal(principal) if tenant else principal
+    try:
+        return [ItemKey(ACL, acl_text.format_acl(each)) for each in role_acls(stored, row.left, tenant)]
+    except ValueError as error:
+        raise InvalidDeclaration(f"{row.where}: {principal}: {error}") from None
 
 
 def _quota(row: DocumentTable, source: str, wanted: DeclaredState) -> None:

@@ -26,6 +26,7 @@ ADMINS = "admins"
 TOPIC_MIN = "topic.min."
 TOPIC_MAX = "topic.max."
 SHARE = "share."
+KEEP_DATA = "keep.data"  # only in the request that deletes a tenant
 USAGE = "usage."  # read-only entries of DescribeConfigs, which are not stored
 
 # The fields of `TenantLimits` by setting.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import shlex
 import stat
+import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -13,9 +14,13 @@ import pytest
 
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
+from moldau.cli.platform.platform_file import parse_platform
+from moldau.cli.platform.resources import apply_resources
 from moldau.client.admin import tenant_deletion, tenants, users
 from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
+from moldau.core.base.errors import ConfigError
 from tests.support.tenants import ROOT, Site, tenant_broker
 
 
@@ -115,6 +120,20 @@ def test_a_rerun_completes_an_interrupted_creation(moldau: Shell, monkeypatch: p
     assert Path("red.properties").read_text() == saved
 
 
+@pytest.mark.slow
+def test_a_platform_file_declares_tenants_and_takes_a_saved_login(moldau: Shell, site: Site) -> None:
+    def up(text: str) -> None:
+        file = parse_platform("platform.toml", tomllib.loads(text), (), {})
+        apply_resources(Connection.build(file.bootstrap, "", overrides=file.client), file.resources, ())
+
+    up('[client]\nconfig = "root.properties"\n[tenants.red]\ngroups = 4')
+    assert moldau.json("tenant alter red --save red.properties")["limits"]["groups"] == 4
+    up('[client]\nconfig = "red.properties"\n[topics.orders]')
+    assert Admin(site.root).has_topic("red.orders")
+    with pytest.raises(ConfigError, match=r"client\.config: missing"):
+        up('[client]\nconfig = "missing"')
+
+
 def test_delete_lists_asks_and_can_be_rerun(moldau: Shell, site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     moldau("topic create blue.orders")
     listed = moldau("tenant delete blue", Exit.USAGE)
@@ -128,7 +147,22 @@ def test_delete_lists_asks_and_can_be_rerun(moldau: Shell, site: Site, monkeypat
     assert (moldau.json("tenant list"), moldau.json("topic list"), moldau.json("user list")) == ([], [], [])
 
 
+@pytest.mark.slow
+def test_keep_data_leaves_topics_and_offsets_but_no_access(moldau: Shell, site: Site) -> None:
+    site.add_tenant("red")
+    blue = Admin(site.connection("blue/admin"))
+    blue.create_topic("orders", 1, 1, {})
+    blue.commit("readers", {("orders", 0): 0})
+    moldau("acl create allow User:blue/admin alter on cluster")  # it must not become a right on the real cluster
+    moldau("tenant share blue orders --with red")
+    assert "- topic" not in moldau("tenant delete blue --keep-data --yes")
+    assert Admin(site.root).committed("blue.readers") == {("blue.orders", 0): 0}
+    assert (moldau.json("acl list"), [each["user"] for each in moldau.json("user list")]) == ([], ["red/admin"])
+    assert [(each["tenant"], each["shares"]) for each in moldau.json("tenant list")] == [("red", {})]
+
+
 DECLARED = """
+roles = [{tenant = "red", principal = "User:app", role = "reader", topics = ["orders"]}]
 [tenants.red]
 admins = ["admin"]
 storage = "1GiB"
@@ -148,6 +182,7 @@ def test_apply_creates_exports_and_prunes_tenants(moldau: Shell, site: Site) -> 
     assert "+ share blue red-orders = red.orders" in moldau("apply -f cluster.toml --yes")
     assert tenants.describe_tenant(site.root, "blue").tenant.shares == {"red-orders": "red.orders"}
     moldau("diff -f cluster.toml")
+    assert "allow User:red/app read on topic red.orders" in moldau("export acls")
     moldau("tenant suspend green")
     for form in ("toml", "yaml", "json"):
         moldau(f"export --format {form}")
@@ -188,7 +223,11 @@ def test_apply_of_a_tenants_administrator_works_inside_the_tenant(moldau: Shell,
     )
     moldau(f"apply -f team.toml --yes {login}")
     moldau(f"diff -f team.toml {login}")
-    assert "blue" not in moldau(f"export {login}")
+    site.add_tenant("red")
+    moldau("topic create red.prices")
+    moldau("tenant share red prices --with blue")
+    exported = moldau(f"export {login}")
+    assert ("[topics.orders]" in exported, "blue" in exported, "prices" in exported) == (True, False, False)
     assert "allow User:blue/app read on topic blue.orders" in moldau("export")
     Path("team.toml").write_text("[tenants.blue]\npartitions = 1000")
     moldau(f"apply -f team.toml --yes {login}", Exit.DENIED)

@@ -5,7 +5,7 @@ An alias occupies a name among the reader's topics for as long as the share last
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from moldau.core.metadata.decision import MetadataRecord
 from moldau.core.metadata.image.metadata_image import MetadataImage
@@ -65,7 +65,12 @@ def taken_by_share(image: MetadataImage, stored: str) -> str | None:
 def ended_shares(image: MetadataImage, records: Sequence[MetadataRecord]) -> list[MetadataRecord]:
     """The records that end the shares of the topics that `records` delete."""
     names = (image.topics_by_id[each.topic_id].name for each in records if isinstance(each, RemoveTopicRecord))
-    doomed = {name for name in names if owner_of(image.tenants, name) is not None}
+    return shares_of_topics(image, names)
+
+
+def shares_of_topics(image: MetadataImage, topics: Iterable[str]) -> list[MetadataRecord]:
+    """The records that end the shares of these topics."""
+    doomed = {name for name in topics if owner_of(image.tenants, name) is not None}
     if not doomed:
         return []
     return [

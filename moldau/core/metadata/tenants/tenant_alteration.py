@@ -1,7 +1,8 @@
 """IncrementalAlterConfigs on tenants: create one, change its settings, delete it. Pure.
 
-Setting `id` to the empty string creates a tenant, and deleting `id` deletes it. The feature `moldau.tenant.version` is
-finalized exactly while tenants exist, which keeps out the nodes that would serve a tenant's client without a mapping.
+Setting `id` to the empty string creates a tenant, and deleting `id` deletes it; together with `keep.data=true`, its
+topics and groups stay under their stored names. The feature `moldau.tenant.version` is finalized exactly while tenants
+exist, which keeps out the nodes that would serve a tenant's client without a mapping.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from moldau.core.metadata.configs.config_alteration import (
     AlterConfigOp,
     AlterConfigResult,
     ConfigAlteration,
+    ConfigChange,
     apply_alteration,
 )
 from moldau.core.metadata.decision import Decision, MetadataRecord
@@ -25,8 +27,10 @@ from moldau.core.metadata.tenants.tenant_settings import settings_problem
 from moldau.core.metadata.topics.topic_names import CONSUMER_OFFSETS, TRANSACTION_STATE
 from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX
 from moldau.core.protocol.stored.metadata import ConfigRecord, FeatureLevelRecord
-from moldau.security.tenants.settings import DELETING, ID, TENANT_RESOURCE, unknown_tenant
+from moldau.security.tenants.settings import DELETING, ID, KEEP_DATA, SUSPENDED, TENANT_RESOURCE, unknown_tenant
 from moldau.security.tenants.tenant import some_of, tenant_name_problem
+
+_KEEP_DATA = ConfigChange(KEEP_DATA, AlterConfigOp.SET, "true")
 
 
 class Surroundings(NamedTuple):
@@ -41,7 +45,7 @@ def decide_tenants(
 ) -> Decision[list[AlterConfigResult]]:
     """Alter distinct tenants, with one result each."""
     if len(alterations) == 1 and is_deletion(alterations[0]):
-        return _decide_deletion(image, alterations[0].name)
+        return _decide_deletion(image, alterations[0].name, keep_data=_KEEP_DATA in alterations[0].changes)
     records: list[MetadataRecord] = []
     outcomes: list[AlterConfigResult] = []
     for each in alterations:
@@ -61,7 +65,7 @@ def is_creation(alteration: ConfigAlteration) -> bool:
 
 
 def is_deletion(alteration: ConfigAlteration) -> bool:
-    return [change[:2] for change in alteration.changes] == [(ID, AlterConfigOp.DELETE)]
+    return [change[:2] for change in alteration.changes if change != _KEEP_DATA] == [(ID, AlterConfigOp.DELETE)]
 
 
 def _alter(image: MetadataImage, alteration: ConfigAlteration, around: Surroundings) -> list[MetadataRecord] | Refusal:
@@ -131,23 +135,30 @@ def _nodes_without_tenants(image: MetadataImage, voters: Collection[int]) -> lis
     return brokers + [f"controller {id}" for id in sorted(voters) if id not in able]
 
 
-def _decide_deletion(image: MetadataImage, name: str) -> Decision[list[AlterConfigResult]]:
-    """Remove a tenant with all that the metadata holds of it, once its topics are gone.
+def _deletion_problem(image: MetadataImage, name: str, *, keep_data: bool) -> AlterConfigResult:
+    mark = SUSPENDED if keep_data else DELETING
+    if image.config(TENANT_RESOURCE, name).get(mark) != "true":
+        text = f"Tenant {name} must be marked with {mark}=true first: use `moldau tenant delete`."
+        return Refusal(ErrorCode.POLICY_VIOLATION, text)
+    if keep_data:
+        return None
+    if topics := tenant_resources.topics(image, name):
+        return Refusal(ErrorCode.POLICY_VIOLATION, f"Tenant {name} still has topics: {some_of(topics)}. Delete them.")
+    return _coordinators_problem(image)
+
+
+def _decide_deletion(image: MetadataImage, name: str, *, keep_data: bool) -> Decision[list[AlterConfigResult]]:
+    """Remove a tenant with all that the metadata holds of it, or with `keep_data` all but its topics and groups.
 
     What does not fit one batch is removed by repeated requests. The tenant itself goes last.
     """
     settings = image.config(TENANT_RESOURCE, name)
     if not settings:
         return Decision([], [unknown_tenant(name)])
-    if settings.get(DELETING) != "true":
-        text = f"Tenant {name} must be suspended and marked with {DELETING}=true first: use `moldau tenant delete`."
-        return Decision([], [Refusal(ErrorCode.POLICY_VIOLATION, text)])
-    if topics := tenant_resources.topics(image, name):
-        text = f"Tenant {name} still has topics: {some_of(topics)}. Delete them first."
-        return Decision([], [Refusal(ErrorCode.POLICY_VIOLATION, text)])
-    if (refused := _coordinators_problem(image)) is not None:
+    if (refused := _deletion_problem(image, name, keep_data=keep_data)) is not None:
         return Decision([], [refused])
-    records = [each.removal for each in tenant_resources.belongings(image, name)]
+    records = [each.removal for each in tenant_resources.belongings(image, name, group_configs=not keep_data)]
+    records += shares.shares_of_topics(image, tenant_resources.topics(image, name))
     if len(records) > OPERATIONS_MAX:
         text = f"Tenant {name} is too large for one request: repeat it."
         return Decision(records[:OPERATIONS_MAX], [Refusal(ErrorCode.THROTTLING_QUOTA_EXCEEDED, text)])

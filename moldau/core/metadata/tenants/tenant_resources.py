@@ -34,7 +34,7 @@ def topics(image: MetadataImage, name: str) -> list[str]:
     return sorted(topic for topic in image.topics_by_name if topic.startswith(prefix))
 
 
-def belongings(image: MetadataImage, name: str) -> Iterator[Belonging]:
+def belongings(image: MetadataImage, name: str, *, group_configs: bool = True) -> Iterator[Belonging]:
     """The tenant's users, delegation tokens, ACLs, quotas and group configs."""
     tenant = Tenant(name=name)
     for record in image.kept.values():
@@ -57,7 +57,7 @@ def belongings(image: MetadataImage, name: str) -> Iterator[Belonging]:
             for key in quotas:
                 yield Belonging(f"quota of {user}", ClientQuotaRecord(entity=parts, key=key, value=0.0, remove=True))
     for (kind, group), settings in image.configs.items():
-        if kind == ResourceType.GROUP and group.startswith(tenant.prefix):
+        if group_configs and kind == ResourceType.GROUP and group.startswith(tenant.prefix):
             for key in settings:
                 unset = ConfigRecord(resource_type=kind, resource_name=group, name=key, value=None)
                 yield Belonging(f"config of group {group}", unset)

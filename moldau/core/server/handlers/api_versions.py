@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.metadata.features import KRAFT_VERSION, SUPPORTED
+from moldau.core.metadata.features import KRAFT_VERSION, NODE_FEATURES, SUPPORTED
 from moldau.core.protocol.messages.api_versions import (
     ApiVersion,
     ApiVersionsRequest,
@@ -37,15 +37,16 @@ def api_versions(ctx: RequestContext, request: ApiVersionsRequest, version: int)
     if version >= SOFTWARE_SINCE:
         image = ctx.image
         finalized = {**image.features, KRAFT_VERSION: ctx.controller.quorum.voters.kraft_version}
+        supported = NODE_FEATURES if image.tenants else SUPPORTED  # nobody can upgrade to tenants
         response.supported_features = [
             SupportedFeatureKey(name, low, high)
-            for name, (low, high) in SUPPORTED.items()
+            for name, (low, high) in supported.items()
             if low > 0 or version >= ZERO_LEVELS_SINCE
         ]
         response.finalized_features_epoch = image.offset
         response.finalized_features = [
             FinalizedFeatureKey(name, level, level)
             for name, level in sorted(finalized.items())
-            if level > 0 and name in SUPPORTED  # data from Apache Kafka may have features that we do not support
+            if level > 0 and name in supported  # data from Apache Kafka may have features that we do not support
         ]
     return response

@@ -1,0 +1,70 @@
+"""Tenants exclude Apache Kafka's nodes and those of earlier releases, and leaving works as docs/migration.md says."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from moldau.client.admin import tenants
+from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.tenant_deletion import delete_tenant
+from moldau.client.config import Connection
+from moldau.core.base.errors import KafkaError
+from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
+from tests.interop.cluster.test_live_migration import NEW, OLD, Nodes
+from tests.support import requirements
+from tests.support.brokers.earlier_releases import source_of
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.quorum_status import wait_for_voters
+from tests.support.clients.group_members import wait_until
+from tests.support.peer import run_tool
+
+pytestmark = [pytest.mark.peer, pytest.mark.prove]
+
+WITHOUT_TENANTS = "e7dcdba1"
+SECURED = {"authorizer.class.name": STANDARD_AUTHORIZER, "super.users": "User:ANONYMOUS"}
+
+
+@pytest.mark.parametrize("kind", ["apache-kafka", "earlier-release"])
+def test_a_node_without_tenants_joins_only_after_the_last_is_deleted(tmp_path: Path, kind: str) -> None:
+    requirements.need_peer()
+    nodes = Nodes(tmp_path, to_moldau=False)
+    ours, other = nodes.by_id[OLD], nodes.by_id[NEW[0]]
+    if kind == "earlier-release":
+        other = Nodes(tmp_path, to_moldau=True).by_id[NEW[0]]
+        assert isinstance(other, MoldauBroker)
+        other.source = source_of(WITHOUT_TENANTS, tmp_path)
+        other.more_listeners = [f"CONTROLLER://127.0.0.1:{nodes.ports[NEW[0]]}"]
+        other.configs["controller.quorum.bootstrap.servers"] = f"127.0.0.1:{nodes.ports[OLD]}"
+    ours.configs |= SECURED
+    other.configs |= SECURED
+    try:
+        ours.start()
+        root = Connection.build(ours.bootstrap, "", timeout_s=60)
+        tenants.create_tenant(root, "red")
+        Admin(root).create_topic("red.orders", 1, 1, {})
+        described = run_tool("org.apache.kafka.tools.FeatureCommand", "--bootstrap-server", ours.bootstrap, "describe")
+        assert "moldau.tenant.version" in described
+
+        other.launch()
+        # Apache Kafka exits at the feature's record. An earlier release keeps trying to register.
+        wait_until("it has failed", lambda: not other.running or "moldau.tenant.version" in other.log_tail())
+        other.kill()
+        assert [each.id for each in Admin(root).description().brokers] == [OLD]
+        wait_for_voters([nodes.ports[OLD]], OLD)
+
+        delete_tenant(root, "red", keep_data=True)
+        wait_until("the log is truncated", lambda: "checkpoint written" in ours.log_path.read_text())
+        shutil.rmtree(other.data_dir)
+        other.start()
+        wait_for_voters([nodes.ports[OLD]], OLD, NEW[0])
+        assert Admin(Connection.build(other.bootstrap, "", timeout_s=60)).new_topics(["red.orders"])
+        with pytest.raises(KafkaError, match="broker 2, controller 2"):
+            tenants.create_tenant(root, "blue")
+        with pytest.raises(tenants.TenantsUnsupported):
+            tenants.tenant_names(Connection.build(other.bootstrap, "", timeout_s=60))
+    finally:
+        ours.kill()
+        other.kill()
