@@ -13,16 +13,13 @@ ROOT = Path(__file__).parents[2]
 pytestmark = pytest.mark.interop
 
 
-def test_each_team_is_refused_the_others_topics() -> None:
+def test_two_teams_run_the_same_pipeline_and_share_a_topic() -> None:
     command = [sys.executable, str(ROOT / "examples" / "secured" / "run.py")]
     done = subprocess.run(command, capture_output=True, text=True, timeout=110, cwd=ROOT)
     assert done.returncode == 0, done.stdout + done.stderr
-    for team, other in (("red", "blue"), ("blue", "red")):
-        assert f"{team:<5} reads {team}.orders" in done.stdout
-        assert f"an order of {team}" in done.stdout
-        assert f"an order of {other}" in done.stdout
-        refused = [
-            line for line in done.stdout.splitlines() if f"User:{team}" in line and f"topic {other}.orders" in line
-        ]
-        assert refused, done.stdout
+    assert "totals of red: {'apple': 7, 'cherry': 20}" in done.stdout
+    assert "totals of blue: {'plum': 11}" in done.stdout
+    assert "cherry" in done.stdout.partition("$ moldau consume red-orders")[2]
+    denied = [line for line in done.stdout.splitlines() if "User:blue/admin" in line and "topic red.orders" in line]
+    assert denied, done.stdout
     assert "as they were written" in done.stdout
