@@ -198,7 +198,9 @@ def measure(mode: str = "synced", seconds: float = 20.0) -> FloodResult:
     """Takes 1.5 times `seconds`, and a few more. The flood's first burst is included."""
     with (
         tempfile.TemporaryDirectory(prefix="moldau-bench-") as directory,
-        tenant_process(Path(directory), {"moldau.durability": mode, "connection.failed.authentication.delay.ms": "100"}) as site,
+        tenant_process(
+            Path(directory), {"moldau.durability": mode, "connection.failed.authentication.delay.ms": "100"}
+        ) as site,
         site.wire("blue/admin") as wire,
     ):
         broker = site.server

@@ -71,6 +71,7 @@ class SaslAuthenticator:
         self._renewable_from_ms = 0
         self._session_ms = 0  # session lifetime, counted from authentication; 0: unlimited
         self.api_versions_requested = False
+        self.over_limit = False  # rejected by its tenant's limit, which logs that less often
         self.throttle_ms = 0  # the delay of this login, if its tenant logs in too often
         self.raw_tokens = False  # after SaslHandshake v0, tokens have no request header
         self.dialogue = SaslServerAuthenticator(
@@ -137,7 +138,9 @@ class SaslAuthenticator:
             return None
         account = ctx.services.tenant_limits.account(tenant)
         self.throttle_ms = account.login()
-        return account.connection_problem()
+        problem = account.connection_problem()
+        self.over_limit = problem is not None
+        return problem
 
     def _step(self, token: bytes) -> SaslResult | Pending[SaslResult]:
         try:

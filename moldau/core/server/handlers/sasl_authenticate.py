@@ -50,10 +50,11 @@ def sasl_authenticate(
 def _refuse_later(
     ctx: RequestContext, authentication: SaslAuthenticator, why: str, pending: Pending[SaslAuthenticateResponse]
 ) -> None:
-    log.info("authentication of %s on %s failed: %s", ctx.client_host, ctx.listener_name, why)
+    if not authentication.over_limit:
+        log.info("authentication of %s on %s failed: %s", ctx.client_host, ctx.listener_name, why)
 
     def refuse() -> None:
         pending.complete(SaslAuthenticateResponse(ErrorCode.SASL_AUTHENTICATION_FAILED, why))
-        ctx.hang_up("authentication failed")
+        ctx.hang_up("" if authentication.over_limit else "authentication failed")
 
     authentication.later(refuse)

@@ -24,7 +24,7 @@ from moldau.core.protocol.framing import HEAD, HeaderReader, parse_request_heade
 from moldau.core.protocol.messages.api_versions import ApiVersion
 from moldau.core.server.audit import login_events
 from moldau.core.server.authentication.deleted_users import must_close
-from moldau.core.server.dispatch.api_registry import FETCH, PRODUCE, ApiEndpoint, DispatchTable
+from moldau.core.server.dispatch.api_registry import FETCH, ApiEndpoint, DispatchTable
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.network.response_queue import ResponseQueue
 from moldau.core.server.quotas.throttling import apply_quotas
@@ -92,7 +92,7 @@ class ClientSession(asyncio.BufferedProtocol):
         self._outbox: SendQueue
         self._unfinished: PartialFrame | None = None
         self._awaits_memory = False  # the unfinished frame waits for room in the budget
-        self._backlog = b""  # frames received but not handled when reading paused
+        self._backlog: bytes | memoryview = b""  # frames received but not handled when reading paused
         self._headers = HeaderReader()
         self._mutes = 0  # active throttle timers
         self._paused = False
@@ -248,7 +248,8 @@ class ClientSession(asyncio.BufferedProtocol):
         connections, answers, outbox = self._connections, self._responses, self._outbox
         self.last_active_ms = connections.now_ms
         frame_max = connections.pool.frame_max
-        left = TURN_MAX
+        account = self._ctx.account
+        left = TURN_MAX if account is None or account.request_time.limit is None else account.turn_max()
         while end - at >= SIZE_BYTES:
             (size,) = _unpack_size(view, at)
             if not 0 < size <= frame_max:
@@ -314,7 +315,9 @@ class ClientSession(asyncio.BufferedProtocol):
     def _postpone(self, rest: memoryview) -> None:
         """Pause reading and keep the unprocessed bytes for later."""
         if rest:
-            self._backlog = bytes(rest)
+            # A backlog that is handled in many short turns is not copied at each.
+            whole = rest.obj
+            self._backlog = rest if type(whole) is bytes and 2 * len(rest) > len(whole) else bytes(rest)
             self._connections.pool.charge(len(rest))
         self._pause()
 
@@ -347,7 +350,7 @@ class ClientSession(asyncio.BufferedProtocol):
             began_ns = perf_counter_ns()
             request = endpoint.decode(view, body, end)[0]
             wait_ms = account.begin(key, end - start)
-            if key == FETCH:
+            if key == FETCH and account.fetched.limit is not None:
                 limit_fetch(account, request)
         quotas = ctx.services.quotas
         begun = None if quotas is None else ctx.client(quotas).begin(request, end - start, self.last_active_ms)
@@ -363,8 +366,8 @@ class ClientSession(asyncio.BufferedProtocol):
             answer = self._error_response(endpoint, ErrorCode.UNKNOWN_SERVER_ERROR, None)
         if quotas is not None and begun is not None:
             answer = apply_quotas(ctx, quotas, endpoint, answer, begun, self._mute)
-        if account is not None and (wait_ms or key != PRODUCE):
-            answer = apply_tenant_limits(ctx, endpoint, answer, wait_ms, self._mute)
+        if account is not None and (wait_ms or key == FETCH or endpoint.api.forwarded):
+            answer = apply_tenant_limits(account, ctx, endpoint, answer, wait_ms, self._mute)
         if not isinstance(answer, Pending):
             if answer is not NO_RESPONSE:
                 self._responses.send(answer, correlation, endpoint)
@@ -506,9 +509,12 @@ class ClientSession(asyncio.BufferedProtocol):
         self._free_resources()
 
     def _hang_up(self, why: str) -> None:
-        """Close the connection on behalf of a handler that has already returned."""
-        if not self._closed:
-            self._log_and_finish(CloseConnection(why))
+        """Close the connection on behalf of a handler that has already returned. An empty reason is not logged."""
+        if self._closed:
+            return
+        if why:
+            log.info("closing %s: %s", self.peer_host, why)
+        self._finish()
 
     def _log_and_finish(self, why: MoldauError) -> None:
         log.info("closing %s: %s", self.peer_host, why)

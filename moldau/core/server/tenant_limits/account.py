@@ -36,6 +36,8 @@ PRODUCE = 0  # the API key
 NS_PER_PERCENT = 10_000_000  # of a second
 LOG_INTERVAL_MS = 10_000  # for each limit
 BURST_S = 2  # of logins, and of requests to the controller
+TURN_REQUESTS = 64  # of all connections of a tenant with a request limit, before other tenants get their turn
+TURN_REQUESTS_MIN = 4  # of one connection
 STORAGE_STEPS = 100  # near its limit, a tenant's storage is measured again after each hundredth of it
 _unpack_producer_id = struct.Struct(">43xq").unpack_from
 
@@ -194,6 +196,10 @@ class TenantAccount:
             self.blocked = self._storage_problem()
             produced.used = used
         return max(wait_ms, self.throttle(produced, MAX_PRODUCE))
+
+    def turn_max(self) -> int:
+        """How many pipelined requests of one connection to handle at once, so that a burst does not hold the loop."""
+        return max(TURN_REQUESTS_MIN, TURN_REQUESTS // max(1, self.connections))
 
     def far_ahead(self, rate: SharedRate) -> bool:
         """Whether muting does not suffice: the tenant has many connections, or opens new ones."""

@@ -9,7 +9,7 @@ from typing import Any
 
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.pending_results import map_pending
-from moldau.core.protocol.fetch_fast_path import SinglePartitionFetch
+from moldau.core.protocol.messages.fetch import FetchResponse
 from moldau.core.server.dispatch.api_registry import FETCH, ApiEndpoint
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.quotas.throttling import bytes_read, throttled_fetch_response
@@ -20,24 +20,42 @@ FETCHES_PER_SECOND = 4  # a response holds at most this part of the rate, so tha
 
 def limit_fetch(account: TenantAccount, request: Any) -> None:
     """Cap a Fetch before it is handled. Its first batch is returned whatever its size."""
-    if type(request) is SinglePartitionFetch:
-        request.metered = True
     limit = account.fetched.limit
     if limit is not None:
         request.max_bytes = min(request.max_bytes, max(1, limit // FETCHES_PER_SECOND))
 
 
 def apply_tenant_limits(
-    ctx: RequestContext, endpoint: ApiEndpoint, answer: Any, wait_ms: int, mute: Callable[[int], None]
+    account: TenantAccount,
+    ctx: RequestContext,
+    endpoint: ApiEndpoint,
+    answer: Any,
+    wait_ms: int,
+    mute: Callable[[int], None],
 ) -> Any:
     """The response with its throttle time, now or when it completes. `wait_ms`: the result of `account.begin`."""
-    account = ctx.account
-    if account is None:  # the request was a login as somebody else
-        return answer
-    if endpoint.api.forwarded:
-        wait_ms = max(wait_ms, account.controller_request())
-    elif not wait_ms and endpoint.api.key != FETCH:
-        return answer
+    if type(answer) is FetchResponse and not wait_ms:  # the usual case: well within the limit
+        fetched = account.fetched
+        used = fetched.used
+        for topic in answer.responses:
+            for part in topic.partitions:
+                if part.records:
+                    used += len(part.records)
+        if used <= fetched.free_until:
+            fetched.used = used
+            return answer
+    return _throttle(account, ctx, endpoint, answer, wait_ms, mute)
+
+
+def _throttle(
+    account: TenantAccount,
+    ctx: RequestContext,
+    endpoint: ApiEndpoint,
+    answer: Any,
+    least_ms: int,
+    mute: Callable[[int], None],
+) -> Any:
+    wait_ms = max(least_ms, account.controller_request()) if endpoint.api.forwarded else least_ms
     mute(wait_ms)
 
     def with_throttle_time(value: Any) -> Any:
