@@ -69,7 +69,7 @@ def main() -> int:
             moldau(data, "tenant share red orders --with blue --as red-orders")
 
             moldau(data, "topic list --command-config blue.properties")
-            moldau(data, "consume red-orders --from-beginning --max-messages 3 --command-config blue.properties")
+            moldau(data, "consume red-orders --exit --command-config blue.properties")
             denied = moldau(data, "produce red-orders --command-config blue.properties", lines="{}\n", check=False)
             moldau(data, "tenant list")
         print("The denied requests in the audit log:", flush=True)

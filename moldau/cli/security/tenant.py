@@ -27,7 +27,16 @@ DEFAULT_ADMIN = "admin"
 _IN_LIST = ("partitions", "storage", "connections", "groups")
 
 
-@click.group()
+class _TenantGroup(click.Group):
+    def invoke(self, ctx: click.Context) -> Any:
+        try:
+            return super().invoke(ctx)
+        except NotFound as error:
+            hint = "`moldau tenant list` and `moldau tenant describe NAME` show what exists"
+            raise CliError(str(error), hint=hint, code=Exit.NOT_FOUND) from None
+
+
+@click.group(cls=_TenantGroup)
 def tenant() -> None:
     """Manage tenants: a virtual cluster for each team."""
 
@@ -89,7 +98,7 @@ def create(connection: Connection, output: str, name: str, admins: tuple[str, ..
     if there is not None and not _is_unfinished(connection, there, settings, login):
         raise CliError(f"tenant {name} already exists", hint=f"moldau tenant alter {name} changes it")
     if login is not None:
-        login.check(connection, there and there.tenant)
+        login.check(connection, None if there is None else there.tenant)
     if there is None:
         tenants.create_tenant(connection, name, settings)
     message(f"tenant {name} created" if there is None else f"tenant {name} exists; completing its creation")
@@ -308,7 +317,7 @@ def _row(each: TenantDescription) -> dict[str, Any]:
         "topic_bounds": {
             key: {"min": low, "max": high} for key, (low, high) in sorted(own.limits.topic_bounds.items())
         },
-        "shares": dict(own.shares),
+        "shares": {alias: topic or None for alias, topic in own.shares.items()},  # a tenant is not told the owner
     }
 
 

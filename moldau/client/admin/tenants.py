@@ -14,7 +14,7 @@ from typing import TypeVar
 from moldau.client.admin.configs import alter_configs, describe_configs
 from moldau.client.admin.propagation import read_until
 from moldau.client.config import Connection
-from moldau.client.errors import NotFound, Unreachable, UnsupportedApi, raise_for_error
+from moldau.client.errors import NotFound, Unreachable, raise_for_error
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
@@ -32,6 +32,7 @@ from moldau.security.tenants.tenant import Tenant, tenant_name_problem
 
 Listing = TypeVar("Listing", ListGroupsResponse, ListTransactionsResponse)
 
+_LIST_CONFIG_RESOURCES = 74
 NO_SETTINGS: Mapping[str, str] = {}
 
 
@@ -64,10 +65,9 @@ def tenant_names(connection: Connection) -> list[str]:
 
 
 def _names(link: BrokerConnection) -> list[str]:
-    try:
-        response = link.ask(ListConfigResourcesRequest([TENANT_RESOURCE]), ListConfigResourcesResponse)
-    except UnsupportedApi:
-        raise TenantsUnsupported from None
+    if link.versions().get(_LIST_CONFIG_RESOURCES, (0, 0))[1] < 1:  # Apache Kafka before 4.1 has no resource types
+        raise TenantsUnsupported
+    response = link.ask(ListConfigResourcesRequest([TENANT_RESOURCE]), ListConfigResourcesResponse)
     if response.error_code == ErrorCode.UNSUPPORTED_VERSION:
         raise TenantsUnsupported
     raise_for_error(response.error_code)

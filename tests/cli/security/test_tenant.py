@@ -21,6 +21,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
 from moldau.core.base.errors import ConfigError
+from tests.support.clients.group_members import wait_until
 from tests.support.tenants import ROOT, Site, tenant_broker
 
 
@@ -69,7 +70,8 @@ def test_three_commands_onboard_a_team_and_share_its_topic(moldau: Shell, site: 
     red = moldau.json("tenant describe red")
     assert (red["limits"]["partitions"], red["limits"]["storage_bytes"]) == (200, 50 << 30)
     assert red["shared_with"] == [{"topic": "orders", "with": "blue", "as": "red-orders"}]
-    assert " of 50GiB" in moldau("tenant list")
+    wait_until("the partition is counted", lambda: "1 of 200" in moldau("tenant list"))
+    assert " of 50GiB" in moldau.out
     assert "User:admin" in moldau("tenant describe red --command-config red.properties")
     moldau("tenant alter red --partitions 999 --command-config red.properties", Exit.DENIED)
     assert "name of a shared topic" in moldau("topic create blue.red-orders", Exit.ERROR)

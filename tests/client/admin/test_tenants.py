@@ -15,6 +15,7 @@ from moldau.client.admin.configs import alter_configs
 from moldau.client.admin.tenant_deletion import GROUP_RESOURCE, delete_tenant, tenant_contents
 from moldau.client.admin.tenant_limits import parse_size, size_text
 from moldau.client.config import Connection
+from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import KafkaError
 from moldau.security import acl_text
@@ -39,6 +40,14 @@ def test_what_is_not_a_size(text: str) -> None:
 def test_tenants_need_an_authorizer(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as broker, pytest.raises(KafkaError, match="need an authorizer"):
         tenants.create_tenant(Connection.build(f"{broker.host}:{broker.port}", ""), "red")
+
+
+def test_a_broker_that_cannot_list_resource_types_has_no_tenants(tmp_path: Path) -> None:
+    with InProcessBroker(tmp_path) as broker, pytest.MonkeyPatch.context() as patch:
+        versions = BrokerConnection.versions
+        patch.setattr(BrokerConnection, "versions", lambda link: {**versions(link), 74: (0, 0)})  # Kafka 3.7 to 4.0
+        with pytest.raises(tenants.TenantsUnsupported):
+            tenants.tenant_names(Connection.build(f"{broker.host}:{broker.port}", ""))
 
 
 @pytest.mark.slow
