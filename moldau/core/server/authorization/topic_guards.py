@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Any
+from weakref import WeakKeyDictionary
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.ids import ZERO_UUID
@@ -34,6 +35,9 @@ ATTRIBUTES_LOW_BYTE = 22  # of a batch header
 TRANSACTIONAL = 0x10
 WRITABLE_MAX = 16  # cached writable topics per connection
 IDS_SINCE = 6
+
+# The handler after each Produce fast path. A tenant's fast path repeats the check of a single batch and calls it.
+AFTER_FAST_PATH: WeakKeyDictionary[Handler, Handler] = WeakKeyDictionary()
 
 
 def topics(operation: AclOperation, **values: Any) -> HandlerWrapper:
@@ -145,6 +149,7 @@ def install_produce_fast_path(table: DispatchTable) -> None:
                 topics.add(key)
         return (guarded if _transactional(request) else handler)(ctx, request, version)
 
+    AFTER_FAST_PATH[produce] = handler
     table.set_handler(PRODUCE, produce)
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from moldau.client.admin import tenants
+from moldau.client.admin import acls, tenants
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.api_keys import APIS
 from moldau.core.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
@@ -30,6 +30,8 @@ from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequ
 from moldau.core.protocol.schema import schema_of
 from moldau.core.server.dispatch.api_registry import FETCH, PRODUCE
 from moldau.core.server.metrics.counters import FetchCounters
+from moldau.security.acl import AclFilter
+from moldau.security.acl_text import parse
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.tenants import Site, tenant_broker
 from tests.support.wire import batches
@@ -136,6 +138,23 @@ def test_a_rejected_batch_is_reported_in_the_tenants_names(red: Wire, root: Wire
     theirs = ask(root, produce_request(stored, batches.build([b"no key"])), version)
     assert stored.name in repr(theirs.responses[0].partition_responses)
     assert repr(ours) == repr(theirs).replace(stored.name, topic.name)
+
+
+@pytest.mark.parametrize("version", [9, 13])
+def test_the_fast_path_checks_the_clients_own_rights(site: Site, red: Wire, version: int) -> None:
+    allowed, forbidden, user = new_topic(red), new_topic(red), f"red/writer-{version}"
+    site.add_user(user)
+    rights = parse(f"allow User:{user} write on topic red.{allowed.name}")
+    acls.create_acls(site.root, rights)
+    batch, denied = batches.build([b"x"]), ErrorCode.TOPIC_AUTHORIZATION_FAILED
+    with site.wire(user) as wire:
+        assert produce(red, forbidden, batch, version=version).error_code == 0
+        codes = [produce(wire, topic, batch, version=version).error_code for topic in (allowed, allowed, forbidden)]
+        assert codes == [0, 0, denied]
+        transactional = produce(wire, allowed, Producer(wire.call, "none").batch(), version=version)
+        assert transactional.error_code == ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+        acls.delete_acls(site.root, [AclFilter(*rights[0])])
+        assert produce(wire, allowed, batch, version=version).error_code == denied
 
 
 def test_one_request_with_own_unknown_and_invalid_topics(red: Wire) -> None:

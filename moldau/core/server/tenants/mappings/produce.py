@@ -11,6 +11,7 @@ from typing import Any
 from moldau.core.protocol.messages.produce import ProduceRequest, ProduceResponse
 from moldau.core.protocol.produce_fast_path import IDS_SINCE, SingleBatchProduce
 from moldau.core.replication.delayed_operations import DelayedProduce
+from moldau.core.server.authorization.topic_guards import AFTER_FAST_PATH, ATTRIBUTES_LOW_BYTE, TRANSACTIONAL
 from moldau.core.server.dispatch.api_registry import ApiEndpoint, Handler
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.handlers.produce import DelayedSingleProduce
@@ -29,6 +30,7 @@ def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> 
     general, prefix, by_id = endpoint.handle, view.tenant.prefix, endpoint.version >= IDS_SINCE
     # The tenant's own topics: stored names by name, or empty ones by id. The endpoint is replaced when shares change.
     known: dict[str | bytes, str] = {}
+    unguarded, services = AFTER_FAST_PATH.get(handler, handler), view.services
 
     def learn(name: str, topic_id: bytes) -> str | None:
         image = view.services.controller.image
@@ -47,7 +49,19 @@ def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> 
             if stored is None and (stored := learn(name, request.key)) is None:
                 return general(ctx, request.whole(), version)
             request.topic = stored
-            answer = handler(ctx, request, version)
+            # The guard's check of its cached permissions, without its two calls: that pays for this function.
+            writable, records = ctx.writable, request.records
+            if (
+                writable is not None
+                and writable[0] is services.authorizer
+                and writable[1] is ctx.principal
+                and (stored or request.key) in writable[2]
+                and len(records) > ATTRIBUTES_LOW_BYTE
+                and not records[ATTRIBUTES_LOW_BYTE] & TRANSACTIONAL
+            ):
+                answer = unguarded(ctx, request, version)
+            else:
+                answer = handler(ctx, request, version)
             if by_id or type(answer) is DelayedSingleProduce or type(answer) is bytes:
                 return answer
             if isinstance(answer, DelayedProduce):
