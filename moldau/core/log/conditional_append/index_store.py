@@ -24,7 +24,7 @@ from moldau.core.log.conditional_append.run_directory import anchor_at, index_fi
 from moldau.core.log.conditional_append.run_file import DamagedIndex, Run, RunScope
 from moldau.core.log.conditional_append.run_writer import RunWriter, Task
 from moldau.core.log.conditional_append.version_index import NO_PRODUCER, VersionIndex
-from moldau.core.log.file_fencing import FilesGone
+from moldau.core.log.file_fencing import TRANSIENT_ERRNOS, FilesGone
 from moldau.core.log.file_names import TEMPORARY_SUFFIX
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.segments.batch_scan import ATTRIBUTES, BASE_OFFSET, LAST_OFFSET_DELTA, PRODUCER_ID
@@ -40,6 +40,7 @@ FLUSH_BYTES = 8 * MIB
 SLICE_BYTES = 32 * KIB  # of the log, replayed at once
 RECORD_BYTES = 64  # minimum size counted per record: compression does not make it faster
 RETRY_MS = 1_000  # after a run could not be written
+MERGE_PAUSE_ENTRIES = 100_000  # a failed merge pauses for RETRY_MS per this many entries, since it may fill the disk
 
 UNREAD = -1  # the runs have not been opened yet
 
@@ -61,10 +62,15 @@ def apply_batch(index: VersionIndex, batch: bytes) -> None:
     index.take(claims, base_offset, producer_id if attributes & TRANSACTIONAL else NO_PRODUCER)
 
 
+def is_transient(error: Exception) -> bool:
+    """Whether a load that failed may succeed later, as after a lack of descriptors."""
+    return isinstance(error, OSError) and error.errno in TRANSIENT_ERRNOS
+
+
 class VersionIndexStore:
     """Persists one index, and closes the log's previous store. `in_background` runs file operations in order.
 
-    Once it is `closed` the index must not be used. If it is also `damaged`, the owner should load a new one.
+    Once it is `closed` the index must not be used. If it is also `reloadable`, the owner should load a new one.
     """
 
     def __init__(
@@ -76,12 +82,13 @@ class VersionIndexStore:
         self.memory = memory or IndexMemory()
         self.offset = UNREAD  # the offset up to which the log was replayed
         self.replayed = 0  # records
-        self.closed = self.damaged = False
+        self.closed = self.reloadable = False
         self.on_tick: Callable[[], None] = do_nothing
         self.runs: list[Run] = []  # oldest first
         self._frozen: tuple[Memtable, RunScope] | None = None
         self._flushing = False
-        self._merging: set[Run] = set()
+        self._merging: set[Run] = set()  # and those of `_failed_merges`
+        self._failed_merges: dict[tuple[Run, ...], int] = {}  # and when their pause ends
         self._end = 0  # of the runs and the frozen memtable
         self._resumed: Mapping[int, int] = {}  # the transactions that were open at the end of the loaded runs
         self._flushed_bytes = log.appended_bytes
@@ -203,6 +210,9 @@ class VersionIndexStore:
         if self.closed or self.offset == UNREAD or (self._retry_ms is not None and now_ms < self._retry_ms):
             return
         self._retry_ms = None
+        for runs in [runs for runs, until_ms in self._failed_merges.items() if until_ms <= now_ms]:
+            del self._failed_merges[runs]
+            self._merging.difference_update(runs)
         self.maintain()
         if self._at_key_limit and self._frozen is None and self._frozen_at < log.start_offset:
             self._freeze()
@@ -285,10 +295,12 @@ class VersionIndexStore:
         self._advance(writer, writer.merge(runs), partial(self._merged, runs, exact))
 
     def _merged(self, runs: list[Run], exact: bool, merged: Run | None) -> None:
-        self._merging.difference_update(runs)
         release_all(run.file for run in runs)
         if merged is None:
+            pause_ms = RETRY_MS * sum(run.count for run in runs) // MERGE_PAUSE_ENTRIES
+            self._failed_merges[tuple(runs)] = self._now_ms + pause_ms
             return
+        self._merging.difference_update(runs)
         if exact:
             self._recounted_at = merged.scope.floor
         first = self.runs.index(runs[0])
@@ -350,7 +362,7 @@ class VersionIndexStore:
         logger.warning("a part of the stream index is rebuilt from the log: %s", error)
         with suppress(OSError):
             self._log.worker_files.unlink(error.path)
-        self.damaged = True
+        self.reloadable = True
         self.close()
 
     def close(self) -> None:

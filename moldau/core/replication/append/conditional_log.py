@@ -12,6 +12,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterator
 from functools import partial
+from itertools import accumulate, chain
 
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
 from moldau.core.base.executors import do_nothing
@@ -19,14 +20,14 @@ from moldau.core.base.files import Buffer
 from moldau.core.log.cleaner.transaction_metadata import COMMIT, marker_type
 from moldau.core.log.conditional_append.claims import VersionClaim, claims_of
 from moldau.core.log.conditional_append.index_memory import IndexMemory
-from moldau.core.log.conditional_append.index_store import InBackground, VersionIndexStore
+from moldau.core.log.conditional_append.index_store import InBackground, VersionIndexStore, is_transient
 from moldau.core.log.conditional_append.run_file import DamagedIndex
 from moldau.core.log.conditional_append.stream_location import StreamLocation
 from moldau.core.log.conditional_append.version_index import NO_PRODUCER
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.producer_state.state_manager import SEQUENCE_MASK, DuplicateBatch
 from moldau.core.log.segments.batch_scan import ATTRIBUTES, PRODUCER_ID
-from moldau.core.protocol.batch import CONTROL, HEADER, HEADER_SIZE, NO_TIMESTAMP, TRANSACTIONAL
+from moldau.core.protocol.batch import CODEC_MASK, CONTROL, HEADER, HEADER_SIZE, NO_TIMESTAMP, TRANSACTIONAL
 from moldau.core.replication.append.standby_versions import StandbyVersions
 
 log = logging.getLogger("moldau.replication")
@@ -40,6 +41,12 @@ _TRANSACTION_TOO_LARGE = Refusal(
     ErrorCode.POLICY_VIOLATION,
     "The transaction is too large for the stream index: split it, or raise moldau.append.index.memory.bytes",
 )
+_BATCH_TOO_LARGE = Refusal(
+    ErrorCode.MESSAGE_TOO_LARGE,
+    "The compressed batch has too many or too long keys for the stream index: split it, or raise max.message.bytes",
+)
+EXPANSION_MAX = 4  # keys are looked up on the loop, so compression may multiply them only by this
+KEY_OVERHEAD = 16  # bytes that any key takes in an uncompressed batch, for the name of its header
 SETTLE_RECORDS = 64  # the memory is counted at least this often
 TRANSACTION_SHARE = 4  # one transaction may fill this fraction of the memtables, so that it cannot block all writers
 
@@ -115,6 +122,7 @@ class ConditionalLog:
             return False
         except (CorruptData, OSError) as error:
             self._keeper.close()
+            self._keeper.reloadable = is_transient(error)
             # An incomplete index would accept a version twice.
             text = f"The versions of its keys are not known, since the log cannot be read: {error}"
             log.error("%s rejects all records: %s", partition_log.directory, text)
@@ -148,8 +156,8 @@ class ConditionalLog:
         keeper = self._keeper
         if not keeper.closed:
             return self._refusal
-        # A merge found damage. If the log has another store by now, this broker no longer leads it.
-        if keeper.damaged and not self._log.offline and self._log not in keeper.memory.owners:
+        # If the log has another store by now, this broker no longer leads it.
+        if keeper.reloadable and not self._log.offline and self._log not in keeper.memory.owners:
             self._begin_loading()
         return self._refusal or _LOADING
 
@@ -167,6 +175,8 @@ class ConditionalLog:
         claims = claims_of(whole)
         if isinstance(claims, Refusal):
             return claims
+        if header[ATTRIBUTES] & CODEC_MASK and _exceed(claims, EXPANSION_MAX * self._log.config.max_message_bytes):
+            return _BATCH_TOO_LARGE
         producer_id = header[PRODUCER_ID] if header[ATTRIBUTES] & TRANSACTIONAL else NO_PRODUCER
         if not self._is_known(header):  # a producer's retry is left to the log's duplicate check
             verdict = self._check(claims, producer_id)
@@ -249,3 +259,9 @@ class ConditionalLog:
             self.index.end(producer_id, outcome, commit=marker_type(marker[HEADER_SIZE:]) == COMMIT)
             self._end_offset = self._log.end_offset
         return outcome
+
+
+def _exceed(claims: list[VersionClaim], limit_bytes: int) -> bool:
+    """Whether the written and expected keys take more than `limit_bytes`."""
+    keys = chain((claim.key for claim in claims), (key for claim in claims for key, _ in claim.checks))
+    return any(total > limit_bytes for total in accumulate(len(key) + KEY_OVERHEAD for key in keys))

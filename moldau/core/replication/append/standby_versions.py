@@ -13,7 +13,7 @@ from moldau.core.base.errors import CorruptData
 from moldau.core.base.executors import do_nothing
 from moldau.core.base.options import LONG_MAX
 from moldau.core.log.conditional_append.index_memory import IndexMemory
-from moldau.core.log.conditional_append.index_store import InBackground, VersionIndexStore
+from moldau.core.log.conditional_append.index_store import InBackground, VersionIndexStore, is_transient
 from moldau.core.log.conditional_append.run_file import DamagedIndex
 from moldau.core.log.conditional_append.version_index import VersionIndex
 from moldau.core.log.partition_log import PartitionLog
@@ -103,9 +103,10 @@ class StandbyVersions:
             self.keeper.discard_damaged(error)
             return
         except (CorruptData, OSError) as error:
-            log.error("%s: the versions of its keys cannot be read: %s", self.log.directory, error)
+            self._broken = not is_transient(error)
+            level = logging.ERROR if self._broken else logging.DEBUG
+            log.log(level, "%s: the versions of its keys cannot be read: %s", self.log.directory, error)
             self._begin()
-            self._broken = True
             return
         if self._left:
             self._busy = True

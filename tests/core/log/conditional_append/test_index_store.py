@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import errno
+from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 from itertools import count
 
 import pytest
@@ -11,11 +13,14 @@ import pytest
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.log.conditional_append import index_store
 from moldau.core.log.conditional_append.index_memory import ENTRY_MEMORY, IndexMemory
+from moldau.core.log.conditional_append.run_file import Run
+from moldau.core.log.conditional_append.run_writer import RunWriter, Task
 from moldau.core.log.conditional_append.stream_location import StreamLocation
 from moldau.core.log.config import KEY_VERSION, LogConfig
 from moldau.core.log.file_names import STREAM_RUN_PREFIX, VERSIONS_FILE
 from moldau.core.protocol.batch import ProducerSequence, Record, build_batch
 from moldau.core.replication.append.conditional_log import ConditionalLog
+from moldau.core.replication.append.standby_versions import StandbyVersions
 from tests.support.faults.crash_points import CrashTrigger, Stop
 from tests.support.log.log_rig import LogRig
 from tests.support.log.versioned_batches import TIMESTAMP, headers, versioned_batch
@@ -164,6 +169,85 @@ def test_appends_wait_while_the_memory_is_full_and_the_disk_fails() -> None:
     leader.tick()
     leader.fill(20)
     leader.check()
+
+
+def test_a_load_is_repeated_after_a_lack_of_descriptors() -> None:
+    leader = Leader(30)
+    leader.rig.kill()
+    log = leader.rig.log()
+    leader.rig.files.fail("open_read", OSError(errno.EMFILE, "too many open files"))
+    appends = ConditionalLog(log, 1, leader.rig.chores.submit)
+    assert isinstance(appends.locate(b"0", limit=0), Refusal)
+    leader.rig.settle()
+    leader.log, leader.appends = log, appends
+    leader.check()
+
+
+def test_a_follower_goes_on_after_a_lack_of_descriptors() -> None:
+    leader = Leader(30)
+    leader.rig.kill()
+    standby = StandbyVersions(leader.rig.log(), 1, leader.rig.chores.submit)
+    leader.rig.files.fail("open_read", OSError(errno.EMFILE, "too many open files"))
+    for _ in range(2):
+        standby.follow(30)
+        leader.rig.settle()
+    assert standby.index.version(b"0") == 10
+
+
+def test_a_merge_that_does_not_fit_pauses_by_its_size_and_delays_no_flush(monkeypatch: pytest.MonkeyPatch) -> None:
+    leader, merge, attempts = Leader(), RunWriter.merge, list[int]()
+
+    def merge_unless_oldest(writer: RunWriter, runs: Sequence[Run]) -> Task:
+        if runs[0].scope.begin == 0:
+            attempts.append(len(runs))
+            raise OSError(errno.ENOSPC, "full")
+        yield from merge(writer, runs)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(RunWriter, "merge", merge_unless_oldest)
+        patch.setattr(index_store, "MERGE_PAUSE_ENTRIES", 1, raising=False)
+        for _ in range(10):
+            leader.fill(10)
+            leader.tick()
+        assert len(attempts) == 1
+        assert leader.memory.entries < 16
+        assert len(leader.runs()) < 8  # the newer runs are still merged
+    for _ in range(20):
+        leader.tick()
+    assert len(leader.runs()) < 4
+    leader.check()
+
+
+@pytest.mark.parametrize("kind", ["key", "checks"])
+def test_compression_does_not_multiply_the_work_of_a_batch(kind: str) -> None:
+    leader = Leader(1)
+
+    def append(size: int) -> object:
+        checks = [("moldau.expect", b"0:" + b"k" * 1000)] * (size // 1000 if kind == "checks" else 0)
+        record = Record(0, TIMESTAMP, b"k" * (size if kind == "key" else 1), b"", [*headers(1), *checks])
+        return leader.appends.append(build_batch([record], compression="zstd"), 1)
+
+    assert code(append(5 * CONFIG.max_message_bytes)) is ErrorCode.MESSAGE_TOO_LARGE
+    assert append(2 * CONFIG.max_message_bytes) == 1
+
+
+def test_each_id_of_a_batch_is_found_with_its_own_last_version() -> None:
+    leader = Leader()
+    claims = [("a", 1, "x"), ("a", 2, "x"), ("b", 1, "x"), ("a", 3, "y"), ("a", 4, None), ("a", 5, "z"), ("a", 6, "z")]
+    records = [Record(at, TIMESTAMP, key.encode(), b"", headers(v, id)) for at, (key, v, id) in enumerate(claims)]
+    assert leader.appends.append(build_batch(records), 1) == 0
+    expected = {(b"a", b"x"): (2, 1), (b"b", b"x"): (1, 2), (b"a", b"y"): (3, 3), (b"a", b"z"): (6, 6)}
+
+    def lose_the_runs() -> None:
+        leader.rig.disk.unlink(*leader.runs())
+        leader.restart()
+
+    for step in (leader.rig.settle, leader.restart, partial(leader.append, "c", id="c"), leader.tick, lose_the_runs):
+        step()
+        for (key, id), found in {**expected, (b"b", b"y"): None}.items():
+            location = leader.appends.locate(key, limit=0, id=id)
+            assert isinstance(location, StreamLocation)
+            assert location.found == found
 
 
 def test_a_rebuild_waits_for_the_disk() -> None:
