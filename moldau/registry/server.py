@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
 from moldau.client.config import Connection
@@ -16,6 +16,8 @@ from moldau.registry.leader.election import LeaderElection
 from moldau.registry.rest.auth import CLIENT_ID, AllowAll, CallerAuthenticator
 from moldau.registry.rest.routes import RegistryRestApi
 from moldau.registry.store.topic import SchemasTopic, ensure_topic, read_to_end
+from moldau.registry.tenants.decisions import TenantSchemaLimits
+from moldau.registry.tenants.directory import TenantDirectory
 from moldau.worker.authentication import BrokerAuthenticator, uses_sasl
 from moldau.worker.certificate import ReloadingCertificate
 from moldau.worker.rest import JSON_DEPTH_MAX
@@ -43,6 +45,7 @@ class RegistrySettings:
     names: Sequence[str] = ()
     certificate: str = ""
     json_depth_max: int = JSON_DEPTH_MAX
+    tenant_limits: TenantSchemaLimits = field(default_factory=TenantSchemaLimits)
 
 
 class RegistryServer:
@@ -65,10 +68,18 @@ class RegistryServer:
             cluster_id = brokers.metadata().cluster_id or ""
         self._topic = SchemasTopic(connection, settings.topic)
         self._leadership = LeaderElection(connection, self._topic, settings.group, settings.address)
-        log_in = BrokerAuthenticator(connection, client_id=CLIENT_ID).log_in
+        log_in = BrokerAuthenticator(connection, client_id=CLIENT_ID, cluster_id=cluster_id).log_in_any_tenant
         access = CallerAuthenticator(log_in) if self.asks_for_login else AllowAll()
         ca_file = connection.settings.get("ssl.ca.location")
-        self._api = RegistryRestApi(self._topic, self._leadership, access, cluster_id, ca_file=ca_file)
+        self._api = RegistryRestApi(
+            self._topic,
+            self._leadership,
+            access,
+            cluster_id,
+            ca_file=ca_file,
+            tenants=TenantDirectory(connection) if self.asks_for_login else None,
+            tenant_limits=settings.tenant_limits,
+        )
         own = urlsplit(settings.address).hostname
         names = ["*"] if self.asks_for_login else [*settings.names, *([own] if own else [])]
         key_password = connection.settings.get("ssl.key.password", "")

@@ -1,6 +1,7 @@
 """Authenticates HTTP callers and looks up their permissions, both at the broker and with their own credentials.
 
-Results are cached for a few seconds; credentials are not.
+Results are cached for a few seconds; credentials are not. Permissions are checked by name, and names repeat between
+tenants, so a caller must be in the server's own tenant. Each tenant has its own cluster id, which tells.
 """
 
 from __future__ import annotations
@@ -36,6 +37,7 @@ TOPICS_PER_REQUEST = 1000  # topics in one request
 UNKNOWN = -(1 << 31)  # the broker did not report the authorized operations
 CLIENT_ID = "moldau-http-caller"
 UNAUTHORIZED = 401
+FORBIDDEN = 403
 UNAVAILABLE = 503
 FAILED_LOGIN = (ErrorCode.SASL_AUTHENTICATION_FAILED, ErrorCode.ILLEGAL_SASL_STATE)
 # FindCoordinator checks DESCRIBE on the group before it looks for the coordinator.
@@ -54,6 +56,8 @@ class _AuthorizedOperations:
     until_s: float
     mechanism: str = ""
     cluster: int | None = None
+    cluster_id: str = ""
+    is_foreign: bool = False  # its tenant is not the server's
     topics: dict[str, int] = field(default_factory=dict)
     groups: dict[str, bool] = field(default_factory=dict)
 
@@ -66,8 +70,13 @@ class BrokerAuthenticator:
     """
 
     def __init__(
-        self, connection: Connection, now_s: Callable[[], float] = time.monotonic, client_id: str = CLIENT_ID
+        self,
+        connection: Connection,
+        now_s: Callable[[], float] = time.monotonic,
+        client_id: str = CLIENT_ID,
+        cluster_id: str = "",
     ) -> None:
+        self._cluster_id = cluster_id  # of the server's own login; empty until it is needed
         self._client_id = client_id
         self._connection = connection
         self._now_s = now_s
@@ -76,7 +85,14 @@ class BrokerAuthenticator:
         self._lock = threading.Lock()
 
     def log_in(self, authorization: str | None) -> Permissions:
-        """Authenticate the value of an `Authorization` header. Raises RestError."""
+        """Authenticate the value of an `Authorization` header. Raises RestError, also for another tenant's user."""
+        caller = self.log_in_any_tenant(authorization)
+        if foreign_cluster_id(caller):
+            raise RestError(FORBIDDEN, "This server does not run in your tenant; use a login of the tenant it runs in")
+        return caller
+
+    def log_in_any_tenant(self, authorization: str | None) -> Permissions:
+        """For a server that keeps tenants apart itself, by `foreign_cluster_id`. Raises RestError."""
         credentials = _credentials(authorization)
         name = hashlib.blake2b((authorization or "").encode(), key=self._secret).digest()
         rights = self._rights(name)
@@ -90,11 +106,21 @@ class BrokerAuthenticator:
             if refused.status != UNAUTHORIZED or "sasl.mechanism" in credentials:
                 raise
             caller = self._try_other_mechanisms(credentials, first, rights, refused)
+        rights.is_foreign = rights.cluster_id != self._own_cluster_id()
         with self._lock:
             self._known[name] = rights
             if len(self._known) > CALLERS_MAX:
                 self._known.popitem(last=False)
         return caller
+
+    def _own_cluster_id(self) -> str:
+        if not self._cluster_id:
+            try:
+                with BrokerPool(self._connection) as brokers:
+                    self._cluster_id = brokers.metadata().cluster_id or ""
+            except MoldauError as error:
+                raise RestError(UNAVAILABLE, f"This server cannot reach its cluster: {error}") from None
+        return self._cluster_id
 
     def _try_other_mechanisms(
         self, credentials: Mapping[str, str], tried: str, rights: _AuthorizedOperations, refused: RestError
@@ -153,7 +179,12 @@ class _BrokerCaller:
         with self._brokers() as brokers:
             about = brokers.any.ask(DescribeClusterRequest(True), DescribeClusterResponse)
             raise_for_error(about.error_code, about.error_message)
+            self._rights.cluster_id = about.cluster_id
             self._rights.cluster = about.cluster_authorized_operations
+
+    @property
+    def foreign_cluster_id(self) -> str:
+        return self._rights.cluster_id if self._rights.is_foreign else ""
 
     def allows_cluster(self, operation: AclOperation) -> bool:
         return _has(self._rights.cluster or 0, operation)
@@ -190,6 +221,11 @@ class _BrokerCaller:
             if isinstance(error, KafkaError) and error.code in FAILED_LOGIN:
                 raise RestError(UNAUTHORIZED, f"The cluster does not accept this login: {error.message}") from None
             raise RestError(UNAVAILABLE, f"Could not get your permissions from the cluster: {error}") from None
+
+
+def foreign_cluster_id(caller: Permissions) -> str:
+    """The id of a caller's cluster or tenant, if that is not the server's own; otherwise empty."""
+    return caller.foreign_cluster_id if isinstance(caller, _BrokerCaller) else ""
 
 
 def _has(bits: int, operation: AclOperation) -> bool:

@@ -45,6 +45,22 @@ RETRY_S = 0.5
     metavar="N",
     help="The maximum nesting depth of a request's JSON.",
 )
+@click.option(
+    "--tenant-max-bytes",
+    type=click.IntRange(0),
+    default=16 << 20,
+    show_default=True,
+    metavar="N",
+    help="The maximum size of one tenant's schemas and settings.",
+)
+@click.option(
+    "--tenant-max-contexts",
+    type=click.IntRange(1, 1000),
+    default=100,
+    show_default=True,
+    metavar="N",
+    help="The maximum number of one tenant's contexts.",
+)
 @connection_options
 def registry(
     connection: Connection,
@@ -55,6 +71,8 @@ def registry(
     topic: str,
     group: str,
     max_json_depth: int,
+    tenant_max_bytes: int,
+    tenant_max_contexts: int,
 ) -> int:
     """Run the schema registry until Ctrl-C or SIGTERM.
 
@@ -69,6 +87,7 @@ def registry(
     from moldau.cli.common.readiness import notify_ready
     from moldau.core.base.memory import keep_freed_memory, reduce_gc_frequency
     from moldau.registry.server import RegistryServer, RegistrySettings, parse_listener
+    from moldau.registry.tenants.decisions import TenantSchemaLimits
     from moldau.worker.listener import is_loopback
     from moldau.worker.shutdown import ShutdownFlag, shutdown_on_signals
 
@@ -80,7 +99,10 @@ def registry(
         raise CliError("https needs a key and a certificate", code=Exit.USAGE, hint="pass them with --certificate PATH")
     stopping = ShutdownFlag()
     _wait_for_broker(connection)
-    settings = RegistrySettings(host, port, advertise.rstrip("/"), topic, group, names, certificate, max_json_depth)
+    limits = TenantSchemaLimits(tenant_max_bytes, tenant_max_contexts)
+    settings = RegistrySettings(
+        host, port, advertise.rstrip("/"), topic, group, names, certificate, max_json_depth, limits
+    )
     try:
         running = RegistryServer(connection, settings)
     except OSError as error:

@@ -12,39 +12,50 @@ from moldau.client.permissions import ALL_PERMISSIONS, Permissions
 from moldau.registry import subjects
 from moldau.registry.errors import RegistryError, store_error
 from moldau.security.acl import AclOperation
-from moldau.worker.authentication import UNAUTHORIZED
+from moldau.worker.authentication import UNAUTHORIZED, foreign_cluster_id
 from moldau.worker.rest import RestError
 
 CLIENT_ID = "moldau-registry-caller"
 
 
-class Caller:
-    """An authenticated caller's permissions on subjects. All methods raise RegistryError."""
+def _topic_of(subject: str) -> str:
+    return subjects.parse(subject).topic
 
-    def __init__(self, permissions: Permissions) -> None:
+
+class Caller:
+    """An authenticated caller's permissions on subjects. All methods raise RegistryError.
+
+    `tenant_id` is empty if the caller is in the registry's own cluster.
+    """
+
+    def __init__(self, permissions: Permissions, topic_of: Callable[[str], str] = _topic_of) -> None:
         self._permissions = permissions
+        self._topic_of = topic_of
+        self.tenant_id = foreign_cluster_id(permissions)
+
+    def with_topics(self, topic_of: Callable[[str], str]) -> Caller:
+        """The same caller, with another rule for the topic whose ACLs apply to a subject."""
+        return Caller(self._permissions, topic_of)
 
     def allowed(self, operation: AclOperation, names: Collection[str]) -> Collection[str]:
         """The subjects among `names` on which the operation is allowed."""
         if self._permissions is ALL_PERMISSIONS:
             return names
-        topics = {name: subjects.parse(name).topic for name in names}
+        topics = {name: self._topic_of(name) for name in names}
         with _registry_errors():
             allowed = set(self._permissions.allowed_topics(operation, set(topics.values())))
         return [name for name, topic in topics.items() if topic in allowed]
 
     def require(self, operation: AclOperation, subject: str) -> None:
         if not self.allowed(operation, [subject]):
-            topic = subjects.parse(subject).topic
+            topic = self._topic_of(subject)
             raise RegistryError(
                 40301, f"You may not {operation.name.lower()} subject '{subject}': it counts as topic {topic}"
             )
 
-    def require_cluster(self, operation: AclOperation) -> None:
+    def require_cluster(self, operation: AclOperation, why: str = "imports and global settings need") -> None:
         if not self._permissions.allows_cluster(operation):
-            raise RegistryError(
-                40301, f"You may not {operation.name.lower()} the cluster, which imports and global settings need"
-            )
+            raise RegistryError(40301, f"You may not {operation.name.lower()} the cluster, which {why}")
 
 
 class CallerAuthenticator:

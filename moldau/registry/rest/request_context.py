@@ -11,6 +11,7 @@ from moldau.registry.changes.schema_changes import SubmittedSchema
 from moldau.registry.errors import RegistryError
 from moldau.registry.rest.auth import Caller
 from moldau.registry.store.state import RegistryState, SchemaVersion
+from moldau.registry.store.tenant_records import TenantKey
 from moldau.registry.store.topic import RegistryView
 from moldau.registry.subjects import DEFAULT_CONTEXT, QualifiedSubject
 from moldau.security.acl import AclOperation
@@ -22,12 +23,19 @@ _SUBJECT_RIGHTS = (AclOperation.READ, AclOperation.WRITE, AclOperation.ALTER)
 
 
 class RegistryRequest(NamedTuple):
-    """A request, its caller and the current state. `context`: the schema context in the path, or the default one."""
+    """A request, its caller and the current state. `context`: the schema context in the path, or the default one.
+
+    `tenant`: the one whose schemas `view` has. `is_shared`: `view` has only those of another tenant's topic.
+    `shared_subjects` lists the subjects of the shared topics that the caller may read.
+    """
 
     request: RestRequest
     caller: Caller
     view: RegistryView
     context: str
+    tenant: TenantKey | None = None
+    is_shared: bool = False
+    shared_subjects: Callable[[], list[str]] = list
 
     @property
     def state(self) -> RegistryState:

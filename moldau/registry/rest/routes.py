@@ -5,6 +5,7 @@
     /compatibility/subjects/{subject}/versions[/{version}]
     /config[/{subject}]   /mode[/{subject}]   /contexts   /v1/metadata/id|version
     /contexts/{context}/...      the same for the subjects of a context
+    /tenants[/{tenant}[/...]]    what tenants store, and the same for the subjects of one
 
 This module has the route table, authentication, `/health` and `/metrics`.
 """
@@ -26,6 +27,10 @@ from moldau.registry.rest.request_context import RegistryHandler, RegistryReques
 from moldau.registry.rest.writes import WriteHandlers
 from moldau.registry.store.topic import SchemasTopic
 from moldau.registry.subjects import DEFAULT_CONTEXT
+from moldau.registry.tenants import administration
+from moldau.registry.tenants.decisions import TenantSchemaLimits
+from moldau.registry.tenants.directory import TenantDirectory
+from moldau.registry.tenants.routing import routed
 from moldau.serialization.schemas import SCHEMA_TYPES
 from moldau.worker.rest import RestHandler, RestRequest, RestResponse, RestRoute, route
 
@@ -33,7 +38,7 @@ CHALLENGE_HEADERS = {401: {"WWW-Authenticate": 'Basic realm="schema registry"'}}
 
 
 class RegistryRestApi:
-    """`routes` are for a RestServer."""
+    """`routes` are for a RestServer. `tenants` is None on a cluster without logins."""
 
     def __init__(
         self,
@@ -43,12 +48,15 @@ class RegistryRestApi:
         cluster_id: str = "",
         *,
         ca_file: str | None = None,
+        tenants: TenantDirectory | None = None,
+        tenant_limits: TenantSchemaLimits | None = None,
     ) -> None:
+        self._tenants = tenants
         self._topic = topic
         self._leadership = leadership
         self._access = access
         self._cluster_id = cluster_id
-        self._changes = WriteHandlers(topic, leadership, ca_file)
+        self._changes = WriteHandlers(topic, leadership, ca_file, tenant_limits)
         self._metrics = self._new_metrics()
 
     def routes(self) -> list[RestRoute]:
@@ -99,19 +107,31 @@ class RegistryRestApi:
             ("GET", "/v1/metadata/id", self._id),
             ("GET", "/v1/metadata/version", lambda _: {"version": __version__, "commitId": ""}),
         ]
+        in_context = [*reads, *writes, ("DELETE", "", self._changes.delete_context)]
         every = [*reads, *writes, *others]
+        every += [(method, "/contexts/{context}" + path, answer) for method, path, answer in in_context]
+        if self._tenants is not None:
+            every += [(method, "/tenants/{tenant}" + path, answer) for method, path, answer in every if path != "/"]
         return [
             route("GET", "/health", self._health),
             route("GET", "/metrics", lambda _: RestResponse(self._metrics.text().encode(), content_type=PROMETHEUS)),
             *(route(method, path, self._handler(answer)) for method, path, answer in every),
-            *(
-                route(method, "/contexts/{context}" + path, self._handler(answer))
-                for method, path, answer in [*reads, *writes, ("DELETE", "", self._changes.delete_context)]
-            ),
+            *self._tenant_routes(),
+        ]
+
+    def _tenant_routes(self) -> list[RestRoute]:
+        if self._tenants is None:
+            return []
+        purge = partial(administration.purge_deleted, self._tenants, self._changes)
+        return [
+            route("GET", "/tenants", self._handler(partial(administration.usage, self._tenants))),
+            route("DELETE", "/tenants/{name}", self._handler(purge)),
         ]
 
     def close(self) -> None:
         self._changes.close()
+        if self._tenants is not None:
+            self._tenants.close()
 
     def _handler(self, answer: RegistryHandler) -> RestHandler:
         def handle(request: RestRequest) -> RestResponse:
@@ -119,7 +139,8 @@ class RegistryRestApi:
                 media_types.check(request)
                 caller = self._access.caller(request.headers.get("Authorization"))
                 context = request.path.get("context", DEFAULT_CONTEXT).strip(":") or DEFAULT_CONTEXT
-                found = answer(RegistryRequest(request, caller, self._topic.view, context))
+                asked = RegistryRequest(request, caller, self._topic.view, context)
+                found = answer(asked if self._tenants is None else routed(self._tenants, asked))
             except RegistryError as refusal:
                 body = {"error_code": refusal.code, "message": str(refusal)}
                 return RestResponse(
@@ -157,8 +178,9 @@ class RegistryRestApi:
             metrics.add(f"moldau_registry_{name}", text, partial(_sample, read))
         return metrics
 
-    def _id(self, _asked: RegistryRequest) -> Any:
-        clusters = {"kafka-cluster": self._cluster_id, "schema-registry-cluster": self._leadership.group}
+    def _id(self, asked: RegistryRequest) -> Any:
+        cluster_id = self._cluster_id if asked.tenant is None else asked.tenant.id
+        clusters = {"kafka-cluster": cluster_id, "schema-registry-cluster": self._leadership.group}
         return {"id": "", "scope": {"path": [], "clusters": clusters}}
 
 

@@ -80,13 +80,17 @@ def ids_of_guid(asked: RegistryRequest) -> Any:
     return [{"context": context, "id": schema_id} for context, schema_id in places]
 
 
+def parse_guid(text: str) -> bytes:
+    """Empty if it is not one."""
+    try:
+        return bytes.fromhex(text.replace("-", ""))
+    except ValueError:
+        return b""
+
+
 def _with_guid(asked: RegistryRequest) -> list[SchemaVersion]:
     text = asked.request.path["guid"]
-    try:
-        digest = bytes.fromhex(text.replace("-", ""))
-    except ValueError:
-        digest = b""
-    found = asked.state.with_guid(digest)
+    found = asked.state.with_guid(parse_guid(text))
     if not found:
         raise errors.schema_not_found(text)
     return _readable(asked, found, text)

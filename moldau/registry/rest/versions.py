@@ -16,9 +16,12 @@ from moldau.security.acl import AclOperation
 
 def subjects(asked: RegistryRequest) -> Any:
     only_deleted = asked.flag("deletedOnly")
-    found = asked.state.subjects(_prefix(asked, ANY_CONTEXT), deleted=asked.flag("deleted") or only_deleted)
+    prefix = _prefix(asked, ANY_CONTEXT)
+    found = asked.state.subjects(prefix, deleted=asked.flag("deleted") or only_deleted)
     if only_deleted:
         found = [each for each in found if asked.state.latest(each) is None]
+    elif shared := [each for each in asked.shared_subjects() if matches(each, prefix)]:
+        found = sorted({*found, *shared})
     return asked.page(_readable(asked, found))
 
 

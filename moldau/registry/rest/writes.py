@@ -8,6 +8,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from moldau.registry import errors
@@ -22,6 +23,7 @@ from moldau.registry.rest.request_context import RegistryRequest, json_body, sub
 from moldau.registry.rest.schema_json import version_json
 from moldau.registry.store.state import SchemaVersion
 from moldau.registry.store.topic import RegistryView, SchemasTopic
+from moldau.registry.tenants.decisions import Decide, TenantSchemaLimits, inside_tenant, outside_tenants
 from moldau.security.acl import AclOperation
 from moldau.worker.rest import NO_CONTENT, REQUESTS_MAX, RestResponse
 
@@ -35,7 +37,14 @@ CATCH_UP_S = 5.0  # for a follower to read what the leader wrote
 class WriteHandlers:
     """Thread-safe. `ca_file`: the CA certificate of other registries that use https."""
 
-    def __init__(self, topic: SchemasTopic, leadership: LeaderElection, ca_file: str | None = None) -> None:
+    def __init__(
+        self,
+        topic: SchemasTopic,
+        leadership: LeaderElection,
+        ca_file: str | None = None,
+        limits: TenantSchemaLimits | None = None,
+    ) -> None:
+        self._limits = limits or TenantSchemaLimits()
         self._topic = topic
         self._leadership = leadership
         self._forwarder = LeaderForwarder(ca_file)
@@ -119,12 +128,18 @@ class WriteHandlers:
         reply = self._write(asked, lambda view: config_changes.delete_context(view.state, asked.context))
         return reply._replace(status=NO_CONTENT) if reply.status == OK else reply
 
-    def _write(
-        self,
-        asked: RegistryRequest,
-        decide: Callable[[RegistryView], RegistryDecision],
-        show: Callable[[Any], Any] | None = None,
-    ) -> RestResponse:
+    def _write(self, asked: RegistryRequest, decide: Decide, show: Callable[[Any], Any] | None = None) -> RestResponse:
+        """`decide` gets the schemas of the request's tenant."""
+        if asked.is_shared:
+            raise RegistryError(
+                40301, "This subject belongs to a topic of another tenant. Operators change it at /tenants/NAME/..."
+            )
+        if asked.tenant is None:
+            return self.write(asked, partial(outside_tenants, decide), show)
+        return self.write(asked, partial(inside_tenant, asked.tenant, self._limits, decide), show)
+
+    def write(self, asked: RegistryRequest, decide: Decide, show: Callable[[Any], Any] | None = None) -> RestResponse:
+        """Decide on the leader, against the whole topic."""
         request = asked.request
         deadline = time.monotonic() + LEADER_WAIT_S
         while True:

@@ -28,6 +28,12 @@ class SchemaParser:
         self._cache: OrderedDict[_Key, ParsedSchema] = OrderedDict()
         self._lock = threading.Lock()
 
+    def for_state(self, state: RegistryState) -> SchemaParser:
+        """A parser for another state. It shares the cache, whose keys are whole texts: one bound for all tenants."""
+        parser = SchemaParser(state)
+        parser._cache, parser._lock = self._cache, self._lock
+        return parser
+
     def parse(
         self, subject: str, kind: str, text: str, references: Sequence[SchemaReference] = (), *, strict: bool = True
     ) -> ParsedSchema:

@@ -10,13 +10,14 @@ import binascii
 import hashlib
 import logging
 import uuid
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any
 
 from moldau.registry import subjects
-from moldau.registry.store.records import KeyType, SchemasKey, encode, parse_key, parse_value
+from moldau.registry.store.records import KeyType, SchemasKey, SchemasRecord, encode, parse_key, parse_value
+from moldau.registry.store.tenant_records import TenantKey, from_stored, size_of
 from moldau.registry.subjects import ANY_CONTEXT, DEFAULT_CONTEXT, GLOBAL_CONTEXT, QualifiedSubject, context_of
 from moldau.serialization.registry_client import SchemaReference
 
@@ -81,7 +82,13 @@ def digest_of(text: str, references: tuple[SchemaReference, ...], metadata: Any,
 
 
 class RegistryState:
-    def __init__(self) -> None:
+    """The schemas outside tenants. Each tenant has a state of its own in `tenants`, under its own names."""
+
+    def __init__(self, id_base: int = 0) -> None:
+        self.tenants: dict[TenantKey, RegistryState] = {}
+        self.sizes: dict[bytes, int] = {}  # of a tenant's records, by key
+        self.stored_bytes = 0  # their sum
+        self._id_base = id_base
         self.leader = ""  # the address in the latest leader record
         self._subjects: dict[str, dict[int, SchemaVersion]] = {}
         # By context and id. Changed in place: thousands of subjects may have the schema "string". Readers take a copy.
@@ -92,8 +99,39 @@ class RegistryState:
         self._contexts: dict[str, None] = {}
         self._largest: dict[str, int] = {}
 
+    @classmethod
+    def of(cls, versions: Iterable[SchemaVersion]) -> RegistryState:
+        """A state with only these versions."""
+        state = cls()
+        for version in versions:
+            state._put(version)
+        return state
+
+    def of_tenant(self, tenant: TenantKey) -> RegistryState:
+        """Empty if the tenant has stored nothing."""
+        return self.tenants.get(tenant) or RegistryState(tenant.id_base)
+
     def replay(self, key: bytes | None, value: bytes | None, stored_at_ms: int = 0) -> None:
         """Apply one record of the topic."""
+        owned = None if key is None else from_stored(key, value)
+        if owned is None:
+            self._apply(key, value, stored_at_ms)
+            return
+        tenant, record = owned
+        state = self.of_tenant(tenant)
+        state._apply(*record, stored_at_ms)
+        state._count(record)
+        if state.sizes:
+            self.tenants[tenant] = state
+        else:
+            self.tenants.pop(tenant, None)
+
+    def _count(self, record: SchemasRecord) -> None:
+        self.stored_bytes += size_of(record) - self.sizes.pop(record.key, 0)
+        if record.value is not None:
+            self.sizes[record.key] = size_of(record)
+
+    def _apply(self, key: bytes | None, value: bytes | None, stored_at_ms: int) -> None:
         found = parse_key(key)
         if found is None or key is None:
             return
@@ -107,6 +145,8 @@ class RegistryState:
                 self._remember(found, key)
                 if value is None:
                     self._settings.pop(found, None)
+                    if self._keys[found] == (found.encode(),):
+                        del self._keys[found]
                 else:
                     self._settings[found] = fields
             case KeyType.DELETE_SUBJECT:
@@ -237,8 +277,8 @@ class RegistryState:
         return context == DEFAULT_CONTEXT or context in self._contexts
 
     def largest_id(self, context: str) -> int:
-        """The largest id ever assigned."""
-        return self._largest.get(context, 0)
+        """The largest id ever assigned; a tenant's new ids follow its base."""
+        return max(self._largest.get(context, 0), self._id_base)
 
     def largest_ids(self) -> dict[str, int]:
         return dict(self._largest)

@@ -1,0 +1,161 @@
+"""The tenant pages: all tenants for an operator, and its own limits and usage for a tenant's user."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+from starlette.responses import Response
+
+from moldau.client.admin.tenants import TenantDescription, TenantsUnsupported, describe_tenant, list_tenants
+from moldau.client.config import Connection
+from moldau.console.errors import PageError
+from moldau.console.page import Audience, ConsolePage, PageContext, get
+from moldau.console.rendering.tables import paginate
+from moldau.security.acl import AclOperation
+from moldau.security.tenants.settings import LIMITS
+from moldau.security.tenants.tenant import NAME_SEPARATOR
+
+NEAR = 0.8  # of a limit, as in the alert rules
+TITLES = {
+    "max.partitions": "Partitions",
+    "max.storage.bytes": "Storage",
+    "max.produce.bytes.per.second": "Produce rate",
+    "max.fetch.bytes.per.second": "Fetch rate",
+    "max.request.percentage": "Request time",
+    "max.connections": "Connections",
+    "max.groups": "Groups",
+    "max.producer.ids": "Producer ids",
+}
+LISTED = ("max.partitions", "max.storage.bytes", "max.produce.bytes.per.second", "max.connections")
+COLUMNS = ("name", "state", "fullest", "shares", *LISTED)
+
+
+class LimitUsage(NamedTuple):
+    """`limit` is None if there is none. Rejections and throttling count from the start of each broker."""
+
+    setting: str
+    title: str
+    used: float
+    limit: int | None
+    rejections: int
+    throttled_s: float
+
+    @property
+    def fraction(self) -> float | None:
+        if self.limit is None:
+            return None
+        return self.used / self.limit if self.limit else 1.0
+
+
+def limit_usage(found: TenantDescription) -> dict[str, LimitUsage]:
+    """By setting."""
+    limits = found.tenant.limits
+    return {
+        setting: LimitUsage(
+            setting,
+            TITLES[setting],
+            float(found.usage.get(setting.removeprefix("max."), 0)),
+            getattr(limits, field),
+            int(found.usage.get(f"rejections.{setting}", 0)),
+            int(found.usage.get(f"throttle.ms.{setting}", 0)) / 1000,
+        )
+        for setting, field in LIMITS.items()
+    }
+
+
+def _all(connection: Connection) -> list[TenantDescription] | None:
+    """None if the cluster does not support tenants."""
+    try:
+        return list_tenants(connection)
+    except TenantsUnsupported:
+        return None
+
+
+def _row(found: TenantDescription) -> dict[str, Any]:
+    usage = limit_usage(found)
+    fullest = max((each for each in usage.values() if each.limit is not None), key=_fraction, default=None)
+    return {
+        "name": found.name,
+        "state": found.state,
+        "usage": usage,
+        "fullest": None if fullest is None else fullest.fraction,
+        "fullest_limit": fullest,
+        "shares": len(found.tenant.shares),
+        **{setting: usage[setting].used for setting in LISTED},
+    }
+
+
+def _fraction(usage: LimitUsage) -> float:
+    return usage.fraction or 0.0
+
+
+def show(context: PageContext) -> Response:
+    """Every tenant with its state and the limit that it is closest to."""
+    if context.login.tenant:
+        return show_own(context)
+    found, age_s, problem = context.login.cached("tenants", _all)
+    q = context.query.get("q", "")
+    return context.page(
+        "tenants.html",
+        age_s=age_s,
+        problem=problem,
+        supported=found is not None,
+        page=paginate([_row(each) for each in found or () if q.lower() in each.name], context.query, "name", COLUMNS),
+        listed={setting: TITLES[setting] for setting in LISTED},
+        near=NEAR,
+        q=q,
+    )
+
+
+def show_one(context: PageContext) -> Response:
+    if context.login.tenant:
+        return show_own(context)
+    name = context.params["tenant"]
+    every, age_s, problem = context.login.cached("tenants", _all)
+    found = next((each for each in every or () if each.name == name), None)
+    if found is None:
+        raise PageError(f"There is no tenant named {name[:100]!r}.", 404)
+    readers = [
+        (stored.removeprefix(found.tenant.prefix), each.name, alias)
+        for each in every or ()
+        for alias, stored in each.tenant.shares.items()
+        if stored.partition(NAME_SEPARATOR)[0] == name
+    ]
+    return _details(context, found, sorted(readers), age_s, problem)
+
+
+def show_own(context: PageContext) -> Response:
+    name = context.login.tenant
+    if not name:
+        return show(context)
+    found, age_s, problem = context.login.cached("own tenant", lambda connection: describe_tenant(connection, name))
+    return _details(context, found, (), age_s, problem)
+
+
+def _details(
+    context: PageContext, found: TenantDescription, readers: Sequence[tuple[str, str, str]], age_s: float, problem: str
+) -> Response:
+    """`readers`: topic, tenant and alias of each topic that others read."""
+    return context.page(
+        "tenant.html",
+        age_s=age_s,
+        problem=problem,
+        found=found,
+        tenant=found.tenant,
+        usage=limit_usage(found).values(),
+        readers=readers,
+        near=NEAR,
+    )
+
+
+PAGE = ConsolePage(
+    "/tenants",
+    "Tenants",
+    [get("/tenants", show), get("/tenants/{tenant}", show_one)],
+    needs=AclOperation.DESCRIBE_CONFIGS,
+    audience=Audience.OPERATORS,
+)
+OWN_PAGE = ConsolePage(
+    "/limits", "Limits", [get("/limits", show_own)], needs=AclOperation.DESCRIBE_CONFIGS, audience=Audience.TENANTS
+)

@@ -1,0 +1,96 @@
+"""Looks up the cluster's tenants with the registry's own login, which needs DESCRIBE_CONFIGS on the cluster.
+
+Nothing but names is cached, so a new share, a revoked one and a suspension apply to the next request.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from typing import TypeVar
+
+from moldau.client.admin.configs import describe_configs
+from moldau.client.admin.tenants import TenantsUnsupported, list_tenants
+from moldau.client.config import Connection
+from moldau.client.errors import Unreachable, raise_for_error
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
+from moldau.registry.errors import RegistryError, store_error
+from moldau.security.tenants.settings import TENANT_RESOURCE, tenant_from
+from moldau.security.tenants.tenant import Tenant
+
+T = TypeVar("T")
+
+NOT_SERVED = (
+    "This registry does not serve your tenant. To serve all tenants, it needs a login without a tenant that has "
+    "DESCRIBE_CONFIGS on the cluster"
+)
+
+
+class TenantDirectory:
+    """Thread-safe. It connects on first use. All methods raise RegistryError."""
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self._names: dict[str, str] = {}  # by id
+        self._brokers: BrokerPool | None = None
+        self._open = ExitStack()
+        self._lock = threading.Lock()
+
+    def with_id(self, tenant_id: str) -> Tenant:
+        """The tenant of a caller whose cluster has this id."""
+        if tenant_id not in self._names:
+            self.all()
+        name = self._names.get(tenant_id)
+        tenant = None if name is None else self.named(name)
+        if tenant is None or tenant.id != tenant_id:
+            raise RegistryError(40301, NOT_SERVED)
+        if tenant.suspended:
+            raise RegistryError(40301, f"Tenant {tenant.name} is suspended")
+        return tenant
+
+    def named(self, name: str) -> Tenant | None:
+        def describe() -> Tenant | None:
+            with suppress(Unreachable):  # the broker may have closed the idle connection
+                return self._describe(name)
+            self._disconnect()
+            return self._describe(name)
+
+        return self._asking(describe)
+
+    def all(self) -> list[Tenant]:
+        found = [each.tenant for each in self._asking(lambda: list_tenants(self._connection))]
+        self._names = {each.id: each.name for each in found}
+        return found
+
+    def close(self) -> None:
+        with self._lock:
+            self._disconnect()
+
+    def _describe(self, name: str) -> Tenant | None:
+        if self._brokers is None:
+            self._brokers = self._open.enter_context(BrokerPool(self._connection))
+        (result,) = describe_configs(self._brokers.any, TENANT_RESOURCE, [name])
+        if result.error_code == ErrorCode.RESOURCE_NOT_FOUND:
+            return None
+        raise_for_error(result.error_code, result.error_message)
+        return tenant_from(name, {each.name: each.value or "" for each in result.configs})
+
+    def _disconnect(self) -> None:
+        self._brokers = None
+        self._open.close()
+
+    def _asking(self, ask: Callable[[], T]) -> T:
+        if not self._lock.acquire(timeout=self._connection.timeout_s):
+            raise store_error("The cluster is slow to describe its tenants; retry the request")
+        try:
+            return ask()
+        except MoldauError as error:
+            self._disconnect()
+            denied = isinstance(error, KafkaError) and error.code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+            if denied or isinstance(error, TenantsUnsupported):
+                raise RegistryError(40301, NOT_SERVED) from None
+            raise store_error(f"Could not get the tenants from the cluster: {error}") from None
+        finally:
+            self._lock.release()

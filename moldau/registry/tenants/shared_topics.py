@@ -1,0 +1,49 @@
+"""What the reader of another tenant's topic sees of its schemas. Pure.
+
+The subjects `T-key` and `T-value` appear under the reader's name for the topic. The versions that they refer to appear
+in the context `.shared.NAME`, where they cannot collide with the reader's own subjects. Nothing else is visible.
+"""
+
+from __future__ import annotations
+
+import base64
+from dataclasses import replace
+
+from moldau.registry import subjects
+from moldau.registry.store.state import RegistryState, SchemaVersion
+from moldau.registry.subjects import DEFAULT_CONTEXT, QualifiedSubject
+
+SHARED_CONTEXT = ".shared."
+PARTS = ("-key", "-value")
+
+
+def topic_named_by(subject: str) -> str | None:
+    """The shared topic that a subject would belong to."""
+    found = subjects.parse(subject)
+    if found.context.startswith(SHARED_CONTEXT):
+        return found.context.removeprefix(SHARED_CONTEXT)
+    return found.topic if found.context == DEFAULT_CONTEXT and found.name.endswith(PARTS) else None
+
+
+def shared_state(owner: RegistryState, topic: str, alias: str) -> RegistryState:
+    """The schemas of the owner's `topic` for a reader that calls it `alias`. Old records need deleted versions too."""
+
+    def referenced(subject: str) -> str:
+        return str(QualifiedSubject(SHARED_CONTEXT + alias, subject))
+
+    found: dict[tuple[str, int], SchemaVersion] = {}
+    waiting = [(alias + part, each) for part in PARTS for each in owner.versions(topic + part, deleted=True)]
+    while waiting:
+        name, version = waiting.pop()
+        if (name, version.version) in found:
+            continue
+        references = []
+        for each in version.references:
+            target = subjects.qualify(each.subject, version.subject)
+            references.append(each._replace(subject=referenced(target)))
+            if (used := owner.version(target, each.version)) is not None:
+                waiting.append((referenced(target), used))
+        # Records may carry the GUID, which must not change with the references' names.
+        fields = {**version.fields, "md5": base64.b64encode(version.digest).decode()}
+        found[name, version.version] = replace(version, subject=name, references=tuple(references), fields=fields)
+    return RegistryState.of(found.values())
