@@ -158,6 +158,28 @@ groups:
           summary: "{{ $labels.consumergroup }} falls behind on {{ $labels.topic }}: {{ $value }} records, and growing"
           action: "Its members are missing, fail or are too few: `moldau group describe {{ $labels.consumergroup }}`."
 
+  - name: moldau-tenants
+    rules:
+      - alert: MoldauTenantNearLimit
+        expr: >-
+          max by (job, tenant, limit) (moldau_tenant_usage) / max by (job, tenant, limit) (moldau_tenant_limit > 0) >= 0.8
+          unless on (job, tenant, limit) increase(moldau_tenant_rejections_total[10m]) > 0
+          unless on (job, tenant, limit) rate(moldau_tenant_throttle_seconds_total[10m]) > 0.1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "tenant {{ $labels.tenant }} uses {{ $value | humanizePercentage }} of {{ $labels.limit }}"
+          action: "`moldau tenant describe {{ $labels.tenant }}` shows its usage. Tell the team, or raise the limit."
+      - alert: MoldauTenantAtLimit
+        expr: >-
+          sum by (job, tenant, limit) (increase(moldau_tenant_rejections_total[10m])) > 0
+          or max by (job, tenant, limit) (rate(moldau_tenant_throttle_seconds_total[10m])) > 0.1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "requests of tenant {{ $labels.tenant }} are rejected or throttled by {{ $labels.limit }}"
+          action: "`moldau tenant describe {{ $labels.tenant }}` shows its usage. The team must use less, or you raise the limit."
+
   - name: moldau-workers
     rules:
       - alert: MoldauConnectorFails

@@ -124,6 +124,7 @@ async def _handle(
         login = await run_in_threadpool(_login, site, session, target)
         if login is None:
             return _to_login(site, target, request)
+        await run_in_threadpool(lambda: login.tenant)  # pages, also error pages, then need no request for it
         context = _context(site, pages, session, login, request, form, page)
         response = await run_in_threadpool(handler, context)
     except Exception as error:  # noqa: BLE001 - every error becomes a page

@@ -14,7 +14,7 @@ from moldau.console.pages import (
     reassignment,
     schemas,
 )
-from moldau.console.pages.access import acls, audit, quotas, users
+from moldau.console.pages.access import acls, audit, quotas, tenants, users
 from moldau.console.pages.events import stores, streams, subscriptions
 from moldau.console.pages.topics import (
     bulk_delete,
@@ -52,6 +52,8 @@ PAGES: tuple[ConsolePage, ...] = (
     schemas.PAGE,
     brokers.PAGE,
     reassignment.PAGE,
+    tenants.PAGE,
+    tenants.OWN_PAGE,
     users.PAGE,
     acls.PAGE,
     quotas.PAGE,

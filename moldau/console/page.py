@@ -9,14 +9,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from enum import Enum, auto
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
+from moldau.client.model import is_authorized
 from moldau.console.auth.sessions import BrowserSession, ClusterLogin
 from moldau.console.monitoring.cluster_monitor import is_allowed_on_cluster
-from moldau.console.site import Site
+from moldau.console.site import ConsoleOptions, Site
 from moldau.security.acl import AclOperation
 
 PageHandler = Callable[["PageContext"], Response]
@@ -39,6 +41,14 @@ def post(path: str, handler: PageHandler) -> PageRoute:
     return PageRoute("POST", path, handler)
 
 
+class Audience(Enum):
+    """Whose navigation has a page. Operators are the users without a tenant."""
+
+    EVERYONE = auto()
+    OPERATORS = auto()
+    TENANTS = auto()
+
+
 @dataclass(frozen=True, slots=True)
 class ConsolePage:
     """`title` is the navigation entry that links to `path`; a page without a title has none.
@@ -52,6 +62,7 @@ class ConsolePage:
     routes: Sequence[PageRoute]
     observe: Callable[[ClusterLogin], None] | None = None
     needs: AclOperation | None = None
+    audience: Audience = Audience.EVERYONE
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,16 +82,28 @@ class PageContext:
     is_part: bool = False  # an htmx request, which uses only a fragment of the response
 
     @property
+    def options(self) -> ConsoleOptions:
+        """The site's options, with the Connect worker and programs of the login's tenant."""
+        return self.site.options.for_tenant(self.login.tenant)
+
+    def may_change_cluster(self, operations: int, operation: AclOperation) -> bool:
+        """For brokers and replicas, which a right on a tenant's virtual cluster does not cover."""
+        return not self.login.tenant and is_authorized(operations, operation)
+
+    @property
     def registry(self) -> str:
         """The URL of this cluster's schema registry; empty if there is none."""
         return self.site.options.registry or self.login.target.registry
 
     @property
     def navigation(self) -> list[ConsolePage]:
+        others = Audience.OPERATORS if self.login.tenant else Audience.TENANTS
         return [
             page
             for page in self.pages
-            if page.title and (page.needs is None or is_allowed_on_cluster(self.login, page.needs))
+            if page.title
+            and page.audience is not others
+            and (page.needs is None or is_allowed_on_cluster(self.login, page.needs))
         ]
 
     def url(self, *parts: str, **query: Any) -> str:

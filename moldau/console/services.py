@@ -55,7 +55,7 @@ def registry_client(url: str, settings: Mapping[str, str]) -> RegistryClient:
 
 def connect(context: PageContext) -> ConnectClient:
     """A Connect client. Raises PageError if no worker is configured."""
-    url = context.site.options.connect
+    url = context.options.connect
     if not url:
         raise PageError("No Connect worker is configured. Start the console with --connect URL.", 404)
     return ConnectClient.for_user(url, context.login.connection.settings, TIMEOUT_S)
@@ -63,7 +63,7 @@ def connect(context: PageContext) -> ConnectClient:
 
 def cached_connectors(context: PageContext) -> CachedValue[list[ConnectorStatus]]:
     """The cached connectors that the user may see; empty if no worker is configured."""
-    if not context.site.options.connect:
+    if not context.options.connect:
         return CachedValue([], 0.0)
     try:
         found, age_s, problem = context.login.cached("connectors", lambda _: connect(context).connectors())

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 from urllib.parse import quote, urlencode
 
@@ -21,8 +21,20 @@ REFRESHERS = 4
 
 
 @dataclass(frozen=True, slots=True)
+class TenantServices:
+    """The Connect worker, stream programs and projections that run in a tenant."""
+
+    connect: str = ""
+    programs: Sequence[PartAddress] = ()
+    projections: Sequence[PartAddress] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class ConsoleOptions:
-    """`root` is the path prefix behind a reverse proxy, and `public` the HOST[:PORT] there."""
+    """`root` is the path prefix behind a reverse proxy, and `public` the HOST[:PORT] there.
+
+    `connect`, `programs` and `projections` are those of users without a tenant.
+    """
 
     root: str = ""
     public: str = ""
@@ -36,6 +48,14 @@ class ConsoleOptions:
     masking: MaskingRules = field(default_factory=MaskingRules)
     shown_characters_max: int = 200_000  # of a key or a value on a record's page
     map_nodes_max: int = 500
+    tenant_services: Mapping[str, TenantServices] = field(default_factory=dict)
+
+    def for_tenant(self, tenant: str) -> ConsoleOptions:
+        """With only that tenant's services. One without logins would show everything to any tenant's administrator."""
+        if not tenant:
+            return self
+        own = self.tenant_services.get(tenant, TenantServices())
+        return replace(self, connect=own.connect, programs=own.programs, projections=own.projections)
 
 
 class Site:

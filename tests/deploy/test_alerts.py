@@ -55,6 +55,10 @@ def slot(gauge: str, values: str) -> Series:
     return {f'moldau_connect_task_gauge{{connector="shop",task="0",gauge="{gauge}"}}': values}
 
 
+def tenant(**values: str) -> Series:
+    return {f'moldau_tenant_{name}{{tenant="red",limit="max.partitions"}}': each for name, each in values.items()}
+
+
 CASES: dict[str, Case] = {
     "MoldauDown": Case(4, {"up": "1 0x5"}, {"it answers": {"up": "1x5"}, "a restart": {"up": "1 0 1x5"}}),
     "MoldauBrokerAway": Case(
@@ -131,6 +135,22 @@ CASES: dict[str, Case] = {
             "somebody looked at a topic": {
                 'kafka_consumergroup_lag_sum{consumergroup="console-consumer-7",topic="orders"}': "0+1000x60"
             },
+        },
+    ),
+    "MoldauTenantNearLimit": Case(
+        *(20, tenant(usage="170x20", limit="200x20", rejections_total="0x20")),
+        {
+            "half is used": tenant(usage="100x20", limit="200x20"),
+            "it has no limit": tenant(usage="170x20"),
+            "it may have none": tenant(usage="0x20", limit="0x20"),
+            "a short peak": tenant(usage="100x14 190x6", limit="200x20"),
+        },
+    ),
+    "MoldauTenantAtLimit": Case(
+        *(20, tenant(usage="200x20", limit="200x20", rejections_total="0+1x20")),
+        {
+            "rejected long ago": tenant(rejections_total="0 5x20"),
+            "throttled for a moment": tenant(throttle_seconds_total="0x15 3x5"),
         },
     ),
     "MoldauConnectorFails": Case(

@@ -25,6 +25,7 @@ from tests.support.deploy import prometheus
 from tests.support.deploy.deploy_files import DEPLOY, ROOT
 from tests.support.deploy.prometheus import Prometheus
 from tests.support.security.certificates import Site
+from tests.support.tenants import tenant_process
 
 BOARDS = {path.name: json.loads(path.read_text()) for path in (DEPLOY / "grafana" / "dashboards").glob("*.json")}
 EXPRESSIONS = [
@@ -33,6 +34,7 @@ EXPRESSIONS = [
     for panel in board["panels"]
     for target in panel["targets"]
 ]
+TENANTS_BOARD = "moldau-tenants.json"  # needs a cluster with logins
 TOPICS = {"orders": 3, "alone": 1, "views": 3}  # replicas of their three partitions
 COMMITTED = 5
 PROGRAM = """
@@ -184,12 +186,32 @@ def monitored(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]:
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_every_expression_gives_a_value(monitored: Prometheus) -> None:
-    left = dict.fromkeys(EXPRESSIONS)
-    assert len(left) > 60
+    expressions = [each for each in EXPRESSIONS if not each[0].startswith(TENANTS_BOARD)]
+    assert len(expressions) > 60
+    require_values(monitored, expressions)
+
+
+@pytest.mark.interop
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_every_expression_about_tenants_gives_a_value(tmp_path: Path) -> None:
+    listener = f"127.0.0.1:{free_port()}"
+    with tenant_process(tmp_path / "broker", {"moldau.metrics.listener": listener}, names=()) as site:
+        site.add_tenant("red", {"max.partitions": "10"})
+        with (
+            site.wire("red/admin"),
+            prometheus.running(tmp_path, {"moldau": [listener], "moldau-workers": []}) as monitored,
+        ):
+            require_values(monitored, [each for each in EXPRESSIONS if each[0].startswith(TENANTS_BOARD)])
+
+
+def require_values(monitored: Prometheus, expressions: list[tuple[str, str]]) -> None:
+    left = dict.fromkeys(expressions)
+    assert left
 
     def all_have_values() -> bool:
         for each in list(left):
-            expression = re.sub(r"\$(topic|group|instance|connector)\b", ".*", each[1])
+            expression = re.sub(r"\$(topic|group|instance|connector|tenant)\b", ".*", each[1])
             found = monitored.query(expression.replace("$__rate_interval", "10s"))
             if any(math.isfinite(float(sample["value"][1])) for sample in found):
                 del left[each]

@@ -1,18 +1,22 @@
-"""`moldau audit`: verify that an audit log was not modified."""
+"""`moldau audit`: show the events of an audit log, and verify that it was not modified."""
 
 from __future__ import annotations
 
+import json
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
+from typing import Any
 
 import click
 
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import output_option
-from moldau.cli.common.output import emit_object
+from moldau.cli.common.output import emit_object, emit_pages, message
+from moldau.security.audit.events import AuditEventType
 from moldau.security.audit.journal import first_sequence
+from moldau.security.audit.selection import tenants_of
 from moldau.security.audit.verification import KnownAuditLine, verify
 
 HASH_DIGITS = 64
@@ -20,7 +24,7 @@ HASH_DIGITS = 64
 
 @click.group()
 def audit() -> None:
-    """Verify an audit log."""
+    """Show and verify an audit log."""
 
 
 class AuditHeadParam(click.ParamType):
@@ -70,6 +74,47 @@ def verify_log(paths: tuple[str, ...], expect: KnownAuditLine | None, output: st
 
     emit_object(output, row, words)
     return Exit.CHECK_FAILED if verdict.problems else Exit.OK
+
+
+@audit.command("show")
+@click.argument("paths", metavar="DIRECTORY|FILE...", nargs=-1, required=True, type=click.Path(allow_dash=True))
+@click.option("--tenant", metavar="NAME", help="Only events by this tenant's users, or about the tenant.")
+@click.option("--type", "kind", type=click.Choice([each.value for each in AuditEventType]), help="Only this type.")
+@output_option
+def show_log(paths: tuple[str, ...], tenant: str | None, kind: str | None, output: str) -> int:
+    """Show the events of an audit log, oldest first.
+
+    It does not verify them. Use - to read the output of `moldau consume` on the audit topic from standard input.
+    """
+    with ExitStack() as stack:
+        rows = (
+            row
+            for row in _events(_files(paths, stack))
+            if kind in (None, row["type"]) and (tenant is None or tenant in row["tenants"])
+        )
+        emit_pages(output, ("time", "type", "tenants", "principal", "event"), rows)
+    return Exit.OK
+
+
+def _events(files: Iterable[tuple[str, Iterable[bytes]]]) -> Iterator[dict[str, Any]]:
+    for name, lines in files:
+        for number, line in enumerate(lines, 1):
+            try:
+                event = json.loads(line)
+                data = event["data"]
+                what = [data.get(key) for key in ("request", "mechanism", "result", "reason")]
+                row = {
+                    "time": event["time"],
+                    "type": event["type"].rpartition(".")[2],
+                    "tenants": tenants_of(data),
+                    "principal": data.get("principal"),
+                    "event": " ".join(str(each) for each in (*what, *data.get("errors", ())) if each),
+                    "data": data,
+                }
+            except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+                message(f"warning: line {number} of {name} is not an audit event")
+            else:
+                yield row
 
 
 def _files(paths: tuple[str, ...], stack: ExitStack) -> Iterator[tuple[str, Iterable[bytes]]]:

@@ -23,6 +23,7 @@ from moldau.core.base.properties import decode_properties
 if TYPE_CHECKING:
     from moldau.client.config import Connection
     from moldau.client.pipeline.parts import PartAddress
+    from moldau.console.site import TenantServices
 
 PR_SET_PDEATHSIG = 1  # Linux: prctl.h
 _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
@@ -48,6 +49,13 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
     multiple=True,
     metavar="[NAME=]URL",
     help="The HTTP listener of a projection; may be repeated.",
+)
+@click.option(
+    "--tenant-service",
+    "tenant_services",
+    multiple=True,
+    metavar="TENANT:KIND=URL",
+    help="A tenant's connect, program or projection, which only its users see; may be repeated.",
 )
 @click.option(
     "--masking",
@@ -100,7 +108,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
     from moldau.console.auth.clusters import ConsoleCluster
     from moldau.console.records.masking import MaskingRules
     from moldau.console.records.masking import read as read_masking
-    from moldau.console.site import ConsoleOptions
+    from moldau.console.site import ConsoleOptions, TenantServices
 
     exit_with_parent(given["with_parent"])
     host, port = _address(listen)
@@ -115,12 +123,18 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
         connect=given["connect"].rstrip("/"),
         programs=[_part_address("--program", each) for each in given["programs"]],
         projections=[_part_address("--projection", each) for each in given["projections"]],
+        tenant_services=_tenant_services(given["tenant_services"]),
         idle_s=idle_min * 60,
         shown_characters_max=given["max_characters"],
         map_nodes_max=given["max_map_nodes"],
         login_always=host not in _LOOPBACK,
         masking=read_masking(masking) if masking else MaskingRules(),
     )
+    # A tenant that runs its own console needs no --tenant-service.
+    tenant, separator, _ = connection.settings.get("sasl.username", "").partition("/")
+    if separator:
+        own = TenantServices(options.connect, options.programs, options.projections)
+        options = replace(options, tenant_services={tenant: own, **options.tenant_services})
     targets = [ConsoleCluster(*each) for each in clusters(connection)]
     run(targets, host, port, options, message, notify_ready)
 
@@ -167,6 +181,32 @@ def _part_address(flag: str, text: str) -> PartAddress:
         name, url = "", text
     parse_base_url(url, f"the value of {flag}")
     return PartAddress(name, url)
+
+
+def _tenant_services(given: tuple[str, ...]) -> dict[str, TenantServices]:
+    """Raises CliError, ConfigError."""
+    from moldau.console.site import TenantServices
+    from moldau.security.tenants.tenant import tenant_name_problem
+
+    found: dict[str, TenantServices] = {}
+    for text in given:
+        target, _, url = text.partition("=")
+        tenant, _, kind = target.partition(":")
+        if kind not in ("connect", "program", "projection") or tenant_name_problem(tenant):
+            raise CliError(
+                "--tenant-service needs TENANT:connect=URL, TENANT:program=[NAME=]URL or TENANT:projection=[NAME=]URL",
+                code=Exit.USAGE,
+            )
+        own, address = found.get(tenant, TenantServices()), _part_address("--tenant-service", url)
+        if kind == "program":
+            found[tenant] = replace(own, programs=[*own.programs, address])
+        elif kind == "projection":
+            found[tenant] = replace(own, projections=[*own.projections, address])
+        elif own.connect:
+            raise CliError(f"--tenant-service names two Connect workers for {tenant}; give one", code=Exit.USAGE)
+        else:
+            found[tenant] = replace(own, connect=address.url.rstrip("/"))
+    return found
 
 
 def _address(listen: str) -> tuple[str, int]:

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Executor
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import cached_property
 from typing import Any, TypeVar
 
 from moldau.client.admin.admin_client import Admin
@@ -23,6 +24,7 @@ from moldau.client.net.authentication import for_librdkafka
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.console.auth.cache import CachedValue, Clock, RefreshingCache
 from moldau.console.auth.clusters import ConsoleCluster
+from moldau.console.auth.tenancy import own_tenant
 
 T = TypeVar("T")
 
@@ -45,6 +47,14 @@ class ClusterLogin:
         self._cache = RefreshingCache(executor)
         self._idle: list[tuple[float, BrokerPool]] = []
         self._streams = threading.BoundedSemaphore(STREAMS_MAX)
+
+    @cached_property
+    def tenant(self) -> str:
+        """The user's tenant; empty without one. The first use asks the broker. Raises Unreachable, LoginFailed."""
+        if not self.user and not self.target.tls:
+            return ""  # neither a login nor a certificate
+        with self.brokers() as brokers:
+            return own_tenant(brokers)
 
     def cached(self, key: str, load: Callable[[Connection], T]) -> CachedValue[T]:
         """The cached result of `load`. It may block, and runs in the background once a value is cached."""

@@ -87,7 +87,7 @@ def parse_event(offset: int, line: bytes) -> AuditRow:
             str(data.get("principal") or ""),
             str(data.get("host") or ""),
             _action(kind, data),
-            not (kind == "authorization" or data.get("result") == "failure" or data.get("errors")),
+            not (kind in ("authorization", "limit") or data.get("result") == "failure" or data.get("errors")),
             str(data.get("reason") or ", ".join(map(str, data.get("errors") or ()))),
             source.rpartition("/")[2],
             data,
@@ -104,6 +104,8 @@ def _action(kind: str, data: Mapping[str, Any]) -> str:
         return "; ".join(_denied(data.get("denied") or ()))
     if kind == "administration":
         return str(data.get("request") or "")
+    if kind == "limit":
+        return f"tenant {data.get('tenant')} reached {data.get('limit')}"
     return {
         "opened": "the log was opened",
         "closed": "the broker shut down cleanly",

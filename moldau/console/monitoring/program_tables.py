@@ -65,7 +65,7 @@ class _TableResponse(msgspec.Struct):
 
 def read_table(context: PageContext, url: str, program: ProgramReport, table: TableReport) -> TableRows:
     """The rows that the query string selects with `window`, `key`, `sort` and `limit`."""
-    query, options = context.query, context.site.options
+    query, options = context.query, context.options
     if program.has_hidden_topics and options.masking.touches(()):  # their masking rules cannot be looked up
         raise PageError("With masking rules, reading a table needs DESCRIBE on all topics of its program.", 403)
     masks = [options.masking.of(topic) for topic in (table.changelog, *program.source_topics, *program.outputs)]

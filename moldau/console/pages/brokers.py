@@ -9,7 +9,7 @@ from starlette.responses import Response
 
 from moldau.client.admin.configs import alter_broker_configs, describe_broker_configs
 from moldau.client.errors import NotFound
-from moldau.client.model import ConfigDescription, is_authorized
+from moldau.client.model import ConfigDescription
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.console.errors import PageError
 from moldau.console.monitoring.cluster_monitor import ClusterSnapshot, latest_snapshot
@@ -56,7 +56,7 @@ def show(context: PageContext) -> Response:
         problem=problem,
         page=paginate(rows_of(found), context.query, "id", COLUMNS),
         seen=found,
-        may_move=is_authorized(found.state.operations, AclOperation.ALTER),
+        may_move=context.may_change_cluster(found.state.operations, AclOperation.ALTER),
     )
 
 
@@ -83,7 +83,7 @@ def show_one(context: PageContext) -> Response:
         settings=[each for each in settings if (everything or q or not each.is_default) and q.lower() in each.name],
         q=q,
         everything=everything,
-        may_alter=is_authorized(found.state.operations, AclOperation.ALTER_CONFIGS),
+        may_alter=context.may_change_cluster(found.state.operations, AclOperation.ALTER_CONFIGS),
     )
 
 

@@ -40,13 +40,15 @@ def _require(context: PageContext, operation: AclOperation) -> None:
 
 
 def show(context: PageContext) -> Response:
-    if not context.site.options.connect:
+    if not context.options.connect:
         return context.page(
             "absent.html",
             title="Connectors",
             missing="No Kafka Connect worker is configured.",
             step="Start the console with its address:",
-            example="--connect http://localhost:8083",
+            example=f"--tenant-service {tenant}:connect=URL"
+            if (tenant := context.login.tenant)
+            else "--connect http://localhost:8083",
         )
     client = connect(context)
     found, age_s, problem = cached_connectors(context)
@@ -92,7 +94,7 @@ def show_one(context: PageContext) -> Response:
     except ConnectRejected:
         offsets = []  # an older worker, or one that is just starting
     may_see = _may(context, AclOperation.DESCRIBE_CONFIGS)
-    if not may_see or context.site.options.masking.touches(connector_topics(found.config)):
+    if not may_see or context.options.masking.touches(connector_topics(found.config)):
         found = _without_error_messages(found)
     return context.page(
         "connector.html",

@@ -70,7 +70,7 @@ def show(context: PageContext) -> Response:
 
 def _program_groups(context: PageContext, found: ClusterSnapshot) -> set[str]:
     groups = {name: each.group for name, each in found.groups.items()}
-    configured = {each.name for each in context.site.options.programs}
+    configured = {each.name for each in context.options.programs}
     return configured | discover_programs(groups, [topic.name for topic in found.state.topics]).keys()
 
 

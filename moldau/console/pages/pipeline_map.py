@@ -32,7 +32,7 @@ def show(context: PageContext) -> Response:
         graph = with_internal_topics(graph, {each.name: 0.0 for each in topics} | dict(snapshot.rates))
     findings = [each for each in all_findings(context) if each.severity > Severity.NOTE]
     lagging = {each.query["group"] for each in findings if "group" in each.query}
-    options = context.site.options
+    options = context.options
     stores = stores_with_subscriptions(topics)
     parked = {} if problem else parked_by_group(context.login, stores)
     internal = [

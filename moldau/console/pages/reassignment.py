@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from starlette.responses import Response
 
-from moldau.client.model import is_authorized
 from moldau.client.reassignment.planner import PartitionMove, PlacementImpossible, copied_bytes, plan
 from moldau.client.reassignment.reassignments import (
     PartitionReassignment,
@@ -49,7 +48,7 @@ def show(context: PageContext) -> Response:
         plan=encode_plan({(move.topic, move.partition): move.after for move in moves}) if moves else "",
         copied=copied,
         wrong=wrong,
-        may_alter=is_authorized(found.state.operations, AclOperation.ALTER),
+        may_alter=context.may_change_cluster(found.state.operations, AclOperation.ALTER),
     )
 
 

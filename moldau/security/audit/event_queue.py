@@ -71,6 +71,10 @@ class AuditEventQueue:
     def administered(self, data: Mapping[str, Any]) -> None:
         self._add(AuditEventType.ADMINISTRATION, data)
 
+    def limit_reached(self, data: Mapping[str, Any]) -> None:
+        """The caller limits the rate. Like denials, these leave room for other events."""
+        self._add(AuditEventType.LIMIT, data, self._config.queue_bytes_max // 2)
+
     def closed(self) -> None:
         """The last event of this run."""
         self._log_suppressed()

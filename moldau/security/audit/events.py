@@ -22,6 +22,7 @@ class AuditEventType(Enum):
     AUTHENTICATION = "authentication"
     AUTHORIZATION = "authorization"
     ADMINISTRATION = "administration"
+    LIMIT = "limit"  # a tenant's request was rejected by one of its limits
     OPENED = "opened"  # a file begins
     CLOSED = "closed"  # the broker shut down cleanly
     LOST = "lost"  # events were dropped

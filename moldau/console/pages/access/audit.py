@@ -10,11 +10,11 @@ from moldau.client.errors import UnsupportedApi
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.console.errors import PageError
 from moldau.console.monitoring.audit_log import SETTING, AuditPage, audit_topic, newest
-from moldau.console.page import ConsolePage, PageContext, get
+from moldau.console.page import Audience, ConsolePage, PageContext, get
 from moldau.core.base.errors import KafkaError
 
 COUNT = 500
-KINDS = ("authentication", "authorization", "administration")
+KINDS = ("authentication", "authorization", "administration", "limit")
 
 
 def _topic(brokers: BrokerPool) -> str | None:
@@ -27,6 +27,8 @@ def _topic(brokers: BrokerPool) -> str | None:
 
 def show(context: PageContext) -> Response:
     """The newest events, filtered; `before` leads to older ones."""
+    if context.login.tenant:
+        raise PageError("The audit log covers the whole cluster. An operator can give you your tenant's events.", 403)
     topic = context.login.cached_with_brokers("audit topic", _topic).value
     q, kind, before = context.query.get("q", ""), context.query.get("kind", ""), context.query.get("before", "")
     refused = context.query.get("refused") == "1"
@@ -60,4 +62,4 @@ def show(context: PageContext) -> Response:
     )
 
 
-PAGE = ConsolePage("/audit", "Audit log", [get("/audit", show)])
+PAGE = ConsolePage("/audit", "Audit log", [get("/audit", show)], audience=Audience.OPERATORS)

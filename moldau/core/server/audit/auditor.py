@@ -34,6 +34,7 @@ log = logging.getLogger("moldau.audit")
 BATCH_EVENTS_MAX = 500
 LINGER_MS = 50  # events within this time form one batch
 RETRY_MS = 1000
+REASON_MAX = 1000  # characters
 TOPIC_LOOKUPS_MAX = 40
 TOO_LARGE = frozenset({ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE})
 HEADERS = (("content-type", CONTENT_TYPE.encode()),)
@@ -199,5 +200,15 @@ def create_auditor(
         configs, maker, AuditorDependencies(files, services.clock, make_worker("audit"), later, partition)
     )
     services.audit = auditor.trail
+    if services.tenant_limits is not None:
+        services.tenant_limits.on_logged = lambda reached, count: auditor.trail.limit_reached(
+            {
+                "tenant": reached.tenant,
+                "limit": reached.setting,
+                "value": reached.value,
+                "rejections": count,
+                "reason": reached.message[:REASON_MAX],
+            }
+        )
     install_audit(table, auditor.trail, configs)
     return auditor

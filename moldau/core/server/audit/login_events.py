@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from moldau.core.server.dispatch.services import ClientIdentity
+from moldau.security.tenants.tenant import USER_SEPARATOR, tenant_of_principal
 
 CLIENT_ID_MAX = 256  # characters
 
@@ -44,6 +45,7 @@ def login_failed(ctx: ClientIdentity, mechanism: str, why: str, claimed: str | N
         fields = {
             **peer_fields(ctx),
             "principal": principal,
+            **_tenant_field(ctx, principal or ""),
             "mechanism": mechanism,
             "result": "failure",
             "reason": why,
@@ -51,7 +53,15 @@ def login_failed(ctx: ClientIdentity, mechanism: str, why: str, claimed: str | N
         trail.authenticated(ctx.client_host, fields, failed=True)
 
 
+def _tenant_field(ctx: ClientIdentity, principal: str) -> dict[str, str]:
+    if USER_SEPARATOR not in principal:
+        return {}
+    tenant = tenant_of_principal(ctx.services.controller.image.tenants, principal)
+    return {} if tenant is None else {"tenant": tenant.name}
+
+
 def peer_fields(ctx: ClientIdentity) -> dict[str, Any]:
     """The client's identity and address, as event fields."""
     fields = {"principal": ctx.principal, "host": ctx.client_host, "listener": ctx.listener_name}
+    fields |= _tenant_field(ctx, ctx.principal)
     return fields if ctx.client_id is None else {**fields, "client_id": ctx.client_id[:CLIENT_ID_MAX]}

@@ -9,7 +9,7 @@ from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.coordinators.pending_results import map_pending
 from moldau.core.protocol.api_keys import ApiSpec
 from moldau.core.server.audit.login_events import peer_fields
-from moldau.core.server.audit.request_summary import TEXT_MAX, summarize_request
+from moldau.core.server.audit.request_summary import TEXT_MAX, summarize_request, tenants_named
 from moldau.core.server.dispatch.api_registry import DispatchTable, Handler
 from moldau.core.server.dispatch.context import Denial, RequestContext
 from moldau.core.server.dispatch.error_responses import error_response
@@ -105,10 +105,11 @@ def _audit_administration(api: ApiSpec, handler: Handler, trail: AuditEventQueue
                 error_response(api, request, version, ErrorCode.KAFKA_STORAGE_ERROR) or api.response()
             )  # or an empty request
         asked = summarize_request(request)  # now, because guards remove denied parts
+        about = {"tenants": named} if (named := tenants_named(request)) and ctx.tenant is None else {}
 
         def tell(found: set[int]) -> None:
             errors = sorted(ErrorCode(code).name for code in found)
-            trail.administered({**peer_fields(ctx), "request": api.name, "asked": asked, "errors": errors})
+            trail.administered({**peer_fields(ctx), **about, "request": api.name, "asked": asked, "errors": errors})
 
         def look(answer: Any) -> Any:
             tell(codes(answer))

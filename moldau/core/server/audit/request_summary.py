@@ -20,6 +20,8 @@ from moldau.core.protocol.schema import FieldSpec, schema_of
 from moldau.core.server.config.node_config import options
 from moldau.security.acl import AclOperation, AclPermissionType, AclResourceType, PatternType
 from moldau.security.acl_text import word
+from moldau.security.tenants import settings as tenant_settings
+from moldau.security.tenants.settings import TENANT_RESOURCE
 
 VALUES_MAX = 200  # in one event
 TEXT_MAX = 256  # characters of one value
@@ -32,6 +34,10 @@ SAFE_TEXT_FIELDS = frozenset(
         *("groups", "groups_names", "group_ids", "configuration_keys"),
     }
 )
+_TENANT_SETTINGS = frozenset(
+    {tenant_settings.SUSPENDED, tenant_settings.DELETING, tenant_settings.ADMINS, *tenant_settings.LIMITS}
+)
+_TENANT_PREFIXES = (tenant_settings.SHARE, tenant_settings.TOPIC_MIN, tenant_settings.TOPIC_MAX)
 _ACL_WORDS: dict[str, type[IntEnum]] = {
     "resource_type": AclResourceType,
     "resource_type_filter": AclResourceType,
@@ -49,12 +55,21 @@ def summarize_request(request: Any) -> dict[str, Any]:
     return _RequestSummarizer(_WORDS.get(schema_of(type(request)).key, {})).part(request)
 
 
+def tenants_named(request: Any) -> list[str]:
+    """The tenants that a config request creates, changes, deletes or describes."""
+    if _WORDS.get(schema_of(type(request)).key) is not _CONFIG_WORDS:
+        return []
+    named = [each.resource_name[:TEXT_MAX] for each in request.resources if each.resource_type == TENANT_RESOURCE]
+    return named[:VALUES_MAX]
+
+
 class _RequestSummarizer:
     """Summarizes one request and tracks how many values still fit."""
 
     def __init__(self, words: dict[str, type[IntEnum]]) -> None:
         self._words = words
         self._left = VALUES_MAX
+        self._in_tenant = False  # the current config resource is a tenant
 
     def part(self, part: Any) -> dict[str, Any]:
         found: dict[str, Any] = {}
@@ -64,7 +79,7 @@ class _RequestSummarizer:
                 found["more"] = True
                 break
             if field.name == "value" and isinstance(value, str):
-                value = _setting(getattr(part, "name", ""), value)
+                value = _setting(getattr(part, "name", ""), value, of_tenant=self._in_tenant)
             else:
                 value = self._value(field, value)
             if value is not None:
@@ -85,6 +100,10 @@ class _RequestSummarizer:
         if isinstance(value, str):
             return value[:TEXT_MAX] if is_safe_to_log(field) else None
         kind = self._words.get(field.name)
+        if kind is ResourceType:
+            self._in_tenant = value == TENANT_RESOURCE
+            if self._in_tenant:
+                return "tenant"
         return word(kind(value)) if kind is not None and value in kind._value2member_map_ else value
 
     def _many(self, field: FieldSpec, item: FieldSpec, values: list[Any]) -> list[Any]:
@@ -111,7 +130,9 @@ def _options() -> Mapping[str, Option]:
     return {**options(), **topic_options()}
 
 
-def _setting(name: str, value: str) -> str | None:
+def _setting(name: str, value: str, *, of_tenant: bool) -> str | None:
     """A setting's value if it is known to be safe to log; otherwise None."""
+    if of_tenant:
+        return value[:TEXT_MAX] if name in _TENANT_SETTINGS or name.startswith(_TENANT_PREFIXES) else None
     option = _options().get(name)
     return None if option is None or option.secret else value[:TEXT_MAX]

@@ -21,6 +21,7 @@ from moldau.core.protocol.messages.elect_leaders import (
     ReplicaElectionResult,
 )
 from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
+from moldau.core.protocol.messages.list_config_resources import ConfigResource, ListConfigResourcesResponse
 from moldau.core.protocol.schema import schema_of
 from moldau.core.server.authorization.access_check import DENIED, AccessCheck
 from moldau.core.server.dispatch.api_registry import Handler, HandlerWrapper
@@ -65,6 +66,19 @@ def real_cluster(operation: AclOperation) -> HandlerWrapper:
         return guarded
 
     return guard
+
+
+def list_config_resources(handler: Handler) -> Handler:
+    """DESCRIBE_CONFIGS on the cluster. A tenant's user needs nothing to learn the name of its own tenant."""
+    checked = cluster(AclOperation.DESCRIBE_CONFIGS)(handler)
+
+    def guarded(ctx: RequestContext, request: Any, version: int) -> Any:
+        tenant = ctx.tenant
+        if tenant is not None and request.resource_types == [TENANT_RESOURCE]:
+            return ListConfigResourcesResponse(config_resources=[ConfigResource(tenant.name, TENANT_RESOURCE)])
+        return checked(ctx, request, version)
+
+    return guarded
 
 
 def may_on_real_cluster(ctx: RequestContext, operation: AclOperation) -> bool:

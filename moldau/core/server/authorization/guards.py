@@ -95,7 +95,7 @@ GUARDS: dict[int, HandlerWrapper] = {
     69: consumer_group_guards.describe,
     70: cluster(AclOperation.CLUSTER_ACTION),  # ControllerRegistration
     73: cluster(AclOperation.CLUSTER_ACTION),  # AssignReplicasToDirs
-    74: cluster(AclOperation.DESCRIBE_CONFIGS),  # ListConfigResources
+    74: cluster_guards.list_config_resources,
     75: metadata_guards.describe_topic_partitions,
     80: real_cluster(AclOperation.ALTER),  # AddRaftVoter
     81: real_cluster(AclOperation.ALTER),  # RemoveRaftVoter

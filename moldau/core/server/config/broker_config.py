@@ -328,6 +328,12 @@ class BrokerConfig:
         at_least=0,
         doc="The maximum number of partitions, committed offsets and active quotas with metrics of their own.",
     )
+    metrics_tenants_max: int = option(
+        "moldau.metrics.tenants.max",
+        1000,
+        at_least=0,
+        doc="The maximum number of tenants with metrics of their own.",
+    )
     log_format: str = option(
         "moldau.log.format", "console", choices=("console", "json"), doc="The format of the broker's log."
     )

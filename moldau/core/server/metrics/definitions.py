@@ -199,7 +199,7 @@ APPEND_KEYS = _gauge(
 )
 SERIES_LEFT_OUT = _gauge(
     "moldau_metrics_left_out",
-    "Partitions, committed offsets and quotas that are not exported because of moldau.metrics.partitions.max.",
+    "Partitions, committed offsets, quotas and tenants that are not exported because of moldau.metrics.*.max.",
 )
 
 # -- groups
@@ -294,6 +294,23 @@ BUFFER_USED = _gauge(
 )
 CLEAN_ROUNDS = _counter("moldau_compaction_rounds_total", "Rounds of compaction that were finished.")
 CLEAN_FAILURES = _counter("moldau_compaction_failures_total", "Rounds of compaction that failed.")
+
+# -- tenants
+
+_N = ("tenant",)
+_NL = ("tenant", "limit")  # a limit is named by its setting, such as max.partitions
+TENANT_SUSPENDED = _gauge("moldau_tenant_suspended", "1 while the tenant is suspended.", _N)
+TENANT_USAGE = _gauge("moldau_tenant_usage", "What the tenant uses in the whole cluster, in the limit's unit.", _NL)
+TENANT_LIMIT = _gauge("moldau_tenant_limit", "The value of each limit that is set.", _NL)
+TENANT_BYTES_IN = _counter("moldau_tenant_bytes_in_total", "Bytes that the tenant produced to this broker.", _N)
+TENANT_BYTES_OUT = _counter("moldau_tenant_bytes_out_total", "Bytes that the tenant fetched from this broker.", _N)
+TENANT_REQUEST_TIME = _counter(
+    "moldau_tenant_request_seconds_total", "Time that this broker spent on the tenant's requests.", _N
+)
+TENANT_REJECTIONS = _counter("moldau_tenant_rejections_total", "Rejections by this node because of a limit.", _NL)
+TENANT_THROTTLE = _counter(
+    "moldau_tenant_throttle_seconds_total", "Throttle time that this broker imposed because of a limit.", _NL
+)
 
 # -- the process
 

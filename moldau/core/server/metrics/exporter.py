@@ -19,12 +19,13 @@ from moldau.core.quorum.raft import RaftRole
 from moldau.core.replication.append.conditional_log import ConditionalLog
 from moldau.core.replication.partition import Partition
 from moldau.core.server.metrics import definitions as names
-from moldau.core.server.metrics import disk_metrics, group_metrics, process_metrics, quota_metrics
+from moldau.core.server.metrics import disk_metrics, group_metrics, process_metrics, quota_metrics, tenant_metrics
 from moldau.core.server.metrics.counters import EventLoopMeter, FetchCounters, TopicFetchCounters, quantiles
 from moldau.core.server.metrics.lag_seconds import LagSecondsMetrics
 from moldau.core.server.metrics.leader_offsets import LeaderOffsets
 from moldau.core.server.monitoring.http_server import BodyPiece
 from moldau.security.acl import CLUSTER_NAME, AclResourceType
+from moldau.security.tenants.tenant import tenant_of_principal
 
 if TYPE_CHECKING:
     from moldau.core.server.dispatch.services import BrokerServices
@@ -118,10 +119,19 @@ class MetricsExporter:
         )
         yield from groups.pieces()
         yield from self._ages.pieces(groups.positions, services.clock.wall_ms())
-        shown = services.quotas if self._sees(AclResourceType.CLUSTER, CLUSTER_NAME) else None
+        # A tenant's right on the cluster is one on its virtual cluster.
+        own = tenant_of_principal(services.controller.image.tenants, services.config.metrics_principal)
+        sees_cluster = self._sees(AclResourceType.CLUSTER, CLUSTER_NAME)
+        tenants = tenant_metrics.TenantMetrics(
+            services,
+            services.config.metrics_tenants_max,
+            lambda name: sees_cluster and (own is None or name == own.name),
+        )
+        yield from tenants.pieces()
+        shown = services.quotas if sees_cluster and own is None else None
         clients = quota_metrics.QuotaMetrics(shown, self._partitions_max, services.clock.monotonic_ms())
         yield from clients.pieces()
-        yield names.SERIES_LEFT_OUT.alone(left_out + groups.left_out + clients.left_out)
+        yield names.SERIES_LEFT_OUT.alone(left_out + groups.left_out + clients.left_out + tenants.left_out)
         yield from self._transactions()
         yield from self._sources.disk.pieces()
         yield from self._sources.process.pieces()

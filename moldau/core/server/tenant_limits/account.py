@@ -76,6 +76,7 @@ class TenantAccount:
         "connections",
         "fetched",
         "mutations",
+        "on_logged",
         "produced",
         "request_time",
         "tenant",
@@ -93,6 +94,7 @@ class TenantAccount:
         self.produced, self.fetched, self.request_time = (SharedRate(burst_ms) for _ in range(3))
         self.connections = 0
         self.usage = TenantUsage()  # as of the last measurement
+        self.on_logged: Callable[[LimitReached, int], None] = lambda *_: None  # with the limit's rejections so far
         self.blocked: LimitReached | None = None  # why the batches of the current Produce request are rejected
         self.mutations: TokenBucket | None = None  # on the active controller
         self._others = TenantUsage()
@@ -315,6 +317,7 @@ class TenantAccount:
         self._rejections[reached.setting] = self._rejections.get(reached.setting, 0) + 1
         if self._log_is_due(reached.setting):
             log.warning("%s", reached.message)
+            self.on_logged(reached, self._rejections[reached.setting])
         return reached.message
 
     def throttled(self, setting: str, value: int, wait_ms: int) -> int:

@@ -41,12 +41,14 @@ class TenantLimiter:
         self.exchange = UsageExchange(*identity, send or (lambda *_: None), self._learned)
         self._accounts: dict[str, TenantAccount] = {}
         self._due_ms = 0
+        self.on_logged: Callable[[LimitReached, int], None] = lambda *_: None  # see `TenantAccount`
 
     def account(self, tenant: Tenant) -> TenantAccount:
         account = self._accounts.get(tenant.name)
         if account is None or account.tenant.id != tenant.id:
             name = tenant.name
             account = TenantAccount(tenant, self.config, self._clock, lambda: self._meter.storage(self._image(), name))
+            account.on_logged = self.on_logged
             account.learn(self.exchange.others(key_of(tenant)))
             self._accounts[name] = account
         return account

@@ -1,0 +1,109 @@
+"""One console for an operator and two tenants."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+
+from moldau.cli.common.errors import CliError
+from moldau.cli.services.console import _tenant_services
+from moldau.client.admin import tenants
+from moldau.client.admin.admin_client import Admin
+from moldau.client.pipeline.parts import PartAddress
+from moldau.console.navigation import PAGES
+from moldau.console.site import ConsoleOptions, TenantServices
+from tests.support.brokers.ports import refusing_port
+from tests.support.clients.group_members import wait_until
+from tests.support.console.asgi_client import Web
+from tests.support.tenants import PASSWORD, Site, tenant_broker
+
+pytestmark = pytest.mark.slow
+
+SECTIONS = [page.path for page in PAGES if page.title]
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    with tenant_broker(tmp_path_factory.mktemp("tenants"), names=()) as found:
+        found.add_tenant("crimson", {"max.partitions": "5", "max.storage.bytes": "1073741824"})
+        found.add_tenant("azure")
+        found.add_user("crimson/nobody")
+        for tenant, topic, partitions in (("crimson", "orders", 4), ("azure", "orders", 1), ("azure", "salaries", 1)):
+            Admin(found.connection(f"{tenant}/admin")).create_replicated_topic(topic, partitions, -1, {})
+        tenants.share_topic(found.root, "azure", "orders", "crimson", "theirs")
+        yield found
+
+
+@contextmanager
+def console(site: Site) -> Iterator[Web]:
+    with refusing_port() as port, Web({"here": site.root}, options_with(f"http://127.0.0.1:{port}")) as web:
+        yield web
+
+
+def options_with(gone: str) -> ConsoleOptions:
+    return ConsoleOptions(
+        connect=gone,
+        programs=[PartAddress("operators-program", gone)],
+        tenant_services={"azure": TenantServices(programs=[PartAddress("azures-program", gone)])},
+    )
+
+
+def log_in(web: Web, user: str) -> None:
+    web.client.cookies.clear()
+    page = web.post("/login", {"user": user, "password": PASSWORD})
+    assert page.status == 200, page.text
+
+
+def test_a_tenant_sees_only_its_own_on_every_page(site: Site) -> None:
+    with console(site) as web:
+        for user, program in (("root", "operators-program"), ("azure/admin", "azures-program")):
+            log_in(web, user)  # these fill their caches first
+            assert "salaries" in web.get("/topics").text
+            assert program in web.get("/programs").text
+        log_in(web, "crimson/admin")
+        more = ["/topics/orders", "/topics/theirs", "/brokers/show?id=1&all=1", "/brokers/moves", "/tenants/azure"]
+        for path in (*SECTIONS, *more):
+            page = web.get(path)
+            assert page.status == (403 if path == "/audit" else 200), path
+            for foreign in ("azure", "salaries", "operators-program", "crimson.orders"):
+                assert foreign not in page.text, (path, foreign)
+        assert "No Kafka Connect worker is configured" in web.get("/connectors").text
+        assert "Reassign" not in web.get("/brokers").text
+        limits = web.get("/limits").text
+        assert "Reads theirs" in limits
+        assert "1.0 GiB" in limits
+        assert "Audit log" not in limits
+        assert "Tenants" not in limits
+
+
+def test_a_tenants_user_without_rights_is_still_in_its_tenant(site: Site) -> None:
+    with console(site) as web:
+        log_in(web, "crimson/nobody")
+        page = web.get("/connectors").text
+        assert "tenant crimson" in page
+        assert "No Kafka Connect worker is configured" in page
+
+
+def test_a_tenants_services_on_the_command_line() -> None:
+    found = _tenant_services(("red:connect=http://c:1/", "red:program=views=http://p:2", "blue:projection=http://q:3"))
+    assert found == {
+        "red": TenantServices("http://c:1", [PartAddress("views", "http://p:2")]),
+        "blue": TenantServices(projections=[PartAddress("", "http://q:3")]),
+    }
+    for wrong in (("red=http://c:1",), ("Red:connect=http://c:1",), ("red:connect=http://c:1",) * 2):
+        with pytest.raises(CliError, match="--tenant-service"):
+            _tenant_services(wrong)
+
+
+def test_the_operator_sees_usage_against_limits_and_shares(site: Site) -> None:
+    wait_until("it is measured", lambda: tenants.describe_tenant(site.root, "crimson").usage["partitions"] == "4")
+    with console(site) as web:
+        log_in(web, "root")
+        listing = web.get("/tenants").text
+        assert "crimson active 4 of 5" in listing
+        assert "80 % near the limit partitions" in listing
+        assert "Shares orders with crimson as theirs" in web.get("/tenants/azure").text
+        assert "Reads azure.orders as theirs" in web.get("/tenants/crimson").text
+        assert web.get("/tenants/green").status == 404

@@ -1,0 +1,234 @@
+"""One registry for two tenants that use the same names, on a real broker and with Confluent's serializers."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from functools import partial
+from typing import Any, NamedTuple
+
+import pytest
+from confluent_kafka.schema_registry import SchemaRegistryClient
+from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
+from confluent_kafka.serialization import MessageField, SerializationContext
+
+from moldau.client.admin import tenants
+from moldau.client.admin.acls import create_acls
+from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.tenant_deletion import delete_tenant
+from moldau.registry.rest.request_context import ACCEPT_UNKNOWN_HEADER
+from moldau.registry.server import RegistryServer, RegistrySettings
+from moldau.registry.tenants.decisions import TenantSchemaLimits
+from moldau.security import acl_text
+from moldau.serialization.registry_client import RegistryClient, RegistryRejected, SchemaReference
+from moldau.worker.authentication import BrokerAuthenticator
+from moldau.worker.rest import RestError
+from tests.registry.rest.test_auth import basic
+from tests.support.clients.group_members import wait_until
+from tests.support.tenants import PASSWORD, Site, tenant_broker
+
+pytestmark = pytest.mark.slow
+
+BYTES_MAX = 30_000
+
+
+def record(name: str, **fields: str) -> str:
+    return json.dumps({"type": "record", "name": name, "fields": [{"name": k, "type": v} for k, v in fields.items()]})
+
+
+class Served(NamedTuple):
+    site: Site
+    url: str
+    clients: list[RegistryClient]
+
+    def client(self, user: str, path: str = "") -> RegistryClient:
+        self.clients.append(RegistryClient(self.url + path, user=user, password=PASSWORD))
+        return self.clients[-1]
+
+    def confluent(self, user: str) -> SchemaRegistryClient:
+        return SchemaRegistryClient({"url": self.url, "basic.auth.user.info": f"{user}:{PASSWORD}"})
+
+    def tenant(self, name: str) -> RegistryClient:
+        self.site.add_tenant(name)
+        return self.client(f"{name}/admin")
+
+    def topic(self, tenant: str, name: str) -> None:
+        Admin(self.site.connection(f"{tenant}/admin")).create_replicated_topic(name, 1, -1, {})
+
+
+@pytest.fixture(scope="module")
+def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
+    small = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}
+    with tenant_broker(tmp_path_factory.mktemp("tenants"), {**small, "group.initial.rebalance.delay.ms": "0"}) as site:
+        settings = RegistrySettings(port=0, tenant_limits=TenantSchemaLimits(BYTES_MAX, 3))
+        with closing(RegistryServer(site.root, settings)) as registry:
+            registry.start()
+            wait_until("it leads", lambda: registry.leads)
+            found = Served(site, registry.url, [])
+            yield found
+            for client in found.clients:
+                client.close()
+
+
+def refusal(call: Callable[..., Any], *arguments: Any) -> RegistryRejected:
+    with pytest.raises(RegistryRejected) as refused:
+        call(*arguments)
+    return refused.value
+
+
+def register(client: RegistryClient, subject: str, text: str, *references: SchemaReference) -> int:
+    body = {"schema": text, "references": [each.fields() for each in references]}
+    return int(client.request("POST", f"/subjects/{subject}/versions", body)["id"])
+
+
+def test_subjects_ids_and_settings_stay_in_their_tenant(served: Served) -> None:
+    red, blue, root = served.client("red/admin"), served.client("blue/admin"), served.client("root")
+    secret = register(red, "same-value", record("Secret", a="int"))
+    register(red, ":.lab:only-red", record("Lab", a="int"))
+    own = register(blue, "same-value", record("Other", b="string"))
+    assert register(root, "same-value", record("Root", c="long")) == 1
+    guid = _guid(served, "red/admin", "same-value")
+    stored = f".__tenant.red.{tenants.describe_tenant(served.site.root, 'red').tenant.id}"
+
+    assert blue.subjects() == root.subjects() == ["same-value"]
+    assert (red.contexts(), blue.contexts(), root.contexts()) == ([".", ".lab"], ["."], ["."])
+    assert "Other" in blue.schema(own).text
+    assert "Secret" in red.schema_by_guid(guid).text
+    for path in (
+        f"/schemas/ids/{secret}",
+        f"/schemas/ids/{secret}/versions",
+        "/schemas/ids/1",
+        f"/schemas/guids/{guid}",
+        "/subjects/only-red/versions/1",
+        "/subjects/red.same-value/versions/1",
+        f"/subjects/:{stored}:same-value/versions/1",
+        f"/contexts/{stored}/schemas/ids/{secret}",
+    ):
+        assert refusal(blue.request, "GET", path).status == 404, path
+    for path in ("/tenants", "/tenants/red/subjects"):
+        assert refusal(blue.request, "GET", path).status == 403
+    reference = SchemaReference("Secret", f":{stored}:same-value", 1)
+    assert refusal(register, blue, "uses-value", record("Uses", s="Secret"), reference).status == 422
+    assert refusal(register, root, f":{stored}:planted", '"int"').status == 422
+
+    red.set_level("FULL")
+    red.set_mode("READONLY")
+    assert (red.level(), blue.level(), root.level()) == ("FULL", "BACKWARD", "BACKWARD")
+    assert (red.mode(), blue.mode(), root.mode()) == ("READONLY", "READWRITE", "READWRITE")
+    red.set_mode("IMPORT", force=True)
+    assert red.request("POST", "/subjects/big/versions", {"schema": '"int"', "id": 2**31 - 1, "version": 1})
+    assert register(blue, "next", '"int"') == own + 1
+
+    assert served.client("root", "/tenants/red").subjects() == red.subjects()
+    assert "Secret" in root.version("red.same-value").text
+    assert "Secret" in root.schema(secret).text
+    assert refusal(root.delete, "red.same-value").status == 403
+
+
+def _guid(served: Served, user: str, subject: str) -> str:
+    answer = served.client(user).exchange(
+        "GET",
+        f"/subjects/{subject}/versions/1",
+        None,
+        {ACCEPT_UNKNOWN_HEADER: "true", "Authorization": basic(user, PASSWORD)},
+    )
+    return str(json.loads(answer.body)["guid"])
+
+
+def test_the_tenants_own_acls_apply(served: Served) -> None:
+    admin = served.tenant("acls")
+    served.site.add_user("acls/alice")
+    create_acls(
+        served.site.connection("acls/admin"), acl_text.entries(["allow", "User:alice", "read", "on", "topic", "a"])
+    )
+    register(admin, "a-value", '"int"')
+    hidden = register(admin, "b-value", '"long"')
+    alice = served.client("acls/alice")
+    assert alice.subjects() == ["a-value"]
+    assert refusal(alice.schema, hidden).status == 403
+    assert refusal(register, alice, "a-value", '"long"').status == 403
+    assert refusal(alice.set_level, "NONE").status == 403
+
+
+def test_the_reader_of_a_shared_topic_decodes_it_and_nothing_else(served: Served) -> None:
+    owner, reader = served.tenant("owner"), served.tenant("reader")
+    served.topic("owner", "orders")
+    register(owner, "money", record("Money", cents="long"))
+    uses = record("Order", price="Money")
+    shared = register(owner, "orders-value", uses, SchemaReference("Money", "money", 1))
+    private = register(owner, "salaries-value", record("Salary", cents="long"))
+    register(reader, "money", record("Money", euros="string"))
+    order = {"price": {"cents": 5}}
+    with served.confluent("owner/admin") as client:
+        write = AvroSerializer(client, conf={"auto.register.schemas": False, "use.latest.version": True})
+        data = write(order, SerializationContext("orders", MessageField.VALUE))
+    assert refusal(reader.schema, shared).status == 404
+
+    tenants.share_topic(served.site.root, "owner", "orders", "reader", "theirs")
+    with served.confluent("reader/admin") as client:
+        assert AvroDeserializer(client)(data, SerializationContext("theirs", MessageField.VALUE)) == order
+    (reference,) = reader.schema(shared).references  # our deserializers send no subject
+    assert "cents" in reader.version(reference.subject, reference.version).text
+    assert reader.schema_by_guid(_guid(served, "owner/admin", "orders-value")).references == (reference,)
+    assert reader.subjects() == ["money", "theirs-value"]
+    assert reader.uses(shared) == [("theirs-value", 1)]
+    for path in (
+        f"/schemas/ids/{private}",
+        f"/schemas/ids/{private}?subject=theirs-value",
+        "/subjects/:.shared.theirs:salaries-value/versions/1",
+    ):
+        assert refusal(reader.request, "GET", path).status == 404, path
+    assert refusal(reader.delete, "theirs-value").status == 403
+    assert refusal(register, reader, "theirs-value", '"int"').status == 403
+    served.site.add_user("reader/bob")
+    assert refusal(served.client("reader/bob").schema, shared).status == 404
+
+    tenants.unshare_topic(served.site.root, "owner", "orders", "reader")
+    assert refusal(reader.schema, shared).status == 404
+
+
+def test_a_tenant_at_its_limit_can_delete_and_others_are_not_affected(served: Served) -> None:
+    full = served.tenant("full")
+    large = [record("R" + letter * 8000, a="int") for letter in "abcd"]
+    ids = [register(full, f"s{at}", text) for at, text in enumerate(large[:3])]
+    assert f"--tenant-max-bytes={BYTES_MAX}" in str(refusal(register, full, "s3", large[3]))
+    register(served.tenant("other"), "s3", large[3])
+    full.delete("s2")
+    full.delete("s2", permanent=True)
+    assert register(full, "s3", large[3]) == ids[-1] + 1
+    full.delete("s3")
+    full.delete("s3", permanent=True)
+    for name in "ab":
+        register(full, f":.{name}:s", '"int"')
+    assert "--tenant-max-contexts=3" in str(refusal(register, full, ":.c:s", '"int"'))
+
+
+def test_a_later_tenant_of_the_same_name_starts_empty(served: Served) -> None:
+    old = register(served.tenant("again"), "orders-value", '"int"')
+    delete_tenant(served.site.root, "again")
+    served.site.add_tenant("again", {"admins": "User:new"})
+    served.site.add_user("again/new")
+    again, root = served.client("again/new"), served.client("root")
+    assert again.subjects() == []
+    assert refusal(again.schema, old).status == 404
+    register(again, "orders-value", '"string"')
+
+    def deleted() -> list[bool]:
+        return sorted(each["deleted"] for each in root.request("GET", "/tenants") if each["tenant"] == "again")
+
+    assert deleted() == [False, True]
+    assert refusal(again.request, "DELETE", "/tenants/again").status == 403
+    assert root.request("DELETE", "/tenants/again") == {"deleted": 1, "remaining": 0}
+    assert deleted() == [False]
+    assert again.subjects() == ["orders-value"]
+
+
+@pytest.mark.parametrize("server", ["red/admin", "root"])
+def test_a_listener_accepts_only_users_of_its_own_tenant(served: Served, server: str) -> None:
+    log_in = BrokerAuthenticator(served.site.connection(server)).log_in
+    log_in(basic(server, PASSWORD))
+    for other in {"red/admin", "blue/admin", "root"} - {server}:
+        for attempt in [partial(log_in, basic(other, PASSWORD))] * 2:  # the second is cached
+            with pytest.raises(RestError, match="does not run in your tenant"):
+                attempt()
