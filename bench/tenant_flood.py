@@ -1,8 +1,8 @@
 """One tenant's latency while another, with limits, floods the broker: `python -m bench.tenant_flood`.
 
-The flood comes from a child process whose clients ignore throttle times and errors: pipelined one-record requests, large
-batches, fetches, logins, and topics that are created and deleted. Its frames are prepared and its responses mostly
-unread, so that the cores go to the broker. The other tenant produces one record at fixed times, and each latency counts
+The flood comes from a child process whose clients ignore throttle times and errors: pipelined one-record requests,
+large batches, fetches, logins, and topics that are created and deleted. Its frames are prepared and few responses are
+decoded, so that the cores go to the broker. The other tenant produces one record at fixed times, and each latency counts
 from the time at which its request was due.
 """
 
@@ -22,10 +22,14 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
 from functools import cache, partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from bench.figures import Figure
+from bench.rows import Measured, Scale
+from bench.sides import Side, Usage
 from moldau.client.admin import tenants
 from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse
@@ -212,11 +216,40 @@ def measure(mode: str = "synced", seconds: float = 20.0) -> FloodResult:
         _latencies_ms(wire, topic, min(WARM_UP_S, seconds))
         quiet = _latencies_ms(wire, topic, seconds / 2)
         with _flooding(site):
-            cpu_s = broker.cpu_seconds()
+            cpu_s, began = broker.cpu_seconds(), time.perf_counter()
             flooded = _latencies_ms(wire, topic, seconds)
-            cores = (broker.cpu_seconds() - cpu_s) / seconds
+            cores = (broker.cpu_seconds() - cpu_s) / (time.perf_counter() - began)
             usage = tenants.describe_tenant(site.root, "red").usage
     return FloodResult(_p99(quiet), _p99(flooded), flooded[-1], cores, usage)
+
+
+@dataclass(slots=True)
+class TenantFlood:
+    """The row of `make bench`. The figure with a limit is the flooded p99 as a part of what is allowed."""
+
+    mode: str = "synced"
+    name: str = "tenant-flood"
+    own_brokers: bool = True
+    figures: tuple[Figure, ...] = field(init=False)
+
+    def __post_init__(self) -> None:
+        allowed = f"{FACTOR}x quiet or {FLOOR_MS:.0f} ms"
+        self.figures = (
+            Figure("a tenant's produce p99, quiet", "ms", self.mode),
+            Figure("a tenant's produce p99 while another floods", "ms", self.mode),
+            Figure(f"a tenant's produce p99 while another floods, of {allowed}", "%", self.mode, limit=100),
+        )
+
+    def warm_up(self, side: Side, scale: Scale) -> None:
+        """Each round starts a broker and warms it up."""
+
+    def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
+        if side.name != "moldau":
+            return Measured({}, Usage())
+        seconds = 5 * scale.seconds
+        found = measure(self.mode, seconds)
+        values = found.quiet_p99_ms, found.flooded_p99_ms, 100 * found.flooded_p99_ms / found.allowed_ms
+        return Measured(dict(zip(self.figures, values, strict=True)), Usage(seconds, found.broker_cores * seconds))
 
 
 def main() -> int:

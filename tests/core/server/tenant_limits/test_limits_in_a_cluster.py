@@ -101,7 +101,7 @@ def test_java_clients_give_up_with_a_reason(tmp_path: Path) -> None:
             return {"arguments": [f"org.apache.kafka.tools.{name}", *common, *arguments], "until": ""}
 
         write = ("--topic", "t", "--num-records", "1", "--record-size", "1", "--throughput", "-1")
-        read = ("consumer.ConsoleConsumer", "groups", "--topic", "t", "--timeout-ms", "30000", "--command-property")
+        read = ("ConsumerPerformance", "groups", "--topic", "t", "--num-records", "1", "--command-property")
         expected = [
             (tool("TopicCommand", "partitions", "--create", "--topic", "u"), "max.partitions=1"),
             (tool("TopicCommand", "connections", "--list"), "max.connections=0"),
