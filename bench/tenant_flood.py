@@ -2,8 +2,8 @@
 
 The flood comes from a child process whose clients ignore throttle times and errors: pipelined one-record requests,
 large batches, fetches, logins, and topics that are created and deleted. Its frames are prepared and few responses are
-decoded, so that the cores go to the broker. The other tenant produces one record at fixed times, and each latency counts
-from the time at which its request was due.
+decoded, so that the cores go to the broker. The other tenant produces one record at fixed times, and each latency
+counts from the time at which its request was due.
 """
 
 from __future__ import annotations

@@ -17,7 +17,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Protocol
 
-from moldau.core.base.executors import Executor
+from moldau.core.base.executors import Executor, do_nothing
 from moldau.core.base.options import KIB, MIB
 from moldau.core.net.receive_buffers import MemoryBudget
 
@@ -143,6 +143,7 @@ class SendQueue:
     def close(self) -> None:
         """Release all slices and stop writing."""
         self._unwatch()
+        self._on_drained = self._on_broken = do_nothing
         self._waits_for = "closed"
         release_slices(self.waiting)
         self.waiting.clear()
@@ -220,8 +221,9 @@ class SendQueue:
             self._waits_for = ""
 
     def _fail(self) -> None:
+        on_broken = self._on_broken  # closing drops it
         self.close()
-        self._on_broken()
+        on_broken()
 
     def _read_cold(self, chunk: SendableSlice, position: int) -> None:
         """Load an uncached range on the cold-read pool, holding a reference to the slice meanwhile."""

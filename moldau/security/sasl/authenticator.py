@@ -71,6 +71,10 @@ class SaslServerAuthenticator:
         """The user that the client claims to be, if it exists; None once authenticated."""
         return None if self._exchange is None else self._exchange.claimed
 
+    def close(self) -> None:
+        """Drop the mechanisms, which refer to the connection."""
+        self._mechanisms, self._exchange = {}, None
+
     def handshake(self, mechanism: str) -> bool:
         """Choose a mechanism. Returns False and fails for good if it is not enabled.
 

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from secrets import token_urlsafe
 
 from moldau.core.base.errors import InvariantBroken
+from moldau.core.base.executors import do_nothing
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.pending_results import when_complete
 from moldau.core.metadata.image.metadata_image import MetadataImage
@@ -223,6 +224,8 @@ class SaslAuthenticator:
         self._cancel_expiry()
         if self._checking is not None:
             self._checking.abandon()
+        self._open_gate = self._shut_gate = self._session_expired = do_nothing
+        self.dialogue.close()
 
     def _cancel_expiry(self) -> None:
         if self._expiry is not None:

@@ -60,6 +60,15 @@ class RequestContext(ClientIdentity):
         self.on_closed: Callable[[], None] | None = None  # called when the connection closes
         self.hang_up: Callable[[str], None] = _no_connection  # closes the connection, given a reason
 
+    def detach(self) -> None:
+        """The connection has closed. Without reference cycles it is freed at once.
+
+        Otherwise a flood of connections makes the garbage collector hold the loop for 30 ms every few seconds.
+        """
+        self.token_login = self.by_token
+        self.authentication = self.on_closed = None
+        self.hang_up = _no_connection
+
     @property
     def by_token(self) -> bool:
         return self.token_login or (self.authentication is not None and self.authentication.by_token)

@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any
 
+from moldau.core.base.executors import do_nothing
 from moldau.core.base.options import KIB
 from moldau.core.base.pending import Pending
 from moldau.core.net.receive_buffers import MemoryBudget
@@ -55,7 +56,7 @@ class ResponseQueue:
         self._budget = budget
         self._on_fewer_waiting = on_fewer_waiting
         self._on_broken = on_broken
-        self._on_completed = self._completed
+        self._on_completed: Callable[[Any], None] = self._completed
         self._call_soon = call_soon
         self.due = False  # the head is complete and a send is scheduled
         # (Pending, correlation id, endpoint) or (encoded chunks, 0, None), oldest first. The head is always a Pending,
@@ -100,6 +101,7 @@ class ResponseQueue:
                 answer.abandon()
         self._budget.give_back(self.held_bytes + self.waiting_bytes)
         self.held_bytes = self.waiting_bytes = 0
+        self._on_fewer_waiting = self._on_broken = self._on_completed = do_nothing
 
     def _completed(self, value: Any) -> None:
         """Send a completed response: now if it is the only one, else with the others in the next loop iteration."""

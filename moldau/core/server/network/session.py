@@ -212,6 +212,7 @@ class ClientSession(asyncio.BufferedProtocol):
             self._free_resources()
             if self._ctx.on_closed is not None:
                 self._ctx.on_closed()
+            self._ctx.detach()
 
     def get_buffer(self, _sizehint: int) -> memoryview:
         unfinished = self._unfinished

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import itertools
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
@@ -23,6 +24,7 @@ from moldau.core.protocol.messages.describe_configs import (
 from moldau.core.protocol.messages.fetch import FetchResponse
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from moldau.core.protocol.messages.produce import ProduceResponse
+from moldau.core.server.network.sasl_session import SaslSession
 from moldau.core.server.tenant_limits.exchange import USAGE_RESOURCE
 from moldau.security.acl_text import parse
 from tests.support.clients.group_members import wait_until
@@ -325,3 +327,19 @@ def test_only_nodes_get_the_usage_report(new_team: NewTeam, site: Site) -> None:
             "the report names the tenant",
             lambda: f"{team.name}/" in str(root.call(request, DescribeConfigsResponse, 4).results[0].configs),
         )
+
+
+def test_closed_connections_leave_nothing_to_the_garbage_collector(new_team: NewTeam) -> None:
+    def sessions() -> int:
+        return sum(type(each) is SaslSession for each in gc.get_objects())
+
+    team = new_team()
+    gc.collect()
+    gc.disable()
+    try:
+        before = sessions()
+        for _ in range(20):
+            team.wire().close()
+        wait_until("they are freed", lambda: sessions() <= before)
+    finally:
+        gc.enable()
