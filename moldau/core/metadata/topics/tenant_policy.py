@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
+from typing import cast
 
 from moldau.core.base.errors import ConfigError, Refusal
 from moldau.core.log.config import LogConfig
@@ -87,12 +88,12 @@ class TenantTopicPolicy:
                 continue
             if key not in result:
                 default = option.default if self._defaults is None else getattr(self._defaults, option.field)
-                bound = _broken_bound(tenant, key, int(default))
+                bound = _broken_bound(tenant, key, cast("int", default))
                 if bound is not None:
                     result[key] = str(bound[1])
                 continue
             try:
-                refused = self._value_refusal(tenant, key, int(option.parse(result[key])))
+                refused = self._value_refusal(tenant, key, cast("int", option.parse(result[key])))
             except ConfigError:
                 continue  # the validation of topic configs reports it
             if refused is not None:
