@@ -27,17 +27,22 @@ WITHOUT_TENANTS = "e7dcdba1"
 SECURED = {"authorizer.class.name": STANDARD_AUTHORIZER, "super.users": "User:ANONYMOUS"}
 
 
+def second_moldau_node(directory: Path, nodes: Nodes) -> MoldauBroker:
+    node = Nodes(directory, to_moldau=True).by_id[NEW[0]]
+    assert isinstance(node, MoldauBroker)
+    node.more_listeners = [f"CONTROLLER://127.0.0.1:{nodes.ports[NEW[0]]}"]
+    node.configs["controller.quorum.bootstrap.servers"] = f"127.0.0.1:{nodes.ports[OLD]}"
+    return node
+
+
 @pytest.mark.parametrize("kind", ["apache-kafka", "earlier-release"])
 def test_a_node_without_tenants_joins_only_after_the_last_is_deleted(tmp_path: Path, kind: str) -> None:
     requirements.need_peer()
     nodes = Nodes(tmp_path, to_moldau=False)
     ours, other = nodes.by_id[OLD], nodes.by_id[NEW[0]]
     if kind == "earlier-release":
-        other = Nodes(tmp_path, to_moldau=True).by_id[NEW[0]]
-        assert isinstance(other, MoldauBroker)
+        other = second_moldau_node(tmp_path, nodes)
         other.source = source_of(WITHOUT_TENANTS, tmp_path)
-        other.more_listeners = [f"CONTROLLER://127.0.0.1:{nodes.ports[NEW[0]]}"]
-        other.configs["controller.quorum.bootstrap.servers"] = f"127.0.0.1:{nodes.ports[OLD]}"
     ours.configs |= SECURED
     other.configs |= SECURED
     try:
@@ -68,3 +73,16 @@ def test_a_node_without_tenants_joins_only_after_the_last_is_deleted(tmp_path: P
     finally:
         ours.kill()
         other.kill()
+
+
+def test_a_node_with_tenants_joins_as_broker_and_voter(tmp_path: Path) -> None:
+    nodes = Nodes(tmp_path, to_moldau=False)
+    first, second = nodes.by_id[OLD], second_moldau_node(tmp_path, nodes)
+    first.configs |= SECURED
+    second.configs |= SECURED
+    with first:
+        tenants.create_tenant(Connection.build(first.bootstrap, "", timeout_s=60), "red")
+        with second:
+            wait_for_voters([nodes.ports[OLD]], OLD, NEW[0])
+            tenants.create_tenant(Connection.build(second.bootstrap, "", timeout_s=60), "blue")
+            assert tenants.tenant_names(Connection.build(second.bootstrap, "")) == ["blue", "red"]
