@@ -216,9 +216,10 @@ def _events_of(partition: int, fetched: FetchedStreams, queries: Sequence[Stream
     for batch in fetched.batches:
         for offset, time_ms, stream, version, type, id, data, _, metadata in read_events(batch, keys):
             if offset >= fetched.start_offset:
-                events[stream].append(
-                    StoredEvent(stream, version, partition, offset, time_ms, type, id, data, metadata)
-                )
+                own = events[stream]
+                if own and version <= own[-1].version:  # it started again after a deletion that this leader missed
+                    own.clear()
+                own.append(StoredEvent(stream, version, partition, offset, time_ms, type, id, data, metadata))
     return events
 
 

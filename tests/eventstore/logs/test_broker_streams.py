@@ -18,9 +18,10 @@ import pytest
 from moldau.client.admin.offsets import delete_records
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
-from moldau.client.events.async_topic import AsyncTopic
+from moldau.client.events.async_topic import AsyncTopic, FetchedStreams
 from moldau.client.events.event_batches import encode_events
 from moldau.client.events.transactional import TransactionalProducer
+from moldau.core.protocol.batch import RecordBatch
 from moldau.core.protocol.messages.alter_client_quotas import (
     AlterClientQuotasRequest,
     AlterClientQuotasResponse,
@@ -28,7 +29,7 @@ from moldau.core.protocol.messages.alter_client_quotas import (
     AlterEntryData,
     OpData,
 )
-from moldau.core.protocol.messages.fetch import FetchResponse
+from moldau.core.protocol.messages.fetch import FetchResponse, StreamResult
 from moldau.eventstore import StoreError
 from moldau.eventstore.logs import broker_streams
 from moldau.eventstore.logs.broker_streams import BrokerStreams
@@ -256,3 +257,13 @@ def test_reads_have_everything_acknowledged_when_the_leader_freezes(tmp_path: Pa
 
     with Cluster(tmp_path) as cluster:
         asyncio.run(case(cluster))
+
+
+def test_another_streams_batch_does_not_bring_back_events_from_before_a_restart() -> None:
+    old, new = [("t", b"old", b"")], [("t", b"new", b"")]
+    first, second = encode_events([("a", 0, old), ("b", 0, old)], "", 0), encode_events([("a", 0, new)], "", 0)
+    batches = [RecordBatch(first), RecordBatch((2).to_bytes(8, "big") + second[8:])]
+    fetched = FetchedStreams([StreamResult(0, 1)] * 2, batches, 3, 0)
+    queries = [StreamQuery("a"), StreamQuery("b")]
+    answer = broker_streams._answer(queries, fetched.results, fetched, broker_streams._events_of(0, fetched, queries))
+    assert [[event.data for event in page.events] for page in answer.pages] == [[b"new"], [b"old"]]
