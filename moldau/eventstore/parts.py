@@ -66,7 +66,10 @@ class StoreParts:
 
     def position_after(self, stream: str, next_offset: int) -> Position:
         """A position that covers only the stream's partition."""
-        return self.begin(None).behind(self.log.partition_of(stream), next_offset)
+        log = self.log
+        offsets = [0] * log.partitions
+        offsets[log.partition_of(stream)] = next_offset
+        return Position(tuple(offsets), log.identity)
 
     def begin(self, after: Position | None) -> Position:
         """Where a reader starts. Raises ValueError or StoreError for a position of another topic."""

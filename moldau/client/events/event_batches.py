@@ -111,6 +111,23 @@ def encode_events(
     return _with_checksum(head, records)
 
 
+def encode_append(
+    stream: str, expected: int, events: Sequence[tuple[str, bytes, bytes]], id: str, now_ms: int, trace: str = ""
+) -> bytes:
+    """As `encode_events` for one stream, with a fast path for one event."""
+    if len(events) != 1 or events[0][2] or trace or not id:
+        return encode_events([(stream, expected, events)], id, now_ms, trace)
+    ((type, data, _),) = events
+    key, version, own = stream.encode(), b"%d" % (expected + 1), id.encode()
+    body = b"".join((
+        b"\0\0\0", _varint(len(key)), key, _varint(len(data)), data, b"\x06", _type_header(type),
+        _VERSION, _varint(len(version)), version, _ID, _varint(len(own)), own,
+    ))  # fmt: skip
+    records = _varint(len(body)) + body
+    length = HEADER_SIZE - LENGTH_FROM + len(records)
+    return _with_checksum(HEADER.pack(0, length, -1, MAGIC, 0, 0, 0, now_ms, now_ms, -1, -1, -1, 1), records)
+
+
 def as_transactional(batch: bytes, producer_id: int, epoch: int, sequence: int) -> tuple[bytes, int]:
     """The batch as a transactional producer sends it, and its number of records."""
     *start, attributes, delta, first_ms, last_ms, _, _, _, count = HEADER.unpack_from(batch)

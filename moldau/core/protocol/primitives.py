@@ -136,6 +136,12 @@ def _text_octets(buffer: Buffer, position: int, first: int) -> tuple[Buffer | No
 
 def read_zigzag(buffer: Buffer, position: int, max_bytes: int = _VARINT_BYTES) -> tuple[int, int]:
     """A zig-zag varint of at most `max_bytes` (10 for 64 bits)."""
+    value = buffer[position]
+    if value < 128:  # most have one or two bytes, and the loop takes three times as long
+        return (value >> 1) ^ -(value & 1), position + 1
+    if (byte := buffer[position + 1]) < 128:
+        value += (byte << 7) - 128
+        return (value >> 1) ^ -(value & 1), position + 2
     value = 0
     for shift in range(0, 7 * max_bytes, 7):
         byte = buffer[position]

@@ -137,13 +137,22 @@ class EventCodec:
         fields.pop(self._tag_field, None)
         return self._upcast(stored, name, fields.get(WRAPPED, fields))
 
-    def decode_many(self, stored: Sequence[StoredEvent]) -> list[Any]:
-        """Raises like `decode`. One call of the decoder for all events is much faster than one for each."""
+    def join(self, stored: Sequence[StoredEvent]) -> bytes:
+        """The events as one JSON array; empty if they must be decoded one by one."""
+        if not self._only_tagged:
+            return b""
+        joined = b"[%b]" % b",".join([event.data for event in stored])
+        return b"" if _ENCRYPTED in joined else joined
+
+    def decode_many(self, stored: Sequence[StoredEvent], joined: bytes = b"") -> list[Any]:
+        """Raises like `decode`. One call of the decoder for all events is much faster than one for each.
+
+        `joined`: the result of `join`, if it is at hand.
+        """
         found: list[Any] = []
-        if self._only_tagged:
-            joined = b"[" + b",".join([event.data for event in stored]) + b"]"
+        if joined := joined or self.join(stored):
             try:
-                found = [] if _ENCRYPTED in joined else self._many.decode(joined)
+                found = self._many.decode(joined)
             except _UNREADABLE:
                 pass  # `decode` finds the event and says why
         # Joined with others, an empty value or one with two objects can pass for valid JSON.

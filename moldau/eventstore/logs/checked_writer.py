@@ -21,7 +21,7 @@ from moldau.client.config import Connection
 from moldau.client.diagnostics.permission_check import CODES, TOPIC, TRANSACTIONAL_ID, RequiredAcl, explanation
 from moldau.client.errors import NotFound, Unreachable
 from moldau.client.events.async_topic import AsyncTopic
-from moldau.client.events.event_batches import encode_events
+from moldau.client.events.event_batches import encode_append
 from moldau.client.events.producer_pool import PRODUCERS_MAX, ProducerPool
 from moldau.client.events.transactional import Admit, ProducerFenced, TransactionalProducer
 from moldau.core.base.errors import KafkaError, MoldauError
@@ -72,7 +72,7 @@ class CheckedWriter:
 
     async def append(self, stream: str, events: Sequence[EncodedEvent], expected: int, id: str, trace: str = "") -> int:
         partition, begun, failure = self._log.partition_of(stream), time.monotonic(), None
-        data = encode_events([(stream, expected, events)], id, time.time_ns() // 1_000_000, trace)
+        data = encode_append(stream, expected, events, id, time.time_ns() // 1_000_000, trace)
         if self._broker.checks_versions:
             try:  # the usual case, without the cost of the retry wrappers
                 return await self._topic.append(partition, data)

@@ -177,7 +177,7 @@ class TopicLog:
         return log
 
     def partition_of(self, stream: str) -> int:
-        return partition_of_stream(stream.encode(), self.partitions)
+        return 0 if self.partitions == 1 else partition_of_stream(stream.encode(), self.partitions)
 
     async def append(self, stream: str, events: Sequence[EncodedEvent], expected: int, id: str, trace: str = "") -> int:
         was_checked = self._is_checked

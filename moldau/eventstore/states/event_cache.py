@@ -15,11 +15,15 @@ def size_of(events: Sequence[StoredEvent]) -> int:
 
 
 class CachedEvents(NamedTuple):
-    """A stream's first events, and the log start offset at the time: a stream can be deleted and start again."""
+    """A stream's first events, and the log start offset at the time: a stream can be deleted and start again.
+
+    `joined` is their `EventCodec.join`, or empty. It is not part of `size`.
+    """
 
     events: Sequence[StoredEvent]
     log_start: int
     size: int
+    joined: bytes
 
 
 class EventCache:
@@ -31,17 +35,19 @@ class EventCache:
     def get(self, stream: str) -> CachedEvents | None:
         return self._kept.get(stream)
 
-    def put(self, stream: str, events: Sequence[StoredEvent], log_start: int) -> None:
+    def put(self, stream: str, events: Sequence[StoredEvent], log_start: int, joined: bytes = b"") -> None:
         """`events` are all events of the stream."""
         size, counted = 0, 0
         if (known := self._kept.pop(stream, None)) is not None:
-            self._bytes -= known.size
+            self._bytes -= known.size + len(known.joined)
             if known.log_start == log_start and len(known.events) <= len(events):
                 size, counted = known.size, len(known.events)
         size += size_of(events[counted:])
         if not events or size > self._bytes_max:
             return
-        self._kept[stream] = CachedEvents(events, log_start, size)
-        self._bytes += size
+        joined = joined if size + len(joined) <= self._bytes_max else b""
+        self._kept[stream] = CachedEvents(events, log_start, size, joined)
+        self._bytes += size + len(joined)
         while self._bytes > self._bytes_max:
-            self._bytes -= self._kept.pop(next(iter(self._kept))).size
+            oldest = self._kept.pop(next(iter(self._kept)))
+            self._bytes -= oldest.size + len(oldest.joined)

@@ -41,6 +41,7 @@ class _Start(NamedTuple):
     events: Sequence[StoredEvent] = ()
     log_start: int | None = None  # when it was cached
     snapshot: Snapshot | None = None
+    joined: bytes = b""  # as in `CachedEvents`
 
     @property
     def after(self) -> int:
@@ -127,6 +128,8 @@ class StateLoader:
         if kept is not None and page.version == kept.version:
             self._states.touch(decider, stream)
             return LoadedState(kept.state, kept.version, start.state, page, answers, generation)
+        if start.events and page.version == start.after and parts.privacy is None:
+            return self._load_unchanged(decider, stream, start, page, answers)
 
         replay = _Replay(parts, decider, start.state, float("inf") if rebuilds is None else self._cache_bytes)
         state, version, log_start = start.state(), start.version, page.start_offset
@@ -157,6 +160,23 @@ class StateLoader:
             self._events.put(stream, replay.stored, log_start)
         return loaded
 
+    def _load_unchanged(
+        self, decider: Decider[Any, Any], stream: str, start: _Start, page: StreamPage, answers: Sequence[StreamPage]
+    ) -> LoadedState:
+        """Fast path of `load` when all events are cached: they are joined only once."""
+        codec = self._parts.codec
+        joined = start.joined or codec.join(start.events)
+
+        def replay() -> Any:
+            return evolve(decider, start.state(), codec.decode_many(start.events, joined))
+
+        loaded = LoadedState(replay(), page.version, replay, page, answers, self._generation)
+        self.snapshots.reached(decider, stream, page.version)
+        if self.remember(decider, stream, loaded.state, page.version, loaded):
+            return loaded._replace(rebuild=lambda: loaded.state)
+        self._events.put(stream, start.events, page.start_offset, joined)
+        return loaded
+
     async def _start(
         self, decider: Decider[Any, Any], stream: str, kept: CachedState | None, *, cached: bool
     ) -> _Start:
@@ -168,7 +188,7 @@ class StateLoader:
         known = self._events.get(stream) if cached else None
         if known is None:
             return _Start(initial_of(decider))
-        return _Start(initial_of(decider), 0, known.events, known.log_start)
+        return _Start(initial_of(decider), 0, known.events, known.log_start, joined=known.joined)
 
     async def load_past(
         self, decider: Decider[Any, S], stream: str, version: int | None, time_ms: int | None

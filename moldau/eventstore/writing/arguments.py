@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import secrets
+import os
 from uuid import UUID
 
 from moldau.core.protocol.event_records import ID_BYTES_MAX, RECEIPT_PREFIX
@@ -47,4 +47,4 @@ def check_append(count: int, expected: int | None) -> None:
 
 
 def new_id() -> str:
-    return secrets.token_hex(16)
+    return os.urandom(16).hex()

@@ -30,11 +30,18 @@ class StreamWriter:
         self._queues = queues
         self._conflict_timeout_s = conflict_timeout_s
 
-    async def append(self, stream: str, events: Sequence[EncodedEvent], expected: int | None, id: str) -> Appended:
+    def append(self, stream: str, events: Sequence[EncodedEvent], expected: int | None, id: str) -> Awaitable[Appended]:
+        if expected is None or (id and expected):
+            return self._look_up_and_append(stream, events, expected, id)
+        return self._append(stream, events, expected, id or new_id())
+
+    async def _look_up_and_append(
+        self, stream: str, events: Sequence[EncodedEvent], expected: int | None, id: str
+    ) -> Appended:
         own = id or new_id()
         if expected is not None:
             # A restarted caller reads the version first, and so expects the one that this very append produced.
-            found = (await self._head(stream, id)).found if id and expected else None
+            found = (await self._head(stream, id)).found
             return await self._append(stream, events, expected, own) if found is None else self._earlier(stream, found)
         retries = ConflictRetries(self._conflict_timeout_s)
         async with self._queues.take(stream):

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
-from moldau.client.events.event_batches import EventRecord, encode_events, read_events
+from moldau.client.events.event_batches import EventRecord, encode_append, encode_events, read_events
 from moldau.core.base.errors import CorruptData
 from moldau.core.protocol.batch import Record, RecordBatch, build_batch
 
@@ -18,6 +18,21 @@ def test_what_is_written_is_read(stream: str, events: list[tuple[str, bytes]], v
     assert list(read_events(batch)) == [
         EventRecord(number, 99, stream, version + number, type, id, data) for number, (type, data) in enumerate(events)
     ]
+
+
+@given(
+    st.text(),
+    st.integers(0, 1 << 56),
+    st.lists(st.tuples(st.text(), st.binary(max_size=200), st.sampled_from([b"", b"{}"])), min_size=1, max_size=2),
+    st.text(),
+    st.sampled_from(["", "trace"]),
+)
+@example("ä" * 70, 9, [("t" * 70, b"x" * 20_000, b"")], "id", "")
+def test_one_append_is_written_like_any_writes(
+    stream: str, expected: int, events: list[tuple[str, bytes, bytes]], id: str, trace: str
+) -> None:
+    general = encode_events([(stream, expected, events)], id, 99, trace)
+    assert encode_append(stream, expected, events, id, 99, trace) == general
 
 
 def test_other_readers_see_plain_records() -> None:

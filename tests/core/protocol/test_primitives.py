@@ -40,6 +40,13 @@ def test_zigzag_varints(value: int, encoded: str) -> None:
     assert read_zigzag(bytes.fromhex(encoded), 0) == (value, len(encoded) // 2)
 
 
+def test_short_zigzag_varints_are_read_like_the_same_with_padding() -> None:
+    for value in range(-8192, 8192):
+        short = zigzag(value)
+        padded = short[:-1] + bytes([short[-1] | 128, 128, 0])
+        assert read_zigzag(short, 0) == (read_zigzag(padded, 0)[0], len(short)) == (value, len(short))
+
+
 @given(st.integers(-(1 << 63), (1 << 63) - 1))
 def test_zigzag_round_trip_of_64_bits(value: int) -> None:
     encoded = zigzag(value)

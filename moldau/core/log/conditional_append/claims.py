@@ -7,6 +7,7 @@ moldau.expect    `VERSION:KEY`, any number of times: the batch is accepted only 
 
 from __future__ import annotations
 
+import re
 from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
@@ -29,6 +30,11 @@ BAD_EXPECT = "The header moldau.expect must be VERSION:KEY, with the version in 
 
 ONE_BYTE = 127  # a varint's last byte is no larger
 ZERO = ord("0")
+
+# The headers of most events: a type, a version and an id. The groups of the second are sizes and values.
+_USUAL_START = b"\x06\x16moldau.type"
+_USUAL_REST = re.compile(rb"\x1cmoldau\.version(.)([1-9][0-9]{0,17})\x12moldau\.id(.)(.{1,36})", re.DOTALL).fullmatch
+_TYPE_SIZE_AT = len(_USUAL_START)
 
 Checks = tuple[tuple[bytes, int], ...]  # keys, and the versions that they must have before the batch
 
@@ -67,7 +73,7 @@ def claims_of(batch: bytes, *, stored: bool = False) -> list[VersionClaim] | Ref
 def read_claims(data: bytes, count: int, stored: bool = False) -> list[VersionClaim] | Refusal:
     """The claims of `count` decompressed records. Raises CorruptData, IndexError.
 
-    This runs for every append, so one-byte varints are read inline.
+    This runs for every append, so it is written for speed.
     """
     claims: list[VersionClaim] = []
     wrong: list[tuple[int, str]] = []
@@ -84,7 +90,13 @@ def read_claims(data: bytes, count: int, stored: bool = False) -> list[VersionCl
         size, position = read_zigzag(data, position)
         key = data[position : position + size] if size >= 0 else None
         size, position = read_zigzag(data, position + size if size > 0 else position)
-        found, position = _read_headers(data, position + size if size > 0 else position, stored)
+        if size > 0:
+            position += size
+        if key is not None and (claim := _usual_claim(key, data[position:stop])) is not None:
+            claims.append(claim)
+            position = stop
+            continue
+        found, position = _read_headers(data, position, stored)
         if position != stop:
             raise CorruptData("a record does not match its declared length")
         if key is None:
@@ -98,6 +110,19 @@ def read_claims(data: bytes, count: int, stored: bool = False) -> list[VersionCl
     if wrong:
         return Refusal(ErrorCode.INVALID_RECORD, wrong[0][1], tuple(wrong))
     return claims
+
+
+def _usual_claim(key: bytes, headers: bytes) -> VersionClaim | None:
+    """Fast path of `_read_headers` for the usual headers; None for any others."""
+    if headers[:_TYPE_SIZE_AT] != _USUAL_START or (size := headers[_TYPE_SIZE_AT]) & 0x81:
+        return None
+    match = _USUAL_REST(headers, _TYPE_SIZE_AT + 1 + (size >> 1))
+    if match is None:
+        return None
+    digits_size, digits, id_size, id = match.groups()
+    if digits_size[0] != 2 * len(digits) or id_size[0] != 2 * len(id):
+        return None
+    return tuple.__new__(VersionClaim, (key, int(digits), id, ()))  # saves a call in Python
 
 
 def _read_headers(data: bytes, position: int, stored: bool) -> tuple[tuple[int, bytes, Checks] | str, int]:

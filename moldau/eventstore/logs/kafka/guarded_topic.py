@@ -6,8 +6,7 @@ before its first Produce.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any, TypeVar
+from collections.abc import Awaitable, Mapping
 from weakref import WeakKeyDictionary
 
 from moldau.client.config import Connection
@@ -19,15 +18,13 @@ from moldau.core.protocol.messages.describe_configs import (
     DescribeConfigsResource,
     DescribeConfigsResponse,
 )
-from moldau.core.protocol.messages.produce import ProduceRequest
+from moldau.core.protocol.messages.produce import ProduceRequest, ProduceResponse
 from moldau.eventstore.errors import StoreError
 
 CONDITION, KEY_VERSION = "moldau.append.condition", "key-version"
 
 _TOPIC = 2  # ConfigResource type
 _SETTINGS = [CONDITION, "retention.ms", "retention.bytes", "cleanup.policy"]
-
-R = TypeVar("R")
 
 
 class OtherBrokerKind(StoreError):
@@ -70,24 +67,24 @@ class GuardedTopic(AsyncTopic):
     def _learn(self, link: AsyncBrokerConnection, response: DescribeConfigsResponse) -> None:
         self._kinds[link] = settings_in(response).get(CONDITION) == KEY_VERSION
 
-    async def _ask_leader(
-        self,
-        partition: int,
-        leader: LeaderAndEpoch,
-        request: Any,
-        response: type[R],
-        wait_s: float = 0,
-        lane: int | None = None,
-    ) -> R:
-        while type(request) is ProduceRequest:
+    def _produce(self, partition: int, leader: LeaderAndEpoch, request: ProduceRequest) -> Awaitable[ProduceResponse]:
+        link = self._links.get((leader.address, SHARED))
+        if link is not None and not link.closed and self._kinds.get(link) == self.checked:  # saves a coroutine
+            return self._ask_leader(partition, leader, request, ProduceResponse)
+        return self._admit_and_produce(partition, leader, request)
+
+    async def _admit_and_produce(
+        self, partition: int, leader: LeaderAndEpoch, request: ProduceRequest
+    ) -> ProduceResponse:
+        while True:
             link = self._links.get((leader.address, SHARED))
             if link is not None and not link.closed and link in self._kinds:
                 if self._kinds[link] != self.checked:
                     self.leaders[partition] = None  # it may no longer lead
                     await self.admit(link)
-                break  # nothing suspends before the request is sent on this link
+                # Nothing suspends before the request is sent on this link.
+                return await self._ask_leader(partition, leader, request, ProduceResponse)
             # Asked like any request to a leader, so that a frozen one is given up after an election.
-            found = await super()._ask_leader(partition, leader, settings_request(self.name), DescribeConfigsResponse)
+            found = await self._ask_leader(partition, leader, settings_request(self.name), DescribeConfigsResponse)
             if link is not None and not link.closed:
                 self._learn(link, found)
-        return await super()._ask_leader(partition, leader, request, response, wait_s, lane)

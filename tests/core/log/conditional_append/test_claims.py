@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+from random import Random
+from unittest.mock import patch
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from moldau.client.events.event_batches import encode_append
 from moldau.core.base.errors import CorruptData, Refusal
+from moldau.core.log.conditional_append import claims as claims_module
 from moldau.core.log.conditional_append.claims import (
     BAD_ID,
     BAD_VERSION,
@@ -80,3 +85,26 @@ def test_a_malformed_expectation_is_rejected(value: bytes | None) -> None:
     refusal = claims_of(expecting(value))
     assert isinstance(refusal, Refusal)
     assert "moldau.expect must be VERSION:KEY" in (refusal.message or "")
+
+
+def test_the_usual_headers_are_read_like_any_others() -> None:
+    def outcome(data: bytes) -> object:
+        try:
+            return read_claims(data, 1)
+        except (CorruptData, IndexError):
+            return None
+
+    random, records = Random(1), list[bytes]()
+    for _ in range(3000):
+        type, id = "t" * random.choice([0, 5, 63, 64]), random.choice("i\n") * random.choice([1, 32, 36, 37])
+        version = random.choice([0, 9, 10**17, 10**18])
+        record = bytearray(encode_append("key", version, [(type, b"{}", b"")], id, 0)[61:])
+        if random.random() < 0.8:
+            record[random.randrange(len(record))] = random.choice([*b"\x00\x01\x02\x04019", random.randrange(256)])
+        records.append(bytes(record))
+    with patch.object(claims_module, "_read_headers", wraps=claims_module._read_headers) as general:
+        fast = [outcome(record) for record in records]
+        calls = general.call_count
+        with patch.object(claims_module, "_usual_claim", lambda *_: None):
+            assert fast == [outcome(record) for record in records]
+    assert general.call_count > 2 * calls + 100  # the fast path was taken
