@@ -28,6 +28,7 @@ from moldau.core.server.dispatch.api_registry import FETCH, ApiEndpoint, Dispatc
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.network.response_queue import ResponseQueue
 from moldau.core.server.quotas.throttling import apply_quotas
+from moldau.core.server.tenant_limits.account import PRODUCE, SMALL_BYTES
 from moldau.core.server.tenant_limits.throttling import apply_tenant_limits, limit_fetch
 from moldau.security.tenants.logins import login_problem
 
@@ -347,6 +348,11 @@ class ClientSession(asyncio.BufferedProtocol):
         account = ctx.account
         if account is None:
             request = endpoint.decode(view, body, end)[0]
+        elif account.untimed and key == PRODUCE and end - start <= SMALL_BYTES:
+            account.untimed -= 1
+            account.produced.used += end - start
+            account = None
+            request = endpoint.decode(view, body, end)[0]
         else:
             began_ns = perf_counter_ns()
             request = endpoint.decode(view, body, end)[0]
@@ -377,7 +383,7 @@ class ClientSession(asyncio.BufferedProtocol):
         else:
             self._responses.wait(answer, correlation, endpoint)
         if account is not None:
-            account.request_time.used += perf_counter_ns() - began_ns
+            account.request_time.used += (perf_counter_ns() - began_ns) * account.weight
 
     def _error_response(self, endpoint: ApiEndpoint, code: ErrorCode, message: str | None) -> Any:
         """An error-only response, if the API has a top-level error code; otherwise closes the connection."""

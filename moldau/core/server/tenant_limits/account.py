@@ -33,6 +33,8 @@ MAX_GROUPS = "max.groups"
 MAX_PRODUCER_IDS = "max.producer.ids"
 
 PRODUCE = 0  # the API key
+SMALL_BYTES = 2048  # of a Produce request
+UNTIMED = 15  # small Produce requests after each timed one, for a tenant without a request limit
 NS_PER_PERCENT = 10_000_000  # of a second
 LOG_INTERVAL_MS = 10_000  # for each limit
 BURST_S = 2  # of logins, and of requests to the controller
@@ -58,6 +60,7 @@ class TenantAccount:
     __slots__ = (
         "_changes",
         "_clock",
+        "_granted",
         "_held",
         "_log_due_ms",
         "_logins",
@@ -80,7 +83,9 @@ class TenantAccount:
         "produced",
         "request_time",
         "tenant",
+        "untimed",
         "usage",
+        "weight",
     )
 
     def __init__(
@@ -93,6 +98,9 @@ class TenantAccount:
         burst_ms = max(1000, 2 * config.usage_interval_ms)  # room for the use that others report in one piece
         self.produced, self.fetched, self.request_time = (SharedRate(burst_ms) for _ in range(3))
         self.connections = 0
+        self.untimed = 0  # small Produce requests that may skip `begin`: they cannot reach a limit
+        self._granted = 0  # `untimed` as it was set
+        self.weight = 1  # the number of requests that the current one is timed for
         self.usage = TenantUsage()  # as of the last measurement
         self.on_logged: Callable[[LimitReached, int], None] = lambda *_: None  # with the limit's rejections so far
         self.blocked: LimitReached | None = None  # why the batches of the current Produce request are rejected
@@ -181,7 +189,7 @@ class TenantAccount:
 
     def begin(self, key: int, size: int) -> int:
         """Count a request of `size` bytes before it is handled, and return its throttle time so far."""
-        time = self.request_time
+        time, self.weight = self.request_time, 1
         wait_ms = 0 if time.used <= time.free_until else self.throttle(time, MAX_REQUEST)
         if key != PRODUCE:
             return wait_ms
@@ -190,7 +198,13 @@ class TenantAccount:
         if used <= produced.free_until and used <= self._storage_free_until:
             produced.used = used
             self.blocked = None
+            if size <= SMALL_BYTES and time.limit is None:
+                self.weight += self._granted - self.untimed
+                used += UNTIMED * SMALL_BYTES
+                has_room = used <= produced.free_until and used <= self._storage_free_until
+                self.untimed = self._granted = UNTIMED if has_room else 0
             return wait_ms
+        self._check_next_request()
         if self.far_ahead(produced):
             assert produced.limit is not None
             self.blocked = LimitReached(self.tenant.name, MAX_PRODUCE, produced.limit, "retry later")
@@ -198,6 +212,10 @@ class TenantAccount:
             self.blocked = self._storage_problem()
             produced.used = used
         return max(wait_ms, self.throttle(produced, MAX_PRODUCE))
+
+    def _check_next_request(self) -> None:
+        self._granted -= self.untimed
+        self.untimed = 0
 
     def turn_max(self) -> int:
         """How many pipelined requests of one connection to handle at once, so that a burst does not hold the loop."""
@@ -251,6 +269,7 @@ class TenantAccount:
         )
 
     def _forget_storage_decision(self) -> None:
+        self._check_next_request()
         self._storage_refusal = None
         self._storage_free_until = math.inf if self.tenant.limits.storage_bytes is None else -1
 

@@ -343,3 +343,11 @@ def test_closed_connections_leave_nothing_to_the_garbage_collector(new_team: New
         wait_until("they are freed", lambda: sessions() <= before)
     finally:
         gc.enable()
+
+
+def test_small_requests_that_are_not_timed_still_count_towards_storage(new_team: NewTeam) -> None:
+    team = new_team(max_storage_bytes=100 * len(KILOBYTE))
+    wire = team.wire()
+    topic = new_topic(wire)
+    assert sum(not produce(wire, topic, KILOBYTE).error_code for _ in range(130)) in (100, 101)
+    assert team.usage("bytes.in") > 130 * len(KILOBYTE)
