@@ -103,10 +103,13 @@ class Keyring:
                 age_max_s = REFRESH_S
                 while force or self._now() - self._checked_at >= age_max_s:
                     asked_at, status = await self._call(lambda: (self._now(), self._database.status()))
-                    if force or status != self._status:
+                    # Only a change drops the cache: a reader starts again when the generation rises.
+                    if is_changed := status != self._status:
                         self._drop_cache()
+                    if force or is_changed:
                         status = await self._catch_up(status)
-                        self._drop_cache()
+                        if is_changed or status != self._status:
+                            self._drop_cache()
                     self._status, self._checked_at, force, age_max_s = status, asked_at, False, STALE_S
         except TimeoutError:
             raise self._timed_out() from None
