@@ -13,6 +13,7 @@ from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.core.protocol.event_records import RECEIPT_PREFIX
 from moldau.eventstore.errors import EventsDeleted, UnknownEvent
 from moldau.eventstore.logs.log import EventLog, EventPage
+from moldau.eventstore.logs.outages import is_outage
 from moldau.eventstore.parts import StoreParts
 from moldau.eventstore.positions import Position
 from moldau.eventstore.records import Batch, Recorded
@@ -31,8 +32,7 @@ class EventFeed:
         self._parts = parts
 
     async def end(self) -> Position:
-        log = self._parts.log
-        return Position(tuple([await _acknowledged_end(log, each) for each in range(log.partitions)]), log.identity)
+        return Position(await end_offsets(self._parts.log), self._parts.log.identity)
 
     async def require_reachable(self, position: Position, end: Position) -> None:
         """As `require_within_log`, for each partition."""
@@ -116,6 +116,11 @@ async def require_within_log(log: EventLog, partition: int, offset: int, end: in
         await log.fetch(partition, offset)
 
 
+async def end_offsets(log: EventLog) -> tuple[int, ...]:
+    """For each partition, an offset after all acknowledged events."""
+    return tuple([await _acknowledged_end(log, partition) for partition in range(log.partitions)])
+
+
 async def _acknowledged_end(log: EventLog, partition: int) -> int:
     """The last stable offset is not enough: it stays before an open transaction, and before a late commit marker."""
     stable = await log.end(partition)
@@ -146,7 +151,6 @@ async def wait_for_more(log: EventLog, partition: int, offset: int) -> EventPage
         try:
             return await log.fetch(partition, offset, WAIT_S)
         except MoldauError as error:
-            passes = error.code.retriable if isinstance(error, KafkaError) else isinstance(error, Unreachable)
-            if not passes:
+            if not is_outage(error):
                 raise
             await asyncio.sleep(1)

@@ -8,7 +8,7 @@ from typing import TypeVar
 
 from moldau.client.errors import NotFound, Unreachable
 from moldau.core.base.errors import KafkaError
-from moldau.eventstore.errors import Conflict
+from moldau.eventstore.errors import Conflict, KeysUnavailable
 from moldau.worker.backoff import Backoff
 
 _FIRST_PAUSE_S = 0.02
@@ -19,6 +19,11 @@ T = TypeVar("T")
 
 class PendingConflict(Conflict):
     """The stream's latest version belongs to an open transaction."""
+
+
+def is_outage(error: BaseException) -> bool:
+    """Whether the cluster or the key database is unavailable, so that a long-running reader should try again."""
+    return error.code.retriable if isinstance(error, KafkaError) else isinstance(error, Unreachable | KeysUnavailable)
 
 
 async def with_retries(call: Callable[[], Awaitable[T]], timeout_s: float) -> T:

@@ -13,8 +13,10 @@ from typing import TYPE_CHECKING
 
 from moldau.client.errors import Unreachable
 from moldau.client.pipeline.model import RecordPosition
-from moldau.eventstore.errors import EventsDeleted, KeysUnavailable, StoreError
+from moldau.core.base.errors import MoldauError
+from moldau.eventstore.errors import EventsDeleted, StoreError
 from moldau.eventstore.feed import EventFeed
+from moldau.eventstore.logs.outages import is_outage
 from moldau.eventstore.positions import Position
 from moldau.eventstore.projections.bridges import Bridge
 from moldau.eventstore.projections.checkpoints import CheckpointConflict
@@ -62,7 +64,7 @@ class ProjectionRunner:
         backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
         while True:
             try:
-                position = await self._follow()
+                position = await self._follow(backoff)
                 if not self.view.building:
                     return
                 await self.bridge.call(partial(self.view.switch, position, self._read_for_switch))
@@ -70,8 +72,8 @@ class ProjectionRunner:
             except CheckpointConflict as error:
                 log.info("%s: resuming from the stored checkpoint", error)
                 self.rebuild = False
-            except (DatabaseUnavailable, KeysUnavailable, Unreachable) as error:
-                if not self.view.opened:
+            except MoldauError as error:
+                if not self.view.opened or not (isinstance(error, DatabaseUnavailable) or is_outage(error)):
                     raise
                 pause = backoff.failed()
                 if self.status is not None:
@@ -79,7 +81,7 @@ class ProjectionRunner:
                 log.warning("view %s: %s; trying again in %.1f s", self.name, error, pause)
                 await asyncio.sleep(pause)
 
-    async def _follow(self) -> Position:
+    async def _follow(self, backoff: Backoff) -> Position:
         """Apply events until a build has caught up, or with `once` until the current end."""
         store, view = self.store, self.view
         end = await store.end()
@@ -105,6 +107,8 @@ class ProjectionRunner:
                     reached = batch.position if is_last else events[-1].position
                     await self._commit(position, Batch(events, reached, batch.traces))
                     position = reached
+                    if not view.building:  # a switch that keeps failing must back off
+                        backoff.succeeded()
                     if self.progress is not None:
                         progress = estimate(first, position, end, time.monotonic() - begun_s)
                         sync_result(self.progress(progress), "progress")

@@ -96,9 +96,12 @@ class Attempts:
         async with self._run.slots:
             if not self._is_stopping:
                 self._running += 1
+                self._run.calls.add(returned := asyncio.get_running_loop().create_future())
                 try:
                     return await self._call(call)
                 finally:
+                    self._run.calls.remove(returned)
+                    returned.set_result(None)
                     self._running -= 1
                     if self._is_stopping and not self._running:
                         self._stopped.set()

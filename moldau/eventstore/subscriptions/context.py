@@ -6,9 +6,6 @@ import asyncio
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from moldau.client.errors import Unreachable
-from moldau.core.base.errors import KafkaError
-from moldau.eventstore.errors import KeysUnavailable
 from moldau.eventstore.logs.log import EventLog
 from moldau.eventstore.parts import StoreParts
 from moldau.eventstore.subscriptions.groups import Group
@@ -31,6 +28,7 @@ class RunContext:
     skip_deleted: bool
     is_private: bool  # error messages may quote personal values
     offsets: dict[int, int] = field(default_factory=dict)  # of the oldest unfinished event, in owned partitions
+    calls: set[asyncio.Future[None]] = field(default_factory=set)  # of running handlers; done when they return
 
     @property
     def once(self) -> bool:
@@ -43,11 +41,3 @@ class RunContext:
         committed: Mapping[int, int] = {} if len(self.offsets) == len(end) else await self.group.committed()
         known = {**committed, **self.offsets}
         return all(known.get(partition, -1) >= offset for partition, offset in enumerate(end))
-
-
-def is_outage(error: BaseException) -> bool:
-    return error.code.retriable if isinstance(error, KafkaError) else isinstance(error, Unreachable | KeysUnavailable)
-
-
-async def end_offsets(log: EventLog) -> tuple[int, ...]:
-    return tuple([await log.end(partition) for partition in range(log.partitions)])

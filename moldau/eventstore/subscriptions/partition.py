@@ -18,11 +18,13 @@ from typing import Any, Protocol
 from moldau.core.base.errors import MoldauError
 from moldau.core.protocol.event_records import RECEIPT_PREFIX
 from moldau.eventstore.errors import EventsDeleted, KeyMissing
+from moldau.eventstore.events.personal import FORGOTTEN_TYPE
 from moldau.eventstore.feed import require_within_log, wait_for_more
 from moldau.eventstore.logs.log import StoredEvent, StreamQuery
+from moldau.eventstore.logs.outages import is_outage
 from moldau.eventstore.records import Recorded
 from moldau.eventstore.subscriptions.attempts import Attempts
-from moldau.eventstore.subscriptions.context import RunContext, is_outage
+from moldau.eventstore.subscriptions.context import RunContext
 from moldau.eventstore.subscriptions.parking import OWNER_KEY, Owner, Parked, ledger_of, parked_in
 from moldau.eventstore.subscriptions.spans import handler_span
 from moldau.eventstore.subscriptions.status import PartitionReport
@@ -238,6 +240,8 @@ class PartitionWorker:
         del self._queues[stream]
 
     async def _process(self, stored: StoredEvent, trace: str) -> None:
+        if stored.type == FORGOTTEN_TYPE:
+            await self._outlast_readers(stored)
         if stored.stream not in self._held:
             entry = self._entry(stored, holds_stream=self.context.options.hold_stream)
             if self._ledger.get(entry.key) is None:
@@ -247,6 +251,13 @@ class PartitionWorker:
         del self._unfinished[stored.offset]
         self._has_room.set()
         self._publish()
+
+    async def _outlast_readers(self, forgotten: StoredEvent) -> None:
+        """A running handler may have the subject's values, and could copy them after those were deleted."""
+        run = self.context
+        await run.parts.reveal([forgotten])  # calls that start after this get masks
+        if run.calls:
+            await asyncio.wait(run.calls)
 
     def _entry(self, stored: StoredEvent, *, holds_stream: bool) -> Parked:
         return Parked(

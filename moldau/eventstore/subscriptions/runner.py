@@ -18,12 +18,14 @@ from moldau.client.errors import NotFound
 from moldau.core.base.errors import MoldauError
 from moldau.eventstore.errors import StoreError
 from moldau.eventstore.events.personal import Forgotten
+from moldau.eventstore.feed import end_offsets
 from moldau.eventstore.logs.log import EventLog
+from moldau.eventstore.logs.outages import is_outage
 from moldau.eventstore.logs.topic_log import TopicLog
 from moldau.eventstore.parts import StoreParts
 from moldau.eventstore.store import Store
 from moldau.eventstore.subscriptions import parking
-from moldau.eventstore.subscriptions.context import RunContext, end_offsets, is_outage
+from moldau.eventstore.subscriptions.context import RunContext
 from moldau.eventstore.subscriptions.groups import Group, LocalGroup
 from moldau.eventstore.subscriptions.options import OptionArguments, Options
 from moldau.eventstore.subscriptions.parking import PARKED_SUFFIX, Parked, Registration, Request

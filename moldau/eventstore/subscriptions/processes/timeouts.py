@@ -15,9 +15,10 @@ from functools import partial
 import msgspec
 
 from moldau.core.base.errors import MoldauError
+from moldau.eventstore.feed import end_offsets
+from moldau.eventstore.logs.outages import is_outage
 from moldau.eventstore.records import Recorded
 from moldau.eventstore.subscriptions.attempts import NotHandlersFault
-from moldau.eventstore.subscriptions.context import end_offsets, is_outage
 from moldau.eventstore.subscriptions.parking import Parked
 from moldau.eventstore.subscriptions.partition import PartitionWorker
 from moldau.eventstore.subscriptions.processes.step_log import Timeout, Trigger
