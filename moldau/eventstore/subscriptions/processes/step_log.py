@@ -41,7 +41,8 @@ class Step(msgspec.Struct, frozen=True, omit_defaults=True):
     """`rejections`: the error's name and message, by command id. A `discarded` step has changed no state.
 
     The state is in `state`, or in `sealed` if personal values went into it. Without either, it is the initial state
-    before step 1, and otherwise has to be rebuilt from the triggers.
+    before step 1, and otherwise has to be rebuilt from the triggers. It is also rebuilt if `markers`, a digest of the
+    personal fields of the handled event types, has changed: it may hold values that are masked now.
     """
 
     number: int
@@ -54,6 +55,7 @@ class Step(msgspec.Struct, frozen=True, omit_defaults=True):
     sealed: bytes = b""
     timeouts: dict[str, Timeout] = {}
     finished: bool = False
+    markers: str = ""
 
 
 def encode_step(step: Step) -> EncodedEvent:

@@ -19,6 +19,7 @@ from moldau.eventstore.events.metadata import event_context
 from moldau.eventstore.logs.log import EventLog, StreamQuery
 from moldau.eventstore.parts import StoreParts
 from moldau.eventstore.records import CAUSATION_ID, CORRELATION_ID, Recorded
+from moldau.eventstore.states.state_types import personal_markers
 from moldau.eventstore.subscriptions.processes.commands import CommandSender, keyed_commands
 from moldau.eventstore.subscriptions.processes.process import Process, Rejection
 from moldau.eventstore.subscriptions.processes.rules import ProcessRules
@@ -58,6 +59,8 @@ class ProcessSteps:
         self._parts = parts
         self._sender = sender
         self._queues = WriteQueues()
+        markers = personal_markers(rules.event_rules.keys() & parts.codec.personal_types)
+        self._markers = digest(markers)[:16] if markers else ""
 
     async def run(self, id: str, trigger: Trigger, event: Revealed | None, schedule: Schedule) -> None:
         """Handle a trigger, unless it was handled, its timeout is no longer set, or the process has finished."""
@@ -104,7 +107,15 @@ class ProcessSteps:
         if last.finished or (trigger.timeout and (timeout is None or timeout.step != trigger.version)):
             return None
         now = self.clock() if timeout is None else max(self.clock(), timeout.due)
-        return Step(last.number + 1, trigger, now, state=last.state, sealed=last.sealed, timeouts=last.timeouts)
+        return Step(
+            last.number + 1,
+            trigger,
+            now,
+            state=last.state,
+            sealed=last.sealed,
+            timeouts=last.timeouts,
+            markers=last.markers,
+        )
 
     async def _finish(
         self, id: str, step: Step, version: int, event: Revealed | None, schedule: Schedule, *, is_stored: bool
@@ -126,7 +137,13 @@ class ProcessSteps:
         if subjects and self._parts.privacy is not None:
             plain, sealed = b"", await self._parts.privacy.seal(subjects, plain) or b""
         done = structs.replace(
-            step, done=True, state=plain.decode(), sealed=sealed, timeouts=timeouts, finished=process.finished
+            step,
+            done=True,
+            state=plain.decode(),
+            sealed=sealed,
+            timeouts=timeouts,
+            finished=process.finished,
+            markers=self._markers,
         )
         await self._append(id, done, version)
         await schedule(id, {}, {name: each for name, each in step.timeouts.items() if timeouts.get(name) != each})
@@ -171,7 +188,7 @@ class ProcessSteps:
         if step.sealed and self._parts.privacy is not None:
             await self._parts.privacy.refresh()
             data, subjects = await self._parts.privacy.unseal(step.sealed) or (b"", subjects)
-        if data:
+        if data and step.markers == self._markers:
             with suppress(ValueError):  # the state's type has changed
                 return self.rules.decode_state(data), set(subjects)
         return await self._rebuild(id, number)
