@@ -1,4 +1,4 @@
-"""The executor of a store's event loop.
+"""The executor of a store's event loop, and of a subscription's plain handlers.
 
 Python stops its own executors when the main thread ends, though other threads may still use the store. It also waits
 for their work at exit, which may be a connection attempt.
@@ -20,15 +20,16 @@ T = TypeVar("T")
 class DaemonExecutor(ThreadPoolExecutor):  # asyncio accepts no other base class
     """Has a thread for each concurrent job: a job may call the store, and so wait for another job."""
 
-    def __init__(self) -> None:
+    def __init__(self, name: str = "moldau-store-worker") -> None:
         super().__init__()
+        self._name = name
         self._jobs: SimpleQueue[tuple[Future[Any], Callable[[], Any]] | None] = SimpleQueue()
         self._idle = threading.Semaphore(0)
         self._workers: list[threading.Thread] = []
 
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         if not self._idle.acquire(blocking=False):
-            worker = threading.Thread(target=self._work, name="moldau-store-worker", daemon=True)
+            worker = threading.Thread(target=self._work, name=self._name, daemon=True)
             worker.start()
             self._workers.append(worker)
         future: Future[T] = Future()

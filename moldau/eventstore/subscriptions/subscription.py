@@ -17,6 +17,7 @@ from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from typing import TypeVar, Unpack
 
+from moldau.eventstore.blocking.daemon_executor import DaemonExecutor
 from moldau.eventstore.events.metadata import event_context
 from moldau.eventstore.records import Recorded
 from moldau.eventstore.store import Store
@@ -24,7 +25,7 @@ from moldau.eventstore.subscriptions.attempts import StillRunning
 from moldau.eventstore.subscriptions.options import OptionArguments
 from moldau.eventstore.subscriptions.runner import Subscriber
 from moldau.eventstore.subscriptions.status import SubscriptionStatus
-from moldau.eventstore.subscriptions.threads import HandlerThreads
+from moldau.eventstore.subscriptions.threads import call_in_thread
 
 Handler = Callable[[Recorded], object]
 H = TypeVar("H", bound=Handler)
@@ -64,7 +65,7 @@ class Subscription(Subscriber):
         """
         self.check_types(store)
         store.parts.require_open()
-        threads = HandlerThreads(f"subscription-{self.name}")
+        threads = DaemonExecutor(f"subscription-{self.name}")  # a handler that hangs must not keep the process alive
         calls = _HandlerCalls(dict(self._handlers), threads)
         try:
             await self._run(
@@ -76,13 +77,13 @@ class Subscription(Subscriber):
                 is_private=store.parts.privacy is not None,
             )
         finally:
-            threads.close()
+            threads.shutdown(wait=False)
 
 
 class _HandlerCalls:
     """A `Handling`."""
 
-    def __init__(self, handlers: Mapping[type, Handler], threads: HandlerThreads) -> None:
+    def __init__(self, handlers: Mapping[type, Handler], threads: DaemonExecutor) -> None:
         self._handlers = handlers
         self._threads = threads
 
@@ -93,7 +94,7 @@ class _HandlerCalls:
                 result: object = handler(recorded)
             else:
                 try:
-                    result = await self._threads.call(partial(handler, recorded))
+                    result = await call_in_thread(self._threads, partial(handler, recorded))
                 except asyncio.CancelledError:
                     raise StillRunning from None  # `Attempts` restores a cancellation that was not its timeout
             if inspect.isawaitable(result):
