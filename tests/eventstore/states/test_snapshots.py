@@ -14,9 +14,12 @@ from typing import Any
 import msgspec
 import pytest
 
+from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.offsets import delete_records
 from moldau.client.errors import Unreachable
 from moldau.eventstore import Decider, MemoryLog, Snapshots, Store, StoreError
 from moldau.eventstore.logs.log import EncodedEvent, EventLog, StreamPage, StreamQuery
+from moldau.eventstore.logs.topic_log import TopicLog
 from moldau.eventstore.states.snapshot_log import Snapshot, SnapshotLog
 from tests.support.apps.accounts import EVENTS, Account, Deposited
 from tests.support.apps.event_store_connections import Logs, Run
@@ -113,6 +116,31 @@ def test_a_snapshot_does_not_hide_that_events_were_deleted() -> None:
             await Amounts().load(log)
 
     asyncio.run(case())
+
+
+@pytest.mark.parametrize(
+    "backend", [pytest.param("native", marks=pytest.mark.slow), pytest.param("kafka", marks=pytest.mark.peer)]
+)
+def test_a_snapshot_ends_with_its_events_on_a_broker(run: Run) -> None:
+    async def case(logs: Logs) -> None:
+        amounts, log = Amounts(timeout=60), logs()
+        assert isinstance(log, TopicLog)
+        connection, topic = log.connection, log._topic.name
+        await deposit(log, range(10))
+        assert [(await amounts.load(logs()))[1] for _ in range(2)] == [10, 0]
+
+        await asyncio.to_thread(delete_records, connection, {(topic, 0): 2})
+        with pytest.raises(StoreError, match="before version 3 were deleted"):
+            await amounts.load(logs())
+        await asyncio.to_thread(delete_records, connection, {(topic, 0): 10})
+        await deposit(logs(), [7] * 10)  # the stream starts again, and reaches the snapshot's version
+        assert [await amounts.load(logs()) for _ in range(2)] == [([7] * 10, 10), ([7] * 10, 0)]
+
+        await asyncio.to_thread(Admin(connection).delete_topic, topic)
+        await deposit(logs(), [8] * 10)
+        assert await amounts.load(logs()) == ([8] * 10, 10)
+
+    run(case, 1)
 
 
 def test_past_states_equal_those_without_snapshots_though_clocks_differ() -> None:
