@@ -18,7 +18,6 @@ from moldau.eventstore import (
     Conflict,
     KeysUnavailable,
     Position,
-    StoreError,
     SubjectForgotten,
     Transaction,
     Unreachable,
@@ -105,9 +104,7 @@ async def list_orders(customer: Id, after: str | None = None) -> list[dict[str, 
     if after is not None:
         try:
             await VIEW.wait_for(Position.parse(after), DATABASE)
-        except ViewTimeout:
-            raise
-        except (ValueError, StoreError) as error:  # it is not a position of this store
+        except ValueError as error:  # it is not a position of this store
             raise HTTPException(422, str(error)) from None
     return await run_in_threadpool(orders_of, DATABASE, customer)
 

@@ -10,6 +10,7 @@ from moldau.eventstore.decider import Decider
 from moldau.eventstore.errors import (
     Conflict,
     EventsDeleted,
+    ForeignPosition,
     InvalidEvent,
     KeyMissing,
     KeysUnavailable,
@@ -46,6 +47,7 @@ __all__ = [
     "Conflict",
     "Decider",
     "EventsDeleted",
+    "ForeignPosition",
     "Forgotten",
     "InvalidEvent",
     "KeyMissing",

@@ -47,6 +47,10 @@ class SubjectForgotten(InvalidEvent):
     """An event has a personal value of a subject that was forgotten. Nothing was appended."""
 
 
+class ForeignPosition(StoreError, ValueError):
+    """A position is from another topic, or from one that has since been recreated."""
+
+
 class Superseded(StoreError):
     """Another version of the view is live, so this version must not write."""
 

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from moldau.eventstore.errors import StoreError
+from moldau.eventstore.errors import ForeignPosition
 from moldau.eventstore.events.codec import EventCodec
 from moldau.eventstore.logs.log import EncodedEvent, EventLog, StoredEvent
 from moldau.eventstore.positions import Position
@@ -72,16 +72,16 @@ class StoreParts:
         return Position(tuple(offsets), log.identity)
 
     def begin(self, after: Position | None) -> Position:
-        """Where a reader starts. Raises ValueError or StoreError for a position of another topic."""
+        """Where a reader starts. Raises ForeignPosition."""
         partitions, identity = self.log.partitions, self.log.identity
         if after is None:
             return Position((0,) * partitions, identity)
         if not isinstance(after, Position):
             raise TypeError(f"after must be a Position, not {type(after).__name__}: use Position.parse(text)")
         if len(after.offsets) != partitions:
-            raise ValueError(f"position {after} is from another store: this topic has {partitions} partitions")
+            raise ForeignPosition(f"position {after} is from another store: this topic has {partitions} partitions")
         if after.topic_id not in ("", identity):
-            raise StoreError(
+            raise ForeignPosition(
                 f"position {after} is from another topic, or {self.topic} was deleted and created again (its id is "
                 f"{identity}). Discard the position and what was built from it, and read from the beginning"
             )

@@ -143,7 +143,7 @@ class Projection:
     ) -> None:
         """Wait until the view's tables contain a write, whichever process and version maintains them.
 
-        Raises ViewTimeout after `timeout` seconds, and StoreError for a position of another topic.
+        Raises ViewTimeout after `timeout` seconds, and ForeignPosition for a position of another topic.
         """
         _require_sqlalchemy()
         from moldau.eventstore.projections.waiting import ViewWaiter

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from sqlalchemy import Engine, inspect
 from sqlalchemy.exc import DBAPIError
 
-from moldau.eventstore.errors import StoreError, ViewTimeout
+from moldau.eventstore.errors import ForeignPosition, ViewTimeout
 from moldau.eventstore.positions import Position
 from moldau.eventstore.projections.bridges import GreenletBridge
 from moldau.eventstore.projections.checkpoints import PROJECTIONS, Live, read_live
@@ -81,7 +81,7 @@ class ViewWaiter:
             return False
         wanted = self._wanted
         if wanted.topic_id not in ("", live.topic) or len(wanted.offsets) != len(live.position.offsets):
-            raise StoreError(f"position {wanted} is not from the topic that the view {self._view} was built from")
+            raise ForeignPosition(f"position {wanted} is not from the topic that the view {self._view} was built from")
         self._obstacle = f"it is at {live.position}"
         return live.position.has_reached(wanted)
 

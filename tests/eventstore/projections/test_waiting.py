@@ -9,7 +9,15 @@ from typing import Any
 
 import pytest
 
-from moldau.eventstore import MemoryLog, Position, Progress, Store, StoreError, Transaction, ViewTimeout
+from moldau.eventstore import (
+    ForeignPosition,
+    MemoryLog,
+    Position,
+    Progress,
+    Store,
+    Transaction,
+    ViewTimeout,
+)
 from moldau.eventstore.logs.log import EventLog, EventPage
 from moldau.eventstore.projections.projection_status import ProjectionStatus
 from tests.eventstore.projections import test_projection
@@ -87,7 +95,7 @@ def test_a_wait_that_cannot_succeed_says_why(tmp_path: Path) -> None:
         with pytest.raises(TimeoutError, match="did not reach position 19 within 0 s: it is at 18"):
             BALANCES.wait_for_sync(appended, url, timeout=0)
         for foreign in (Position((1,), "other"), Position((1, 1))):
-            with pytest.raises(StoreError, match="not from the topic"):
+            with pytest.raises(ForeignPosition, match="not from the topic"):
                 await BALANCES.wait_for(foreign, url)
         wrong: Any
         for wrong, error in ((19, TypeError), ("soon", ValueError)):
