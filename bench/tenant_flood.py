@@ -42,7 +42,7 @@ from tests.support.wire.connection import Closed, Wire, frame
 from tests.support.wire.simple_requests import Topic, fetch_request, new_topic, produce_request
 
 FACTOR, FLOOR_MS = 3, 20.0  # the flooded p99 may be this multiple of the quiet one, or the floor
-INTERVAL_S = 0.004
+INTERVAL_S = 0.01  # longer than a sync, or the quiet tenant would queue behind itself
 WARM_UP_S = 2.0
 MODES = ("page-cache", "synced")
 LIMITS = {
