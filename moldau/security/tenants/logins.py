@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
-from moldau.security.tenants.tenant import Tenant, tenant_of_principal
+from moldau.security.tenants.settings import DELETED_TENANTS
+from moldau.security.tenants.tenant import USER_SEPARATOR, Tenant, tenant_of_principal
 
 
 def login_problem(tenants: Mapping[str, Tenant], principal: str, named: str | None) -> str:
@@ -21,3 +22,21 @@ def login_problem(tenants: Mapping[str, Tenant], principal: str, named: str | No
     if tenant is not None and tenant.suspended:
         return f"the tenant {tenant.name} is suspended; ask the cluster's administrator to resume it"
     return ""
+
+
+def deleted_tenant_problem(tenants: Mapping[str, Tenant], deleted: Collection[str], principal: str) -> str:
+    """Why a principal that belonged to a deleted tenant is rejected; empty for any other principal.
+
+    Its clients may still be running, and would reconnect to the real cluster with the rights of `User:*`.
+    """
+    name, separator, _ = principal.partition(":")[2].partition(USER_SEPARATOR)
+    if not separator or name in tenants or name not in deleted:
+        return ""
+    return f"the tenant {name} was deleted; to admit its users without a tenant, remove it from {DELETED_TENANTS}"
+
+
+def group_principals(tenant: Tenant | None, groups: Collection[str]) -> frozenset[str]:
+    """A member's groups are its tenant's, or they would escape the tenant's ACLs. They may be stored names already."""
+    if tenant is not None:
+        groups = [name if tenant.own_user(name) is not None else tenant.stored_user(name) for name in groups]
+    return frozenset(f"Group:{name}" for name in groups)

@@ -19,6 +19,8 @@ from moldau.security.tenants.tenant import Tenant, TenantLimits
 
 TENANT_RESOURCE = 127  # a ConfigResource.Type that Apache Kafka does not use: its own are powers of two
 
+DELETED_TENANTS = "moldau.deleted.tenants"  # a cluster-wide broker setting, so that Apache Kafka can read the metadata
+
 ID = "id"
 SUSPENDED = "suspended"
 DELETING = "deleting"

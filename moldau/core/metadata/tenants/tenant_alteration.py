@@ -21,14 +21,24 @@ from moldau.core.metadata.configs.config_alteration import (
 )
 from moldau.core.metadata.decision import Decision, MetadataRecord
 from moldau.core.metadata.features import TENANT_VERSION, controllers_with_tenants
-from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage
+from moldau.core.metadata.image.metadata_image import CLUSTER_DEFAULT, NO_LEADER, MetadataImage, ResourceType
 from moldau.core.metadata.tenants import shares, tenant_resources
 from moldau.core.metadata.tenants.tenant_settings import settings_problem
 from moldau.core.metadata.topics.topic_names import CONSUMER_OFFSETS, TRANSACTION_STATE
 from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX
 from moldau.core.protocol.stored.metadata import ConfigRecord, FeatureLevelRecord
-from moldau.security.tenants.settings import DELETING, ID, KEEP_DATA, SUSPENDED, TENANT_RESOURCE, unknown_tenant
+from moldau.security.tenants.settings import (
+    DELETED_TENANTS,
+    DELETING,
+    ID,
+    KEEP_DATA,
+    SUSPENDED,
+    TENANT_RESOURCE,
+    unknown_tenant,
+)
 from moldau.security.tenants.tenant import some_of, tenant_name_problem
+
+DELETED_NAMES_MAX = 900  # of the longest names, so many fit a setting's value
 
 _KEEP_DATA = ConfigChange(KEEP_DATA, AlterConfigOp.SET, "true")
 
@@ -162,7 +172,17 @@ def _decide_deletion(image: MetadataImage, name: str, *, keep_data: bool) -> Dec
     if len(records) > OPERATIONS_MAX:
         text = f"Tenant {name} is too large for one request: repeat it."
         return Decision(records[:OPERATIONS_MAX], [Refusal(ErrorCode.THROTTLING_QUOTA_EXCEEDED, text)])
-    records += _changes(name, settings, {})
+    records += [_deleted_names(image, name), *_changes(name, settings, {})]
     if len(image.tenants) == 1:
         records.append(FeatureLevelRecord(name=TENANT_VERSION, feature_level=0))
     return Decision(records, [None])
+
+
+def _deleted_names(image: MetadataImage, name: str) -> ConfigRecord:
+    """Add a name to those whose logins are rejected: credentials outside the metadata outlive their tenant."""
+    stored = image.config(ResourceType.BROKER, CLUSTER_DEFAULT).get(DELETED_TENANTS, "")
+    earlier = [each for each in map(str.strip, stored.split(",")) if each != name and not tenant_name_problem(each)]
+    value = ",".join([*earlier, name][-DELETED_NAMES_MAX:])
+    return ConfigRecord(
+        resource_type=ResourceType.BROKER, resource_name=CLUSTER_DEFAULT, name=DELETED_TENANTS, value=value
+    )

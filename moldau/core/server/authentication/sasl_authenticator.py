@@ -18,6 +18,7 @@ from moldau.core.coordinators.pending_results import when_complete
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.security import delegation_tokens, scram
 from moldau.core.server.audit import login_events
+from moldau.core.server.authentication.deleted_tenants import leftover_problem
 from moldau.core.server.config.sasl_config import PLAIN, SCRAM, SaslSettings
 from moldau.core.server.dispatch.services import ClientIdentity
 from moldau.security.errors import AuthenticationFailed, IllegalSaslState
@@ -26,7 +27,7 @@ from moldau.security.sasl.oauthbearer import MECHANISM as OAUTHBEARER
 from moldau.security.sasl.oauthbearer import OAuthBearerSaslServer
 from moldau.security.sasl.plain import PlainSaslServer
 from moldau.security.sasl.scram import ScramLookup, ScramLookupResult, ScramMechanism, ScramSaslServer
-from moldau.security.tenants.logins import login_problem
+from moldau.security.tenants.logins import group_principals, login_problem
 from moldau.security.tenants.tenant import tenant_of_principal
 
 NONCE_BYTES = 24
@@ -68,6 +69,7 @@ class SaslAuthenticator:
         self._expiry: Callable[[], None] | None = None
         self._checking: Pending[SaslOutcome] | None = None
         self._scram_name = ""  # a user name or a token id
+        self._scram_tenant: str | None = None  # the id of that user's tenant when its credential was looked up
         self._authenticated_ms = 0
         self._renewable_from_ms = 0
         self._session_ms = 0  # session lifetime, counted from authentication; 0: unlimited
@@ -167,7 +169,9 @@ class SaslAuthenticator:
         self.raw_tokens = False
         # A new string at each login: caches of decisions compare it by identity, and the groups may have changed.
         self._ctx.principal = f"User:{self.dialogue.user}"
-        self._ctx.principal_groups = frozenset(f"Group:{name}" for name in self.dialogue.groups)
+        self._ctx.principal_groups = group_principals(
+            tenant_of_principal(self._ctx.image.tenants, self._ctx.principal), self.dialogue.groups
+        )
         self._authenticated_ms = self._ctx.clock.monotonic_ms()
         lifetime_ms = self._session_ms = self._lifetime_ms()
         self._cancel_expiry()
@@ -184,18 +188,24 @@ class SaslAuthenticator:
         expires_ms = self.dialogue.expires_ms
         if expires_ms is not None and expires_ms <= self._ctx.clock.wall_ms():  # it can expire during the exchange
             return "the token has expired"
-        image, user = self._ctx.image, self.dialogue.user or ""
+        image, principal = self._ctx.image, f"User:{self.dialogue.user}"
         if self.dialogue.mechanism in SCRAM and not self._credential_exists(image):
             return "the credential was deleted"
-        if problem := login_problem(image.tenants, f"User:{user}", self.dialogue.tenant):
+        if problem := login_problem(image.tenants, principal, self.dialogue.tenant):
+            return problem
+        if problem := leftover_problem(self._ctx, principal):
             return problem
         return "" if login_events.login_allowed(self._ctx) else "the broker cannot write its audit log"
 
     def _credential_exists(self, image: MetadataImage) -> bool:
-        """It can be deleted between the two messages of SCRAM."""
+        """It can be deleted between the two messages of SCRAM, and a later tenant can have a user of that name."""
         if self.dialogue.by_token:
             return delegation_tokens.find(image, self._scram_name, self._ctx.clock.wall_ms()) is not None
-        return scram.exists(image, self._scram_name)
+        return scram.exists(image, self._scram_name) and self._tenant_id(self._scram_name) == self._scram_tenant
+
+    def _tenant_id(self, user: str) -> str | None:
+        tenant = tenant_of_principal(self._ctx.image.tenants, f"User:{user}")
+        return None if tenant is None else tenant.id
 
     def _lifetime_ms(self) -> int:
         """The session lifetime, capped at the expiry of the token."""
@@ -242,7 +252,7 @@ class SaslAuthenticator:
 
     def _lookup(self, mechanism: ScramMechanism) -> ScramLookup:
         def known(name: str, by_token: bool) -> ScramLookupResult | Pending[ScramLookupResult]:
-            self._scram_name = name
+            self._scram_name, self._scram_tenant = name, self._tenant_id(name)
             if not by_token:
                 found = scram.find(self._ctx.image, name, mechanism)
                 return (

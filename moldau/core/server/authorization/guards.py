@@ -78,7 +78,7 @@ GUARDS: dict[int, HandlerWrapper] = {
     52: cluster(AclOperation.CLUSTER_ACTION),  # Vote
     53: cluster(AclOperation.CLUSTER_ACTION),  # BeginQuorumEpoch
     54: cluster(AclOperation.CLUSTER_ACTION),  # EndQuorumEpoch
-    55: cluster(AclOperation.DESCRIBE),  # DescribeQuorum
+    55: real_cluster(AclOperation.DESCRIBE),  # DescribeQuorum
     56: cluster(AclOperation.CLUSTER_ACTION),  # AlterPartition
     57: real_cluster(AclOperation.ALTER),  # UpdateFeatures
     58: cluster(AclOperation.CLUSTER_ACTION),  # Envelope; the enclosed request has its own guard

@@ -5,9 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 from moldau.core.base.errors import ErrorCode
+from moldau.core.metadata.security.client_quotas import USER
 from moldau.core.protocol.messages.alter_client_quotas import (
     AlterClientQuotasRequest,
     AlterClientQuotasResponse,
+    AlterEntityData,
     AlterResponseEntryData,
 )
 from moldau.core.protocol.messages.alter_user_scram_credentials import (
@@ -26,6 +28,7 @@ from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.handlers.common.delegation_tokens import requester, split_principal, token_request_error
 from moldau.core.server.handlers.create_delegation_token import owner_of, refused
 from moldau.security.acl import AclOperation, AclResourceType
+from moldau.security.tenants.tenant import Tenant
 
 
 def alter_scram_credentials(handler: Handler) -> Handler:
@@ -43,10 +46,12 @@ def alter_scram_credentials(handler: Handler) -> Handler:
 
 
 def alter_quotas(handler: Handler) -> Handler:
-    """ALTER_CONFIGS on the cluster."""
+    """ALTER_CONFIGS on the cluster; a tenant's reaches only the entities with one of its users."""
 
     def guarded(ctx: RequestContext, request: AlterClientQuotasRequest, version: int) -> Any:
-        if AccessCheck(ctx).cluster(AclOperation.ALTER_CONFIGS):
+        tenant = ctx.tenant
+        inside = tenant is None or all(_is_tenants(tenant, each.entity) for each in request.entries)
+        if AccessCheck(ctx).cluster(AclOperation.ALTER_CONFIGS) and inside:
             return handler(ctx, request, version)
         return AlterClientQuotasResponse(
             entries=[
@@ -55,6 +60,12 @@ def alter_quotas(handler: Handler) -> Handler:
         )
 
     return guarded
+
+
+def _is_tenants(tenant: Tenant, entity: list[AlterEntityData]) -> bool:
+    """An empty entity or user name is left for the handler to reject."""
+    user = {part.entity_type: part.entity_name for part in entity}.get(USER)
+    return not entity or user == "" or tenant.own_user(user or "") is not None
 
 
 def create_token(handler: Handler) -> Handler:

@@ -42,7 +42,7 @@ def super_users_warning(text: str) -> str | None:
             return f"the quotes are part of the name {user}: remove them"
         if ",User:" in user.replace(" ", ""):
             return f"{user} is read as one user: separate users with semicolons"
-        if ":" in user and not user.startswith("User:"):
+        if ":" in user and not user.startswith(("User:", "Group:")):
             return f"{user} matches no client: principals have the type User, as in User:{user.partition(':')[2]}"
     return None
 
@@ -368,6 +368,13 @@ class BrokerConfig:
         "allow.everyone.if.no.acl.found",
         False,
         doc="Whether everyone may use a resource that has no ACL.",
+    )
+    deleted_tenants: tuple[str, ...] = option(
+        "moldau.deleted.tenants",
+        (),
+        update=CLUSTER_WIDE,
+        doc="Deleted tenants, whose PLAIN users, tokens and certificates named TENANT/USER are rejected. Deleting a "
+        "tenant adds its name to the cluster-wide value.",
     )
 
     def endpoints(self) -> list[ListenerAddress]:

@@ -29,6 +29,7 @@ from moldau.core.protocol.framing import (
 from moldau.core.protocol.messages.envelope import EnvelopeRequest, EnvelopeResponse
 from moldau.core.protocol.schema import schema_of
 from moldau.core.protocol.stored.principal import DefaultPrincipalData
+from moldau.core.server.authentication.deleted_tenants import leftover_problem
 from moldau.core.server.dispatch.api_registry import ApiEndpoint, DispatchTable, Handler
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.dispatch.error_responses import error_response
@@ -155,6 +156,8 @@ def handle_envelope(
 
 def _handle(endpoint: ApiEndpoint, ctx: RequestContext, request: Any) -> Any:
     try:
+        if problem := leftover_problem(ctx, ctx.principal):  # from a broker that has not seen the deletion yet
+            raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, problem)
         return endpoint.handle(ctx, request, endpoint.version)
     except KafkaError as error:
         return error_response(endpoint.api, request, endpoint.version, error.code, error.message)

@@ -23,6 +23,7 @@ from moldau.core.protocol.api_keys import API_VERSIONS_KEY
 from moldau.core.protocol.framing import HEAD, HeaderReader, parse_request_header
 from moldau.core.protocol.messages.api_versions import ApiVersion
 from moldau.core.server.audit import login_events
+from moldau.core.server.authentication.deleted_tenants import leftover_problem
 from moldau.core.server.authentication.deleted_users import must_close
 from moldau.core.server.dispatch.api_registry import FETCH, ApiEndpoint, DispatchTable
 from moldau.core.server.dispatch.context import RequestContext
@@ -139,7 +140,8 @@ class ClientSession(asyncio.BufferedProtocol):
 
     def login_succeeded(self, principal: str, tenant: str | None = None) -> None:
         """A TLS certificate, which may name a tenant, authenticated the client. Raises PermissionError to reject it."""
-        if problem := login_problem(self._ctx.image.tenants, principal, tenant):
+        problem = login_problem(self._ctx.image.tenants, principal, tenant) or leftover_problem(self._ctx, principal)
+        if problem:
             login_events.login_failed(self._ctx, "TLS", problem, principal.partition(":")[2])
             raise PermissionError(problem)
         login_events.tls_login_succeeded(self._ctx, principal)

@@ -164,7 +164,8 @@ def test_deletion_removes_all_of_the_tenant_and_nothing_else() -> None:
     first = altered(before, "red", CREATE)
     after = altered(altered(replayed(first, things("red")), "red", MARK), "red", DELETE)
     assert first.features[TENANT_VERSION] == 1
-    assert replace(after, offset=before.offset) == before
+    remembered = ConfigRecord(resource_type=4, resource_name="", name="moldau.deleted.tenants", value="red")
+    assert replace(after, offset=0) == replace(replayed(before, [remembered]), offset=0)
     assert altered(after, "red", CREATE).tenants["red"].id != first.tenants["red"].id
 
 

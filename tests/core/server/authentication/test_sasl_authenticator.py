@@ -34,7 +34,7 @@ class Rig:
             tokens=None,
         )
         self.ctx = SimpleNamespace(
-            services=SimpleNamespace(loop=loop, logins=logins, audit=None),
+            services=SimpleNamespace(loop=loop, logins=logins, audit=None, config=SimpleNamespace(deleted_tenants=())),
             clock=SimpleNamespace(monotonic_ms=lambda: self.now_ms, wall_ms=lambda: NOW_MS + self.now_ms),
             principal=ANONYMOUS,
             image=SimpleNamespace(tenants={}),

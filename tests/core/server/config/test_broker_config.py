@@ -131,7 +131,8 @@ def test_super_users_are_written_with_their_type() -> None:
         ("User:admin;User:CN=a,O=b", None),
         ('"User:admin"', "the quotes are part of the name"),
         ("User:a, User:b", "separate users with semicolons"),
-        ("Group:admins", "as in User:admins"),
+        ("Group:admins", None),
+        ("user:admins", "as in User:admins"),
     ],
 )
 def test_super_users_who_are_hardly_meant(users: str, doubt: str | None) -> None:
