@@ -33,6 +33,8 @@ from bench.stream_index import stream_index_rows
 from bench.stream_peers import PeerRow, stream_peer_rows
 from bench.streams import streams_rows
 from bench.syslog import syslog_rows
+from bench.tenant_flood import TenantFlood
+from bench.tenants import tenant_rows
 from bench.transactional import transactional_rows
 from bench.transfers import transfer_rows
 from bench.transforms import transform_rows
@@ -60,6 +62,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         *transform_rows(),
         *syslog_rows(),
         *capture_rows(),
+        *tenant_rows(),
+        TenantFlood(),
         PlatformStart(),
     ]
     by_start = {
