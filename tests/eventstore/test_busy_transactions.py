@@ -6,8 +6,15 @@ import asyncio
 from random import Random
 from typing import Any
 
-from moldau.eventstore import Store
+import pytest
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.offsets import delete_records
+from moldau.client.events.async_topic import TopicIdChanged
+from moldau.eventstore import Decider, Store
+from moldau.eventstore.writing.transaction_cache import BUSY
 from tests.support.apps import bank
+from tests.support.apps.accounts import EVENTS, Deposited
 from tests.support.apps.event_store_connections import Run
 
 ACCOUNTS = 6
@@ -35,5 +42,33 @@ def test_two_busy_stores_keep_a_serial_order(run: Run) -> None:
             events = [each for name in map(bank.account, range(ACCOUNTS)) async for each in one.read(name)]
         assert done
         assert bank.problems(events, ACCOUNTS, done, refused) == []
+
+    run(case, partitions=1)
+
+
+@pytest.mark.parametrize("backend", ["native", pytest.param("kafka", marks=[pytest.mark.peer, pytest.mark.prove])])
+def test_a_guess_does_not_outlive_its_events(run: Run) -> None:
+    totals = Decider[int, int](int, lambda amount, total: [Deposited(total + amount)], lambda _, event: event.amount)
+
+    async def start_again(log: Any, total: int, version: int) -> None:
+        async with Store("t", EVENTS, log=log) as other:
+            await other.append("a", [Deposited(total)] * version, expected=0)
+
+    async def case(logs: Any) -> None:
+        log = logs()
+        async with Store("t", EVENTS, log=log) as store:
+            store._transactions.running = BUSY
+            await store.atomically(lambda tx: tx.handle(totals, "a", 5))
+            assert store._transactions.guess(totals, "a") is not None
+
+            await asyncio.to_thread(delete_records, log.connection, {(log._topic.name, 0): -1})
+            await start_again(logs(), 100, 1)
+            await store.atomically(lambda tx: tx.handle(totals, "a", 1))
+            assert await store.load(totals, "a") == (101, 2)
+
+            await asyncio.to_thread(Admin(log.connection).delete_topic, log._topic.name)
+            await start_again(logs(), 200, 2)
+            with pytest.raises(TopicIdChanged):
+                await store.atomically(lambda tx: tx.handle(totals, "a", 1))
 
     run(case, partitions=1)
