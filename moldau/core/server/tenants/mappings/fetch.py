@@ -18,7 +18,7 @@ from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.handlers.common.fetch_reader import TOPIC_IDS_SINCE, partition_error
 from moldau.core.server.metrics.counters import FetchCounters
 from moldau.core.server.tenants.declarations import declare, rejection
-from moldau.core.server.tenants.topic_names import own_topic, stored_topic
+from moldau.core.server.tenants.topic_names import INVALID_MARK, own_topic, stored_topic
 from moldau.core.server.tenants.view import TenantView
 
 DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
@@ -67,7 +67,9 @@ def _encode_by_name(endpoint: ApiEndpoint, view: TenantView) -> None:
     def renamed(answer: FetchResponse) -> list[Any]:
         tenant = view.tenant
         for topic in answer.responses:
-            name = own_topic(tenant, topic.topic)
+            name: str | None = topic.topic.removeprefix(tenant.prefix)
+            if name == topic.topic or INVALID_MARK in topic.topic:
+                name = own_topic(tenant, topic.topic)
             if name is None or (tenant.shares and stored_topic(tenant, name) != topic.topic):
                 # The shares have changed since the client named this topic.
                 if name is None:

@@ -30,6 +30,7 @@ from moldau.core.protocol.schema import schema_of
 from moldau.core.server.handlers.join_group import join_response
 from moldau.core.server.tenants.declarations import Serve, declare, rejection
 from moldau.core.server.tenants.fields import TEXT, TOPIC, FieldKind
+from moldau.core.server.tenants.in_place import group_in_place, topics_in_place
 from moldau.core.server.tenants.partial_requests import rejecting
 from moldau.core.server.tenants.scope import TenantScope
 
@@ -81,7 +82,7 @@ def _undescribable(_scope: TenantScope, group_id: str) -> DescribedGroup | None:
     return None if group_id else DescribedGroup(ErrorCode.INVALID_GROUP_ID, None, group_id)
 
 
-declare(OffsetCommitRequest, plain=f"{MEMBER} committed_metadata")
+declare(OffsetCommitRequest, plain=f"{MEMBER} committed_metadata", tune=topics_in_place)
 declare(OffsetFetchRequest, plain="member_id partitions.metadata")
 declare(OffsetDeleteRequest, outside=_reject_empty_id)
 declare(
@@ -90,7 +91,7 @@ declare(
     outside=_reject_empty_join,
 )
 declare(SyncGroupRequest, plain=f"{MEMBER} protocol_type protocol_name assignment", outside=_reject_empty_id)
-declare(HeartbeatRequest, plain=MEMBER, outside=_reject_empty_id)
+declare(HeartbeatRequest, plain=MEMBER, outside=_reject_empty_id, tune=group_in_place)
 declare(LeaveGroupRequest, plain=f"{MEMBER} reason", outside=_reject_empty_id)
 declare(
     DescribeGroupsRequest,

@@ -23,6 +23,7 @@ from moldau.core.protocol.messages.list_offsets import ListOffsetsRequest
 from moldau.core.protocol.messages.offset_for_leader_epoch import OffsetForLeaderEpochRequest
 from moldau.core.server.tenants.declarations import Serve, declare, then
 from moldau.core.server.tenants.fields import changed
+from moldau.core.server.tenants.in_place import topics_in_place
 from moldau.core.server.tenants.scope import TenantScope
 
 CONSUMER = -1  # as a replica id
@@ -73,5 +74,5 @@ declare(DeleteTopicsRequest, outside=_delete_unless_shared)
 declare(CreatePartitionsRequest)
 declare(DeleteRecordsRequest)
 declare(DescribeProducersRequest)
-declare(ListOffsetsRequest, outside=_as_consumer)
+declare(ListOffsetsRequest, outside=_as_consumer, tune=topics_in_place)
 declare(OffsetForLeaderEpochRequest, outside=_as_consumer)

@@ -1,0 +1,70 @@
+"""Fast paths for the small requests that consumers repeat: plain names are prefixed in place, without copies.
+
+They suit an API whose response is built for each request, has no error text, and repeats only the request's topic
+names. A name that needs more than the prefix sends the whole request through the general mapping.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from moldau.core.base.pending import Pending
+from moldau.core.protocol.schema import schema_of
+from moldau.core.server.dispatch.api_registry import ApiEndpoint, Handler
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.tenants.declarations import MappedResponse
+from moldau.core.server.tenants.scope import ALWAYS_FITS, TenantScope
+from moldau.core.server.tenants.topic_names import INVALID_MARK, LONGEST_RESERVED
+from moldau.core.server.tenants.view import TenantView
+
+
+def group_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> None:
+    """For a request whose only name is `group_id`."""
+    general, prefix = endpoint.handle, view.tenant.prefix
+
+    def handle(ctx: RequestContext, request: Any, version: int) -> Any:
+        if not 0 < len(request.group_id) < ALWAYS_FITS:
+            return general(ctx, request, version)
+        request.group_id = prefix + request.group_id
+        return handler(ctx, request, version)
+
+    endpoint.handle = handle
+
+
+def topics_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> None:
+    """For a request with `topics` by name, and either `group_id` or `replica_id`."""
+    fields = {field.name: field for field in schema_of(endpoint.api.request).fields}
+    topic = (fields["topics"].item or fields["topics"]).struct
+    assert topic is not None
+    if not any(field.name == "name" and field.versions.covers(endpoint.version) for field in schema_of(topic).fields):
+        return
+    general, response, has_group = endpoint.handle, endpoint.api.response, "group_id" in fields
+    prefix, shares = view.tenant.prefix, view.tenant.shares  # the endpoint is replaced when shares change
+
+    def handle(ctx: RequestContext, request: Any, version: int) -> Any:
+        for each in request.topics:
+            name = each.name
+            if not LONGEST_RESERVED < len(name) < ALWAYS_FITS or name[0] == INVALID_MARK or name in shares:
+                return general(ctx, request, version)
+        if has_group:
+            if len(request.group_id) >= ALWAYS_FITS:
+                return general(ctx, request, version)
+            request.group_id = prefix + request.group_id
+        elif request.replica_id >= 0:
+            return general(ctx, request, version)
+        for each in request.topics:
+            each.name = prefix + each.name
+        answer = handler(ctx, request, version)
+        if isinstance(answer, Pending):
+            if not answer.done:
+                return MappedResponse(TenantScope(ctx, view, request, version), answer, without_prefix)
+            answer = answer.value
+        return without_prefix(None, answer)
+
+    def without_prefix(_scope: TenantScope | None, answer: Any) -> Any:
+        if type(answer) is response:
+            for each in answer.topics:
+                each.name = each.name.removeprefix(prefix)
+        return answer
+
+    endpoint.handle = handle
