@@ -546,7 +546,7 @@ class BrokerServer:
             for services in filter(None, (self._services, self.member.services)):
                 services.authorizer = authorizer
         if self._services is not None and image.tenants is not before.tenants:
-            self.tenant_tables.update(image.tenants)
+            self.tenant_tables.update(image.tenants, before.tenants)
             self.tenant_limits.tenants_changed()
             for connections in filter(None, (self._connections, self._controllers)):
                 connections.tenants_changed()

@@ -14,7 +14,7 @@ from moldau.core.server.dispatch.api_registry import ApiEndpoint, DispatchTable,
 from moldau.core.server.dispatch.services import BrokerServices
 from moldau.core.server.tenants.declarations import map_endpoint
 from moldau.core.server.tenants.view import SortedTopics, TenantView
-from moldau.security.tenants.tenant import Tenant
+from moldau.security.tenants.tenant import Tenant, tenant_of_principal
 
 # Wraps the handler of one API for one tenant, below the mapping: it sees stored names.
 TenantWrapper = Callable[[ApiSpec, TenantView, Handler], Handler]
@@ -70,8 +70,11 @@ class TenantTables:
             table = self._tables[tenant.name, tenant.id] = TenantDispatchTable(self._everybody, view, self.wrappers)
         return table
 
-    def update(self, tenants: Mapping[str, Tenant]) -> None:
-        """Follow a change of the committed tenants."""
+    def update(self, tenants: Mapping[str, Tenant], before: Mapping[str, Tenant]) -> None:
+        """Follow a change of the committed tenants. A deleted one leaves no fetch sessions to a later namesake."""
+        deleted = {name: old for name, old in before.items() if name not in tenants or tenants[name].id != old.id}
+        if deleted:
+            self._services.fetch_sessions.remove_owned(lambda owner: tenant_of_principal(deleted, owner) is not None)
         for (name, id), table in list(self._tables.items()):
             tenant = tenants.get(name)
             if tenant is not None and tenant.id == id:

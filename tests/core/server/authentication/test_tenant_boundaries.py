@@ -27,6 +27,7 @@ from moldau.core.protocol.messages.alter_client_quotas import (
 from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
 from moldau.core.protocol.messages.describe_quorum import DescribeQuorumRequest
 from moldau.core.protocol.messages.envelope import EnvelopeRequest, EnvelopeResponse
+from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from moldau.core.protocol.messages.incremental_alter_configs import (
     AlterableConfig,
     AlterConfigsResource,
@@ -229,3 +230,16 @@ def test_librdkafka_with_a_token_or_a_certificate(
         assert consumer.list_topics(timeout=60).cluster_id == tenants.describe_tenant(site.root, "red").tenant.id
     finally:
         consumer.close()
+
+
+def test_a_fetch_session_ends_with_its_tenant(site: Site) -> None:
+    site.add_tenant("brief")
+    asked = FetchTopic("plans", partitions=[FetchPartition(0)])
+    with site.wire("brief/admin") as wire:
+        session = wire.call(FetchRequest(session_epoch=0, topics=[asked]), FetchResponse, 11).session_id
+    assert session
+    delete_tenant(site.root, "brief")
+    site.add_tenant("brief")
+    with site.wire("brief/admin") as wire:
+        answer = wire.call(FetchRequest(session_id=session, session_epoch=1), FetchResponse, 11)
+    assert (answer.error_code, answer.responses) == (ErrorCode.FETCH_SESSION_ID_NOT_FOUND, [])
