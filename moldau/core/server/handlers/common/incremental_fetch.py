@@ -53,11 +53,12 @@ def fetch_in_session(ctx: RequestContext, request: FetchRequest, version: int) -
         if ended is not None and ended.owner == ctx.principal:
             sessions.remove(ended.id)
         return None
+    known = sessions.get(request.session_id)
+    if known is not None and known.owner != ctx.principal:  # a guessed id must reveal nothing, not even its epoch
+        return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
     session = sessions.resume(request.session_id, epoch, by_id=version >= TOPIC_IDS_SINCE)
     if not isinstance(session, FetchSession):
         return FetchResponse(error_code=session)
-    if session.owner != ctx.principal:  # a guessed session id must not reveal another client's topics
-        return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
     if session.waiter is not None and session.follower >= 0:
         session.waiter.answer()  # it follows more partitions now, and expects its responses in order
     elif session.waiter is not None:
