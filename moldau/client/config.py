@@ -16,6 +16,7 @@ from moldau.client.errors import InvalidAddress, NotListening
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.properties import parse_properties
 from moldau.security.sasl.jaas import jaas_options
+from moldau.security.tenants.tenant import USER_SEPARATOR, tenant_name_problem
 from moldau.security.tls.x509 import pem_lines
 
 if TYPE_CHECKING:
@@ -108,6 +109,14 @@ class Connection:
         if "debug" not in settings:
             settings = {**_QUIET, **settings}
         return cls(servers, settings, timeout_s)
+
+    @property
+    def tenant(self) -> str:
+        """The tenant that a login `TENANT/USER` names, or empty. One that follows from a token or certificate is not
+        known to the client.
+        """
+        name, separator, _ = self.settings.get("sasl.username", "").partition(USER_SEPARATOR)
+        return name if separator and tenant_name_problem(name) is None else ""
 
     def with_settings(self, overrides: Mapping[str, str]) -> Connection:
         """With other client settings, which may name other servers."""

@@ -170,6 +170,9 @@ def _connector_file(
         "group.id": settings.group,
         "bootstrap.servers": ",".join(sorted(each.strip() for each in connection.bootstrap.split(","))),
     }
+    # A file from before tenants stays in use: a login with a slash need not be a tenant's.
+    if connection.tenant and not os.path.exists(default_path(worker, os.environ)):
+        worker["tenant"] = connection.tenant
     chosen = os.path.expanduser(settings.connectors_file)
     path = Path(chosen).absolute() if chosen else default_path(worker, os.environ)
     file = ConnectorFile(path, worker, is_optional=not chosen)

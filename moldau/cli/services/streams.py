@@ -118,7 +118,7 @@ def reset(program: str, connection: Connection, yes: bool) -> int:
     confirm(f"Delete the state and committed offsets of {app.name}?", yes=yes)
     for name in internal_topics.reset(Admin(connection), app.plan()):
         message(f"deleted {name}")
-    if state_dir.remove(directory := options.directory(app.name), OsFiles()):
+    if state_dir.remove(directory := options.directory(app.name, tenant=connection.tenant), OsFiles()):
         message(f"deleted the snapshots in {directory}")
     return Exit.OK
 

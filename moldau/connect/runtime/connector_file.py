@@ -80,7 +80,11 @@ class ConnectorFile:
             with suppress(ConfigError, OSError):
                 content = self._read(path)
                 other = [f"{key} {text}" for key, text in content.worker.items() if self._worker.get(key) != text]
-                if content.connectors and len(other) == 1:
+                if (
+                    content.connectors
+                    and len(other) == 1
+                    and content.worker.get("tenant") == self._worker.get("tenant")
+                ):
                     with open(f"{path}.lock", "rb") as lock:
                         fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
                     found.append((path, other[0]))

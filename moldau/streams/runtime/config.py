@@ -73,9 +73,9 @@ class StreamsConfig:
     def security(self) -> ListenerSecurity:
         return ListenerSecurity(self.certificate, self.login, self.names)
 
-    def directory(self, app: str, environment: Mapping[str, str] = os.environ) -> str:
-        """The snapshot directory of a program."""
-        return os.path.join(self.state_dir or _default_state_dir(environment), app)
+    def directory(self, app: str, environment: Mapping[str, str] = os.environ, *, tenant: str = "") -> str:
+        """The snapshot directory of a program. Tenants on one machine may have programs of the same name."""
+        return os.path.join(self.state_dir or _default_state_dir(environment), f"{app}@{tenant}" if tenant else app)
 
 
 def _default_state_dir(environment: Mapping[str, str]) -> str:

@@ -74,7 +74,8 @@ class StreamWorker:
         wait_s = self.options.registry_wait_ms / 1000 if once else math.inf
         self._registry = RegistryGate(plan, connection, stopping, wait_s)
         self._stopping = stopping
-        self._snapshots = StateSnapshotManager(self.options.directory(plan.app), self.options.snapshot_interval_ms)
+        self._directory = self.options.directory(plan.app, tenant=self.connection.tenant)
+        self._snapshots = StateSnapshotManager(self._directory, self.options.snapshot_interval_ms)
         self._once = once
         self.ends_itself = True  # with `once`; else its owner watches `WorkerSession.activity`
         self._tracer = tracer_from_environment(plan.app)
@@ -111,7 +112,7 @@ class StreamWorker:
     def run(self) -> None:
         """Raises TaskFailed, StateMismatch, MissingSourceTopic, LoginFailed, CorruptData; with `once` also outages."""
         # All sessions share one transactional id, so each immediately aborts what the last one left open.
-        with closing(ProcessIdentity(self._plan.app, self.options.directory(self._plan.app))) as identity:
+        with closing(ProcessIdentity(self._plan.app, self._directory)) as identity:
             require_permissions(self.connection, required_acls(self._plan, identity.transactional_id))
             with closing(self._registry), closing(self._user_loop):
                 self._registry.register()
@@ -125,7 +126,7 @@ class StreamWorker:
         """Not at the end of a session: while the cluster is unreachable, queries still get the last commit."""
         if self.engine is not None:
             self.engine.memory.close()
-        remove_abandoned_spills(self.options.directory(self._plan.app))
+        remove_abandoned_spills(self._directory)
 
     def _run(self, identity: ProcessIdentity) -> None:
         backoff = Backoff(_FIRST_WAIT_S, _LONGEST_WAIT_S)
@@ -159,7 +160,7 @@ class StreamWorker:
                     session.inherit(self.session)
                 self.session = session
                 self._close_stores()
-                memory = MemoryBudget(self.options.memory_bytes, self.options.directory(self._plan.app))
+                memory = MemoryBudget(self.options.memory_bytes, self._directory)
                 engine = StreamEngine(
                     self._plan,
                     partitions,
