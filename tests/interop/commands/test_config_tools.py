@@ -93,6 +93,14 @@ def test_kafka_python(broker: BrokerProcess, new_topic: NewTopic) -> None:
         assert "11" in str(described)
         node = kafka.admin.ConfigResource(kafka.admin.ConfigResourceType.BROKER, "1")
         assert "num.partitions" in str(admin.describe_configs([node], config_filter="all"))
+    finally:
+        admin.close()
+
+
+def test_alterable_broker_settings_in_kafka_python(broker: BrokerProcess) -> None:
+    admin = kafka.admin.KafkaAdminClient(bootstrap_servers=broker.bootstrap)
+    try:
+        node = kafka.admin.ConfigResource(kafka.admin.ConfigResourceType.BROKER, "1")
         assert "message.max.bytes" in str(admin.describe_configs([node], config_filter="dynamic"))
     finally:
         admin.close()

@@ -50,10 +50,10 @@ def test_topics_grow(run: Tools, new_topic) -> None:
     assert run("TopicCommand", "--alter", "--topic", topic, "--partitions", "3") == []
     head, *parts = run("TopicCommand", "--describe", "--topic", topic)
     assert "PartitionCount: 3" in head
-    assert [re.findall(r"Partition: (\d+)\tLeader: 1\tReplicas: 1\tIsr: 1", part) for part in parts] == [
-        ["0"],
-        ["1"],
-        ["2"],
+    assert [re.findall(r"Partition: (\d+)\tLeader: (\d)\tReplicas: \2\tIsr: \2", part)[0][0] for part in parts] == [
+        "0",
+        "1",
+        "2",
     ]
 
 
@@ -76,10 +76,9 @@ def test_records_are_deleted(broker: BrokerProcess, run: Tools, new_topic, tmp_p
     begins = run("GetOffsetShell", "--topic", topic, "--time", "earliest")
     assert begins == [f"{topic}:0:4", f"{topic}:1:0", f"{topic}:2:0"]
     _, _, told = run("LogDirsCommand", "--describe", "--topic-list", topic)
-    (described,) = json.loads(told)["brokers"]
-    (directory,) = described["logDirs"]
-    sizes = {part["partition"]: part["size"] for part in directory["partitions"]}
-    assert (described["broker"], directory["error"]) == (1, None)
+    directories = [directory for each in json.loads(told)["brokers"] for directory in each["logDirs"]]
+    sizes = {part["partition"]: part["size"] for directory in directories for part in directory["partitions"]}
+    assert {directory["error"] for directory in directories} == {None}
     assert sizes[f"{topic}-0"] > 0
     assert sizes[f"{topic}-1"] == 0
 

@@ -69,6 +69,10 @@ def test_confluent_topics_and_records(broker: BrokerProcess, topic: str) -> None
     earliest = OffsetSpec.earliest()  # type: ignore[no-untyped-call]
     (found,) = admin.list_offsets({TopicPartition(topic, 0): earliest}).values()
     assert found.result(PATIENCE_S).offset == 4
+
+
+def test_confluent_elects_and_describes_the_cluster(broker: BrokerProcess, topic: str) -> None:
+    admin = admin_client(broker.bootstrap)
     election = admin.elect_leaders(ElectionType.PREFERRED, [TopicPartition(topic, 0)]).result(PATIENCE_S)
     assert [error.code() for error in election.values()] == [84]  # it leads already
     cluster = admin.describe_cluster(include_authorized_operations=True).result(PATIENCE_S)
@@ -96,7 +100,7 @@ def test_confluent_groups(broker: BrokerProcess, topic: str, group: str) -> None
 def test_kafka_python(broker: BrokerProcess, topic: str, group: str) -> None:
     admin = kafka.KafkaAdminClient(bootstrap_servers=broker.bootstrap)
     try:
-        assert admin.describe_cluster()["brokers"][0]["port"] == broker.port
+        assert broker.port in [each["port"] for each in admin.describe_cluster()["brokers"]]
         # Before the topic grows: the group shares it out anew as soon as its member notices.
         assert group in str(admin.list_groups(states_filter=["Stable"], types_filter=["classic"]))
         assert group not in str(admin.list_groups(states_filter=["Empty"]))
@@ -105,10 +109,7 @@ def test_kafka_python(broker: BrokerProcess, topic: str, group: str) -> None:
         begins = kafka.TopicPartition(topic, 0)
         deleted = admin.delete_records({begins: 4})
         assert deleted[begins]["low_watermark"] == 4
-        (described,) = admin.describe_log_dirs({topic: [0]})
-        assert topic in str(described)
-        quorum = admin.describe_metadata_quorum()
-        assert quorum["topics"][0]["partitions"][0]["leader_id"] == 1
+        assert topic in str(admin.describe_log_dirs({topic: [0]}))
         assert admin.list_partition_reassignments() == {}
         refused = admin.delete_group_offsets(group, [begins])
         assert refused[begins] is kafka.errors.GroupSubscribedToTopicError
@@ -116,6 +117,14 @@ def test_kafka_python(broker: BrokerProcess, topic: str, group: str) -> None:
         assert admin.delete_group_offsets(gone, [begins])[begins] is kafka.errors.NoError
         assert gone in str(admin.delete_groups([gone]))
         assert gone not in str(admin.list_groups())
+    finally:
+        admin.close()
+
+
+def test_kafka_python_describes_the_quorum(broker: BrokerProcess) -> None:
+    admin = kafka.KafkaAdminClient(bootstrap_servers=broker.bootstrap)
+    try:
+        assert admin.describe_metadata_quorum()["topics"][0]["partitions"][0]["leader_id"] == 1
     finally:
         admin.close()
 
@@ -135,7 +144,7 @@ def test_aiokafka(broker: BrokerProcess, topic: str, group: str) -> None:
             begins = aiokafka.TopicPartition(topic, 0)
             assert await admin.delete_records({begins: RecordsToDelete(4)}, timeout_ms=30_000) == {begins: 4}
             cluster = await admin.describe_cluster()
-            assert cluster["brokers"][0]["port"] == broker.port
+            assert broker.port in [each["port"] for each in cluster["brokers"]]
         finally:
             await admin.close()
 

@@ -1,0 +1,68 @@
+"""The interop suites pass as a tenant, on one node and on three: they run again with another TEST_BROKER."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.conftest import Result
+from tests.support.brokers.tenant_broker import TenantBroker, TenantCluster
+
+ROOT = Path(__file__).parents[2]
+PROTOCOL, COMMANDS = "tests/interop/protocol/test_", "tests/interop/commands/test_"
+SUITES = [
+    *(f"{PROTOCOL}{name}.py" for name in ("admin_clients", "clients_foreign", "codecs", "consumer_groups", "groups")),
+    *(f"{PROTOCOL}{name}.py" for name in ("fetch_sessions", "idempotence", "offsets_by_time", "transactions")),
+    *(f"{COMMANDS}{name}.py" for name in ("java_admin", "config_tools")),
+    "tests/durability/broker/test_kafka_streams.py",
+]
+SELECTION = [
+    f"{PROTOCOL}admin_clients.py::test_confluent_groups",
+    f"{PROTOCOL}transactions.py::test_a_client_of_another_language[franz-go/transactions]",
+]
+
+# Tenants are denied these requests; the isolation test checks that.
+OF_THE_REAL_CLUSTER = [
+    f"{PROTOCOL}admin_clients.py::test_confluent_elects_and_describes_the_cluster",
+    f"{PROTOCOL}admin_clients.py::test_kafka_python_describes_the_quorum",
+    f"{COMMANDS}java_admin.py::test_the_cluster_and_its_quorum",
+    f"{COMMANDS}java_admin.py::test_features_are_described_and_stay",
+    f"{COMMANDS}config_tools.py::test_alterable_broker_settings_in_kafka_python",
+    f"{COMMANDS}config_tools.py::test_kafkas_own_tool_on_brokers_and_groups",
+]
+# These send their own requests to node 1, and expect it to be every leader and coordinator.
+FOR_ONE_NODE = [
+    f"{PROTOCOL}transactions.py::test_transactions_in_a_row",
+    f"{PROTOCOL}transactions.py::test_an_older_client_begins_where_epochs_have_run_out",
+    f"{PROTOCOL}transactions.py::test_a_delayed_end_does_not_touch_the_next_transaction",
+]
+
+
+def passed_as(broker: str, tests: list[str], without: list[str]) -> int:
+    """The number of tests that passed; none may fail."""
+    command = [sys.executable, "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "-m", "not prove", *tests]
+    command += [f"--deselect={each}" for each in without]
+    environment = {key: value for key, value in os.environ.items() if not key.startswith("PYTEST_")}
+    done = subprocess.run(
+        command, cwd=ROOT, env=environment | {"TEST_BROKER": broker}, capture_output=True, text=True, check=False
+    )
+    passed = re.search(r"(\d+) passed", done.stdout)
+    assert (done.returncode, passed is not None) == (0, True), done.stdout[-20_000:] + done.stderr[-2000:]
+    return int(passed[1]) if passed else 0
+
+
+@pytest.mark.slow
+def test_a_selection_on_one_node(result: Result) -> None:
+    result(passed=passed_as(TenantBroker.name, SELECTION, []))
+
+
+@pytest.mark.prove
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize(("broker", "without"), [(TenantBroker.name, []), (TenantCluster.name, FOR_ONE_NODE)])
+def test_all_suites(broker: str, without: list[str], result: Result) -> None:
+    result(passed=passed_as(broker, SUITES, [*OF_THE_REAL_CLUSTER, *without]))
