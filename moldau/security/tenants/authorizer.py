@@ -169,6 +169,10 @@ class TenantAuthorizer(Authorizer):
         rules = self._rules_of(principal)
         return rules is None or rules.name_to_check(operation, resource, name) is not None
 
+    def confines(self, principal: str) -> bool:
+        """Whether it decides for this principal as a tenant's, whose rights on the cluster are virtual."""
+        return tenant_of_principal(self._tenants, principal) is not None
+
     def _rules_of(self, principal: str) -> _TenantRules | None:
         tenant = tenant_of_principal(self._tenants, principal)
         if tenant is None:

@@ -31,6 +31,7 @@ from moldau.core.server.network.response_queue import ResponseQueue
 from moldau.core.server.quotas.throttling import apply_quotas
 from moldau.core.server.tenant_limits.account import PRODUCE, SMALL_BYTES
 from moldau.core.server.tenant_limits.throttling import apply_tenant_limits, limit_fetch
+from moldau.security.tenants.authorizer import TenantAuthorizer
 from moldau.security.tenants.logins import login_problem
 
 if TYPE_CHECKING:
@@ -153,6 +154,10 @@ class ClientSession(asyncio.BufferedProtocol):
         ctx = self._ctx
         tenant, table_of = ctx.tenant, ctx.services.tenant_table
         if tenant is None:
+            # At its start a controller takes rights from the stored metadata, which is ahead of the committed one.
+            authorizer = ctx.services.authorizer
+            if isinstance(authorizer, TenantAuthorizer) and authorizer.confines(ctx.principal):
+                raise PermissionError(f"{ctx.principal} belongs to a tenant that this node has not loaded yet")
             self._tenant_id = None
             return self._connections.table
         if table_of is None or ctx.on_controller_listener:

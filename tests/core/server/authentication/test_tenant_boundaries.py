@@ -39,7 +39,10 @@ from moldau.core.protocol.schema import schema_of
 from moldau.core.protocol.stored.principal import DefaultPrincipalData
 from moldau.core.server.config.oauth_config import CALLBACK_HANDLER_KEY, UNSIGNED_HANDLER
 from moldau.security import acl_text
+from moldau.security.tenants.authorizer import TenantAuthorizer
 from moldau.security.tenants.settings import DELETED_TENANTS
+from moldau.security.tenants.tenant import Tenant
+from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
 from tests.support.clients.group_members import wait_until
 from tests.support.security import certificates
@@ -243,3 +246,18 @@ def test_a_fetch_session_ends_with_its_tenant(site: Site) -> None:
     with site.wire("brief/admin") as wire:
         answer = wire.call(FetchRequest(session_id=session, session_epoch=1), FetchResponse, 11)
     assert (answer.error_code, answer.responses) == (ErrorCode.FETCH_SESSION_ID_NOT_FOUND, [])
+
+
+def test_a_member_is_no_ordinary_user_while_only_the_stored_metadata_has_its_tenant(site: Site) -> None:
+    """A controller listens with the ACLs and tenants on its disk before it knows what is committed."""
+    assert isinstance(site.server, InProcessBroker)
+    services = site.server.broker._services
+    assert services is not None
+    committed = services.authorizer
+    services.authorizer = TenantAuthorizer({}, {"other": Tenant(name="other", admins=frozenset({"User:app"}))})
+    try:
+        with Wire(*site.listeners[0]) as wire, pytest.raises((Closed, OSError)):  # noqa: PT012
+            by_password(wire, "other/app", PASSWORD)
+            topics(wire)
+    finally:
+        services.authorizer = committed
