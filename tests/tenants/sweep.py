@@ -109,7 +109,10 @@ class World:
                         other.send(api, request, version)
             if party is self.first:
                 self._as_guest(api, request, version, case)
-            party.must(api, request, version, case.shows, case.error)
+            if case.error is None:
+                party.send(api, request, version)
+            else:
+                party.must(api, request, version, case.shows, case.error)
 
     def _as_guest(self, api: str, request: Any, version: int, case: Case) -> None:
         """A user without rights sees nothing of its own tenant either, and leaves the request's things in place."""

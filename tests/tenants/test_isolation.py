@@ -108,7 +108,7 @@ def plant(world: World, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..
 @pytest.mark.parametrize(
     ("api", "side", "path", "finding"),
     [
-        ("ListOffsets", "request", "topics.name", Failed),
+        ("OffsetForLeaderEpoch", "request", "topics.topic", Failed),
         ("DescribeGroups", "request", "groups", Failed),
         ("DescribeUserScramCredentials", "request", "users.name", Failed),
         ("ListGroups", "response", "groups.group_id", Leak),
