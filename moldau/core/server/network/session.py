@@ -363,7 +363,10 @@ class ClientSession(asyncio.BufferedProtocol):
         else:
             began_ns = perf_counter_ns()
             request = endpoint.decode(view, body, end)[0]
-            wait_ms = account.begin(key, end - start)
+            if key != PRODUCE and account.request_time.limit is None:  # `begin` would have nothing to check
+                account.weight, wait_ms = 1, 0
+            else:
+                wait_ms = account.begin(key, end - start)
             if key == FETCH and account.fetched.limit is not None:
                 limit_fetch(account, request)
         quotas = ctx.services.quotas

@@ -39,7 +39,7 @@ def apply_tenant_limits(
         used = fetched.used
         for topic in answer.responses:
             for part in topic.partitions:
-                if part.records:
+                if part.records is not None:
                     used += len(part.records)
         if used <= fetched.free_until:
             fetched.used = used

@@ -18,7 +18,7 @@ from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.handlers.common.fetch_reader import TOPIC_IDS_SINCE, partition_error
 from moldau.core.server.metrics.counters import FetchCounters
 from moldau.core.server.tenants.declarations import declare, rejection
-from moldau.core.server.tenants.topic_names import INVALID_MARK, own_topic, stored_topic
+from moldau.core.server.tenants.topic_names import INVALID_MARK, LONGEST_RESERVED, own_topic, stored_topic
 from moldau.core.server.tenants.view import TenantView
 
 DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
@@ -31,7 +31,9 @@ def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> 
         if not by_id:
             tenant = view.tenant
             for topic in request.topics:
-                topic.topic = stored_topic(tenant, topic.topic)
+                name = topic.topic
+                plain = len(name) > LONGEST_RESERVED and name[0] != INVALID_MARK and name not in tenant.shares
+                topic.topic = tenant.prefix + name if plain else stored_topic(tenant, name)
             for forgotten in request.forgotten_topics_data:
                 forgotten.topic = stored_topic(tenant, forgotten.topic)
         if request.replica_id >= 0 or request.replica_state.replica_id >= 0:  # it would touch a follower's sessions
