@@ -9,7 +9,8 @@ from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.coordinators.pending_results import map_pending
 from moldau.core.protocol.api_keys import ApiSpec
 from moldau.core.server.audit.login_events import peer_fields
-from moldau.core.server.audit.request_summary import TEXT_MAX, summarize_request, tenants_named
+from moldau.core.server.audit.request_summary import TEXT_MAX, summarize_request
+from moldau.core.server.audit.request_tenants import tenants_named
 from moldau.core.server.dispatch.api_registry import DispatchTable, Handler
 from moldau.core.server.dispatch.context import Denial, RequestContext
 from moldau.core.server.dispatch.error_responses import error_response
@@ -19,6 +20,7 @@ from moldau.security.acl import AclOperation, AclResourceType
 from moldau.security.acl_text import word
 from moldau.security.audit.config import ALL, OFF, AuditConfig
 from moldau.security.audit.event_queue import AuditEventQueue
+from moldau.security.tenants.tenant import owner_of
 
 # APIs that change something other than records, committed offsets and group membership.
 MUTATING_APIS = frozenset(
@@ -57,6 +59,10 @@ def _codes(api: ApiSpec) -> Codes:
     return lambda answer: set() if places is None or type(answer) is not api.response else set(places.codes(answer))
 
 
+def _about(tenants: list[str]) -> dict[str, list[str]]:
+    return {"tenants": tenants} if tenants else {}
+
+
 def _audit_denials(api: ApiSpec, handler: Handler, trail: AuditEventQueue) -> Handler:
     """Guards record denials in the context. They are audited only if the response has an authorization error."""
     codes = _codes(api)
@@ -91,7 +97,12 @@ def _audit_denials(api: ApiSpec, handler: Handler, trail: AuditEventQueue) -> Ha
             }
             for operation, kind, name in dict.fromkeys(denials)
         ]
-        trail.denied(ctx.client_host, {**peer_fields(ctx), "request": api.name, "denied": denied[:DENIALS_MAX]})
+        tenants = ctx.services.controller.image.tenants
+        owners = (owner_of(tenants, name) for _, _, name in denials[:DENIALS_MAX]) if ctx.tenant is None else ()
+        about = _about(sorted({each.name for each in owners if each is not None}))
+        trail.denied(
+            ctx.client_host, {**peer_fields(ctx), **about, "request": api.name, "denied": denied[:DENIALS_MAX]}
+        )
 
     return watched
 
@@ -105,7 +116,7 @@ def _audit_administration(api: ApiSpec, handler: Handler, trail: AuditEventQueue
                 error_response(api, request, version, ErrorCode.KAFKA_STORAGE_ERROR) or api.response()
             )  # or an empty request
         asked = summarize_request(request)  # now, because guards remove denied parts
-        about = {"tenants": named} if (named := tenants_named(request)) and ctx.tenant is None else {}
+        about = _about(tenants_named(request, ctx.services.controller.image) if ctx.tenant is None else [])
 
         def tell(found: set[int]) -> None:
             errors = sorted(ErrorCode(code).name for code in found)

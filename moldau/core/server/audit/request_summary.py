@@ -55,14 +55,6 @@ def summarize_request(request: Any) -> dict[str, Any]:
     return _RequestSummarizer(_WORDS.get(schema_of(type(request)).key, {})).part(request)
 
 
-def tenants_named(request: Any) -> list[str]:
-    """The tenants that a config request creates, changes, deletes or describes."""
-    if _WORDS.get(schema_of(type(request)).key) is not _CONFIG_WORDS:
-        return []
-    named = [each.resource_name[:TEXT_MAX] for each in request.resources if each.resource_type == TENANT_RESOURCE]
-    return named[:VALUES_MAX]
-
-
 class _RequestSummarizer:
     """Summarizes one request and tracks how many values still fit."""
 

@@ -16,6 +16,7 @@ from moldau.security.acl import AclOperation, AclResourceType
 from moldau.security.audit.config import AuditConfig
 from moldau.security.audit.event_queue import AuditEventQueue
 from moldau.security.audit.events import AuditEventFactory
+from moldau.security.tenants.tenant import Tenant
 from tests.support.manual_clock import ManualClock
 
 HEARTBEAT, DESCRIBE_ACLS = 12, 29
@@ -30,14 +31,16 @@ def watched(config: AuditConfig, key: int, handler: Any) -> tuple[DispatchTable,
 
 
 def context() -> Any:
-    return SimpleNamespace(principal="User:a", client_host="h", listener_name="L", client_id=None, denials=None)
+    client = {"principal": "User:a", "client_host": "h", "listener_name": "L", "client_id": None, "tenant": None}
+    image = SimpleNamespace(tenants={"red": Tenant(name="red")})
+    return SimpleNamespace(**client, denials=None, services=SimpleNamespace(controller=SimpleNamespace(image=image)))
 
 
 def test_a_denial_counts_if_the_answer_refuses() -> None:
     answers = [HeartbeatResponse(error_code=0), HeartbeatResponse(error_code=ErrorCode.GROUP_AUTHORIZATION_FAILED)]
 
     def handler(ctx: Any, _request: Any, _version: int) -> Any:
-        ctx.denials.append((AclOperation.READ, AclResourceType.GROUP, "g"))
+        ctx.denials.append((AclOperation.READ, AclResourceType.GROUP, "red.g"))
         return answers.pop(0)
 
     table, trail = watched(AuditConfig(topic="t"), HEARTBEAT, handler)
@@ -45,7 +48,8 @@ def test_a_denial_counts_if_the_answer_refuses() -> None:
     table.handler(HEARTBEAT)(ctx, HeartbeatRequest(), 4)
     assert trail.take(10) == []
     table.handler(HEARTBEAT)(ctx, HeartbeatRequest(), 4)
-    assert len(trail.take(10)) == 1
+    (event,) = trail.take(10)
+    assert b'"tenants":["red"]' in event
     assert ctx.denials is None
 
 

@@ -9,9 +9,12 @@ import pytest
 from click.testing import CliRunner
 
 from moldau.cli.security.audit import audit
+from moldau.client.admin.acls import create_acls
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
+from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse, DeleteTopicState
+from moldau.security import acl_text
 from moldau.security.audit.verification import verify
 from tests.support.clients.group_members import wait_until
 from tests.support.deploy.metrics_scrape import samples
@@ -57,6 +60,20 @@ def test_who_sees_which_tenants(tmp_path: Path, settings: dict[str, str], shown:
     assert page.get("moldau_metrics_left_out") == left_out
     if "blue" not in shown:
         assert not [labels for name in page.kinds for labels in page.labels_of(name) if "blue" in str(labels)]
+
+
+def test_an_operators_requests_name_the_tenants_that_they_concern(tmp_path: Path) -> None:
+    log = tmp_path / "audit"
+    with tenant_broker(tmp_path / "data", {"moldau.audit.dir": str(log)}) as site, BrokerPool(site.root) as brokers:
+        for name in ("red.orders", "blue.orders", "red", "redder.orders"):
+            request = CreateTopicsRequest([CreatableTopic(name, 1, 1)], timeout_ms=30_000)
+            created = brokers.any.ask(request, CreateTopicsResponse).topics[0]
+            by_id = DeleteTopicsRequest(topics=[DeleteTopicState(None, created.topic_id)], timeout_ms=30_000)
+            assert brokers.any.ask(by_id, DeleteTopicsResponse).responses[0].error_code == 0
+        create_acls(site.root, acl_text.entries(["allow", "User:ops", "read", "on", "topic", "red.orders"]))
+    done = CliRunner().invoke(audit, ["show", str(log), "--tenant", "red", "--output", "json"])
+    requests = [each["data"]["request"] for each in json.loads(done.stdout)]
+    assert requests[-4:] == ["AlterUserScramCredentials", "CreateTopics", "DeleteTopics", "CreateAcls"]
 
 
 def test_the_audit_log_names_tenants(tmp_path: Path) -> None:
