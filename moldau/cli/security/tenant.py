@@ -246,6 +246,7 @@ def delete(connection: Connection, output: str, name: str, keep_data: bool, dry_
         message(f"tenant {name} is not deleted completely: run this command again")
         raise
     message(f"tenant {name} deleted")
+    message(f"if it used a schema registry, remove its schemas there with the request DELETE /tenants/{name}")
 
 
 # -- flags
