@@ -7,6 +7,7 @@ from collections.abc import Collection, Sequence
 from moldau.core.base.errors import MoldauError
 
 INCOMPATIBLE = 40901
+AMBIGUOUS_ID = 40990  # ours
 INVALID_SCHEMA = 42201
 NO_LEADER = 50004
 HIDDEN_REASONS = "the reasons are not shown, because an earlier version refers to a subject that you may not read"

@@ -141,13 +141,17 @@ class RegistryClient:
         path = f"/subjects/{_quoted(subject)}/versions/{_quoted(str(version))}"
         return _registered(self.request("GET", path, query=_query(deleted=deleted)))
 
-    def schema(self, schema_id: int, *, subject: str = "", form: str = "") -> RegisteredSchema:
-        """The schema of an id, as records carry it. `form`: see the API's `format`."""
-        query = _query(subject=subject, format=form)
+    def schema(self, schema_id: int, *, subject: str = "", form: str = "", topic: str = "") -> RegisteredSchema:
+        """The schema of an id, as records carry it. `form`: see the API's `format`.
+
+        `topic`, the record's, tells our registry which tenant's id it is. Other registries ignore it.
+        """
+        query = _query(subject=subject, format=form, topic=topic)
         return _registered({"id": schema_id, **self.request("GET", f"/schemas/ids/{schema_id}", query=query)})
 
-    def schema_by_guid(self, guid: str) -> RegisteredSchema:
-        return _registered({"id": -1, **self.request("GET", f"/schemas/guids/{_quoted(guid)}")})
+    def schema_by_guid(self, guid: str, *, topic: str = "") -> RegisteredSchema:
+        path = f"/schemas/guids/{_quoted(guid)}"
+        return _registered({"id": -1, **self.request("GET", path, query=_query(topic=topic))})
 
     def uses(self, schema_id: int, *, deleted: bool = False) -> list[tuple[str, int]]:
         """Subject and version of each place where the schema of an id is registered."""

@@ -54,18 +54,21 @@ class SchemaDecoder:
     def __init__(self, client: RegistryClient, now_s: Callable[[], float] = time.monotonic) -> None:
         self._client = client
         self._now_s = now_s
-        self._schemas: OrderedDict[int | str, ParsedSchema | _FailedLookup] = OrderedDict()
+        self._schemas: OrderedDict[tuple[int | str, str], ParsedSchema | _FailedLookup] = OrderedDict()
         self._lock = threading.Lock()
         self._outage: _FailedLookup | None = None
 
     def decode(
-        self, data: bytes | None, headers: Headers | None = None, *, is_key: bool = False
+        self, data: bytes | None, headers: Headers | None = None, *, is_key: bool = False, topic: str = ""
     ) -> DecodedValue | None:
-        """None if `data` has no schema id. Never raises: see `DecodedValue.problem`."""
+        """None if `data` has no schema id. Never raises: see `DecodedValue.problem`.
+
+        Pass the record's `topic` if it is known: an id may mean another schema in another tenant's topic.
+        """
         found = None if data is None else frame(data, headers, is_key=is_key)
         if found is None:
             return None
-        schema = self._schema(found.schema)
+        schema = self._schema(found.schema, topic)
         if isinstance(schema, _FailedLookup):
             return DecodedValue(None, found.schema, "", schema.problem)
         try:
@@ -75,27 +78,29 @@ class SchemaDecoder:
                 None, found.schema, schema.kind, f"the data does not fit schema {found.schema}: {error}"
             )
 
-    def _schema(self, name: int | str) -> ParsedSchema | _FailedLookup:
+    def _schema(self, name: int | str, topic: str) -> ParsedSchema | _FailedLookup:
+        key = name, topic
         with self._lock:
-            known = self._schemas.get(name)
+            known = self._schemas.get(key)
             if known is not None and not (isinstance(known, _FailedLookup) and known.until_s <= self._now_s()):
-                self._schemas.move_to_end(name)
+                self._schemas.move_to_end(key)
                 return known
             if self._outage is not None and self._outage.until_s > self._now_s():
                 return self._outage
-        loaded = self._load(name)
+        loaded = self._load(name, topic)
         with self._lock:
             if loaded is not self._outage:
-                self._schemas[name] = loaded
-                self._schemas.move_to_end(name)
+                self._schemas[key] = loaded
+                self._schemas.move_to_end(key)
                 if len(self._schemas) > SCHEMAS_MAX:
                     self._schemas.popitem(last=False)
         return loaded
 
-    def _load(self, name: int | str) -> ParsedSchema | _FailedLookup:
+    def _load(self, name: int | str, topic: str) -> ParsedSchema | _FailedLookup:
+        client, hint = self._client, {"topic": topic} if topic else {}
         try:
-            found = self._client.schema(name) if isinstance(name, int) else self._client.schema_by_guid(name)
-            schema = parse(found.kind, found.text, fetch_references(self._client, found), strict=False)
+            found = client.schema(name, **hint) if isinstance(name, int) else client.schema_by_guid(name, **hint)
+            schema = parse(found.kind, found.text, fetch_references(client, found), strict=False)
         except RegistryUnreachable as error:
             with self._lock:
                 if self._outage is None:  # log once per outage

@@ -93,7 +93,9 @@ class OutputDecoder:
 
     def _shown(self, form: DataFormat | None, data: bytes, record: Any, is_key: bool) -> bytes:
         if form is None:
-            found = self._detector and self._detector.decode(data, headers_of(record), is_key=is_key)
+            found = self._detector and self._detector.decode(
+                data, headers_of(record), is_key=is_key, topic=record.topic()
+            )
             if found and found.problem:
                 raise InvalidData(found.problem)
             return JsonText(exact_json.dumps(found.value)) if found else data

@@ -97,14 +97,14 @@ def record_reader(context: PageContext, topic: str) -> DisplayDecoder:
     """A decoder that uses the registry, if there is one, the topic's masking rules and the request's formats."""
     view = parse_view(context.lists)
     mask = context.site.options.masking.of(topic)
-    return DisplayDecoder(topic, mask, _decode(context), view.key_format, view.value_format)
+    return DisplayDecoder(topic, mask, _decode(context, topic), view.key_format, view.value_format)
 
 
 def search(context: PageContext, asked: SearchRequest, reader: BulkReader) -> RecordSearch:
     return RecordSearch(asked, reader, record_reader(context, asked.topic), context.login.ended)
 
 
-def _decode(context: PageContext) -> Decode | None:
+def _decode(context: PageContext, topic: str) -> Decode | None:
     if not context.registry:
         return None
     if "decoder" not in context.login.store:
@@ -114,7 +114,7 @@ def _decode(context: PageContext) -> Decode | None:
     decoder: SchemaDecoder = context.login.store["decoder"]
 
     def decode(data: bytes, headers: Headers, is_key: bool) -> tuple[Any, str, str, str] | None:
-        found = decoder.decode(data, headers, is_key=is_key)
+        found = decoder.decode(data, headers, is_key=is_key, topic=topic)
         return None if found is None else (found.value, found.kind, str(found.schema_id), found.problem)
 
     return decode

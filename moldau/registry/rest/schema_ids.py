@@ -36,6 +36,11 @@ def versions(asked: RegistryRequest) -> Any:
     return asked.page([{"subject": each.subject, "version": each.version} for each in _matching_versions(asked)])
 
 
+def versions_in_path(asked: RegistryRequest) -> list[SchemaVersion]:
+    """The readable versions with the id or GUID in the path. Raises RegistryError."""
+    return _with_guid(asked) if "guid" in asked.request.path else _with_id(asked)
+
+
 def _matching_versions(asked: RegistryRequest) -> list[SchemaVersion]:
     wanted = _subject_parameter(asked).name
     return [

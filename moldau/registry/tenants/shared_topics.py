@@ -25,6 +25,23 @@ def topic_named_by(subject: str) -> str | None:
     return found.topic if found.context == DEFAULT_CONTEXT and found.name.endswith(PARTS) else None
 
 
+def content_of(state: RegistryState, version: SchemaVersion) -> frozenset[tuple[str, str]]:
+    """Its text and all texts that it refers to. Equal ids, GUIDs and references say nothing across tenants."""
+    found = {("", version.text)}
+    seen: set[tuple[str, int]] = set()
+    waiting = [version]
+    while waiting:
+        user = waiting.pop()
+        for each in user.references:
+            used = state.version(subjects.qualify(each.subject, user.subject), each.version)
+            if used is not None:
+                found.add((each.name, used.text))
+                if used.place not in seen:
+                    seen.add(used.place)
+                    waiting.append(used)
+    return frozenset(found)
+
+
 def shared_state(owner: RegistryState, topic: str, alias: str) -> RegistryState:
     """The schemas of the owner's `topic` for a reader that calls it `alias`. Old records need deleted versions too."""
 

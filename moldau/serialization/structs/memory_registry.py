@@ -44,7 +44,7 @@ class MemoryRegistryClient(RegistryClient):
         self._latest[subject] = found
         return found.id
 
-    def schema(self, schema_id: int, *, subject: str = "", form: str = "") -> RegisteredSchema:  # noqa: ARG002
+    def schema(self, schema_id: int, *, subject: str = "", form: str = "", topic: str = "") -> RegisteredSchema:  # noqa: ARG002
         if not 0 < schema_id <= len(self._schemas):
             raise RegistryRejected(NOT_FOUND, _SCHEMA_NOT_FOUND, "it was not registered in this test")
         return self._schemas[schema_id - 1]

@@ -22,6 +22,7 @@ from moldau.registry.server import RegistryServer, RegistrySettings
 from moldau.registry.tenants.decisions import TenantSchemaLimits
 from moldau.security import acl_text
 from moldau.serialization.registry_client import RegistryClient, RegistryRejected, SchemaReference
+from moldau.serialization.schema_decoder import SchemaDecoder
 from moldau.worker.authentication import BrokerAuthenticator
 from moldau.worker.rest import RestError
 from tests.registry.rest.test_auth import basic
@@ -186,6 +187,43 @@ def test_the_reader_of_a_shared_topic_decodes_it_and_nothing_else(served: Served
 
     tenants.unshare_topic(served.site.root, "owner", "orders", "reader")
     assert refusal(reader.schema, shared).status == 404
+
+
+def test_an_id_that_means_two_schemas_needs_a_topic(served: Served) -> None:
+    seller, buyer, root = served.tenant("seller"), served.tenant("buyer"), served.client("root")
+    served.topic("seller", "orders")
+    for client, field in ((seller, "cents"), (buyer, "euros")):
+        register(client, "money", record("Money", **{field: "long"}))
+        register(client, "orders-key", record("Key", price="Money"), SchemaReference("Money", "money", 1))
+        client.set_mode("IMPORT", force=True)
+        for subject, version, number, text in (
+            ("orders-value", 1, 1, record("Order", **{field: "long"})),
+            ("orders-value", 2, 2, record("Same", a="long")),
+            ("shop.Refund", 1, 3, record("Refund", **{field: "long"})),
+        ):
+            client.request("POST", f"/subjects/{subject}/versions", {"schema": text, "id": number, "version": version})
+    register(root, "outside-value", record("Root", c="long"))
+    tenants.share_topic(served.site.root, "seller", "orders", "buyer", "theirs")
+
+    guid = _guid(served, "seller/admin", "orders-key")
+    for ambiguous in (refusal(buyer.schema, 1), refusal(buyer.schema_by_guid, guid)):
+        assert (ambiguous.status, ambiguous.code) == (409, 40990)
+        assert "theirs-" in str(ambiguous)
+    assert "Same" in buyer.schema(2).text
+    assert refusal(partial(buyer.schema, 3, topic="theirs")).status == 404
+    assert "Root" in root.schema(1).text
+
+    data = b"\0\0\0\0\1\x0a"
+    decoder = SchemaDecoder(buyer)
+    for topic, value in (("theirs", {"cents": 5}), ("orders", {"euros": 5})):
+        assert decoder.decode(data, topic=topic) == (value, 1, "AVRO", "")
+        with served.confluent("buyer/admin") as confluent:
+            assert AvroDeserializer(confluent)(data, SerializationContext(topic, MessageField.VALUE)) == value
+        served.site.add_user(f"buyer/{topic}")
+        acl = ["allow", f"User:{topic}", "read", "on", "topic", topic]
+        create_acls(served.site.connection("buyer/admin"), acl_text.entries(acl))
+        assert SchemaDecoder(served.client(f"buyer/{topic}")).decode(data) == (value, 1, "AVRO", "")
+    assert SchemaDecoder(root).decode(data, topic="seller.orders") == ({"cents": 5}, 1, "AVRO", "")
 
 
 def test_a_tenant_at_its_limit_can_delete_and_others_are_not_affected(served: Served) -> None:
