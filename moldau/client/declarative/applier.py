@@ -45,6 +45,7 @@ from moldau.client.declarative.tenant_changes import (
     is_tenant_deletion,
     tenant_problems,
 )
+from moldau.client.declarative.tenant_plan_limits import reached_limit
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.base.text import decode_text
 from moldau.security import acl_text
@@ -75,12 +76,15 @@ class Applier:
         Raises PlanRejected with all problems that were found.
         """
         problems = tenant_problems(self._connection, changes)
+        new_limits = {each.key for each in changes if each.key.kind == TENANT_SETTING}
         for part in _steps([each for each in changes if each.key.kind in (TOPIC, SETTING)]):
             try:
                 self._topics(part, validate_only=True)
             except KafkaException as error:
                 if error.args[0].code() not in _TOPIC_ERRORS:
                     raise
+                if reached_limit(error.args[0].str()) in new_limits:
+                    continue  # the plan changes that limit first, and the planner has checked its new value
                 problems.append(f"topic {part[0].key.name}: {error.args[0].str()}")
                 if error.args[0].code() == _INVALID_REPLICATION_FACTOR:
                     problems[-1] += " For a smaller cluster, --replicas-max gives topics fewer replicas"

@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping
 from decimal import Decimal, InvalidOperation
 from typing import NamedTuple
 
+from moldau.client.admin.tenant_limits import UNLIMITED
 from moldau.client.connector_secrets import hide_value, restore_secrets
 from moldau.client.declarative.items import (
     CONNECTOR,
@@ -23,6 +24,7 @@ from moldau.client.declarative.items import (
     TenantState,
     TopicSize,
 )
+from moldau.client.declarative.tenant_plan_limits import limit_problems
 from moldau.security.tenants.tenant import NAME_SEPARATOR, USER_SEPARATOR
 
 CREATE, CHANGE, DELETE = "+", "~", "-"
@@ -59,7 +61,10 @@ def plan(
     changes: list[PlannedChange] = []
     problems: list[str] = []
     for key, value in wanted.items():
-        if key not in current:
+        if key.kind == TENANT_SETTING and value == UNLIMITED:
+            text = f"{key} (was {current.get(key)})"
+            change, problem = PlannedChange(DELETE, key, None, text) if key in current else None, ""
+        elif key not in current:
             change, problem = _created(key, value)
         else:
             change, problem = _changed(key, value, current[key], new_passwords=new_passwords)
@@ -70,7 +75,9 @@ def plan(
         gone_with_parent = parent in made and parent not in wanted
         if key in current and key not in wanted and not gone_with_parent:
             changes.append(PlannedChange(DELETE, key, None, f"{key}{_EVERYTHING if key.kind == TENANT else ''}"))
-    problems += _tenant_problems(wanted, current, {each.key for each in changes if each.sign == DELETE})
+    pruned = {each.key for each in changes if each.sign == DELETE}
+    problems += _tenant_problems(wanted, current, pruned)
+    problems += limit_problems({each.key: each.value for each in changes if each.sign != DELETE}, current, pruned)
     changes.sort(key=lambda change: (change.sign == DELETE, KINDS.index(change.key.kind), change.key))
     return ApplyPlan(changes, problems)
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any
 
-from moldau.client.admin.tenant_limits import LIMITS, admins_text, parse_bound
+from moldau.client.admin.tenant_limits import LIMITS, UNLIMITED, admins_text, parse_bound
 from moldau.client.admin.tenants import TenantDescription
 from moldau.client.declarative.documents import DocumentTable, text_of, texts
 from moldau.client.declarative.items import (
@@ -70,7 +70,7 @@ def _settings(table: DocumentTable) -> dict[str, str]:
 
 def _number(text: str, parse: Callable[[str], int], where: str) -> str:
     try:
-        return str(parse(text))
+        return text if text == UNLIMITED else str(parse(text))
     except ValueError as error:
         raise InvalidDeclaration(f"{where}: {error}") from None
 

@@ -206,6 +206,30 @@ def test_apply_creates_exports_and_prunes_tenants(moldau: Shell, site: Site) -> 
     assert tenants.tenant_names(site.root) == ["blue", "green"]
 
 
+def test_apply_checks_topics_against_the_limits_in_the_same_file(moldau: Shell, site: Site) -> None:
+    def apply(limits: str, topic: str, expected: Exit = Exit.OK) -> str:
+        Path("c.toml").write_text(f'[tenants.red]\n{limits}\n[topics."red.a"]\n[topics."red.b"]\n{topic}')
+        return moldau("apply -f c.toml --yes", expected)
+
+    bound = 'topic-max = {"retention.ms" = %s}'
+    assert "limited to 2 partitions: it has 0, and the files add 3" in apply(
+        "partitions = 2", "partitions = 2", Exit.ERROR
+    )
+    assert "retention.ms=-1 is above" in apply(bound % 1000, 'config = {"retention.ms" = -1}', Exit.ERROR)
+    assert "replication.factor=1 is below" in apply(
+        'topic-min = {"replication.factor" = 2}', "replicas = 1", Exit.ERROR
+    )
+    assert tenants.tenant_names(site.root) == ["blue"]
+
+    apply(f"partitions = 2\n{bound % 1000}", "partitions = 1")
+    apply(f"partitions = 3\n{bound % 2000}", 'partitions = 2\nconfig = {"retention.ms" = 2000}')
+    apply("partitions = 1", "partitions = 2")  # a lower limit leaves existing topics alone
+    apply('partitions = "unlimited"', "partitions = 3")
+    moldau("diff -f c.toml")
+    assert tenants.describe_tenant(site.root, "red").tenant.limits.partitions is None
+    assert [len(each.partitions) for each in Admin(site.root).topics() if each.name == "red.b"] == [3]
+
+
 def test_apply_rejects_a_bad_plan_before_it_changes_anything(moldau: Shell, site: Site) -> None:
     for text, problem in (
         ('[tenants.red]\nshares = [{topic = "orders", with = "blue"}]', "needs the topic red.orders"),

@@ -1,0 +1,85 @@
+"""Checks a plan's topics against the limits that their tenants will have once the plan is applied. Pure.
+
+The controller validates one topic at a time and against today's limits. It cannot see that a plan's topics exceed a
+limit together, or that the plan creates the tenant or changes its limits first.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping
+
+from moldau.client.declarative.items import SETTING, TENANT_SETTING, TOPIC, ItemKey, ItemValue, TopicSize
+from moldau.security.tenants.settings import TOPIC_MAX, TOPIC_MIN
+from moldau.security.tenants.tenant import NAME_SEPARATOR
+
+_MAX_PARTITIONS = "max.partitions"
+_LIMIT_REACHED = re.compile(r"Tenant (\S+) is limited by ([^=]+)=")  # `LimitReached.message`
+_WHOLE_NUMBER = re.compile(r"\s*-?[0-9]{1,19}\s*")
+
+Items = Mapping[ItemKey, ItemValue]
+
+
+def limit_problems(changed: Items, current: Items, pruned: Collection[ItemKey]) -> list[str]:
+    """`changed`: the items that the plan creates or changes."""
+    limits = {
+        key: int(str(value))
+        for key, value in {**current, **changed}.items()
+        if key.kind == TENANT_SETTING
+        and key.part.startswith((_MAX_PARTITIONS, TOPIC_MIN, TOPIC_MAX))
+        and key not in pruned
+    }
+    return [*_partition_problems(changed, current, limits), *_bound_problems(changed, current, limits)]
+
+
+def reached_limit(rejection: str) -> ItemKey | None:
+    """The tenant's setting that a broker's error text names."""
+    found = _LIMIT_REACHED.search(rejection)
+    return ItemKey(TENANT_SETTING, found[1], found[2]) if found else None
+
+
+def _owner(topic: str) -> str:
+    owner, separator, _ = topic.partition(NAME_SEPARATOR)
+    return owner if separator else ""
+
+
+def _partitions(items: Items) -> Counter[str]:
+    """By tenant. A topic with the broker's default has at least one."""
+    found: Counter[str] = Counter()
+    for key, size in items.items():
+        if key.kind == TOPIC and isinstance(size, TopicSize):
+            found[_owner(key.name)] += size.partitions or 1
+    return found
+
+
+def _partition_problems(changed: Items, current: Items, limits: Mapping[ItemKey, int]) -> Iterator[str]:
+    # Pruned topics count, because topics are deleted last.
+    before = _partitions(current)
+    for tenant, needed in _partitions({**current, **changed}).items():
+        limit = limits.get(ItemKey(TENANT_SETTING, tenant, _MAX_PARTITIONS))
+        if limit is not None and needed > max(limit, before[tenant]):
+            yield (
+                f"tenant {tenant} is limited to {limit} partitions: it has {before[tenant]}, and the files add "
+                f"{needed - before[tenant]}. Raise its `partitions`, or delete topics first"
+            )
+
+
+def _bound_problems(changed: Items, current: Items, limits: Mapping[ItemKey, int]) -> Iterator[str]:
+    for key, value in changed.items():
+        if key.kind == TOPIC and key not in current and isinstance(value, TopicSize) and value.replicas:
+            setting, number = "replication.factor", value.replicas
+        elif key.kind == SETTING and _WHOLE_NUMBER.fullmatch(str(value)):
+            setting, number = key.part, int(str(value))
+        else:
+            continue
+        if number == -2 and setting.startswith("local.retention."):  # defers to retention.*
+            continue
+        size = math.inf if number < 0 and "retention." in setting else number
+        tenant = _owner(key.name)
+        low, high = (limits.get(ItemKey(TENANT_SETTING, tenant, each + setting)) for each in (TOPIC_MIN, TOPIC_MAX))
+        if low is not None and size < low:
+            yield f"topic {key.name}: {setting}={number} is below the `topic-min` of tenant {tenant}: use {low} or more"
+        elif high is not None and size > high:
+            yield f"topic {key.name}: {setting}={number} is above the `topic-max` of tenant {tenant}: use up to {high}"
