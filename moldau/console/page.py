@@ -83,8 +83,8 @@ class PageContext:
 
     @property
     def options(self) -> ConsoleOptions:
-        """The site's options, with the Connect worker and programs of the login's tenant."""
-        return self.site.options.for_tenant(self.login.tenant)
+        """The site's options as they apply to this login."""
+        return self.site.options_of(self.login)
 
     def may_change_cluster(self, operations: int, operation: AclOperation) -> bool:
         """For brokers and replicas, which a right on a tenant's virtual cluster does not cover."""

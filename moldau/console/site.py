@@ -13,7 +13,7 @@ import jinja2
 from moldau import __version__
 from moldau.client.pipeline.parts import PartAddress
 from moldau.console.auth.clusters import ConsoleCluster
-from moldau.console.auth.sessions import BrowserSessions
+from moldau.console.auth.sessions import BrowserSessions, ClusterLogin
 from moldau.console.records.masking import MaskingRules
 from moldau.console.rendering import filters
 
@@ -76,6 +76,11 @@ class Site:
         )
         self._templates.filters.update(filters.FILTERS)
         self._templates.globals.update(site=self, version=__version__)
+
+    def options_of(self, login: ClusterLogin) -> ConsoleOptions:
+        """With the services of the login's tenant, and masking rules that know both names of a tenant's topic."""
+        options = self.options.for_tenant(login.tenant)
+        return replace(options, masking=options.masking.also_by(login.other_name))
 
     def url(self, *parts: str, **query: Any) -> str:
         """A URL below the console's root."""

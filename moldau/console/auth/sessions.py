@@ -24,7 +24,8 @@ from moldau.client.net.authentication import for_librdkafka
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.console.auth.cache import CachedValue, Clock, RefreshingCache
 from moldau.console.auth.clusters import ConsoleCluster
-from moldau.console.auth.tenancy import own_tenant
+from moldau.console.auth.tenancy import own_tenant, visible_tenants
+from moldau.security.tenants.tenant import NAME_SEPARATOR, tenant_name_problem
 
 T = TypeVar("T")
 
@@ -55,6 +56,19 @@ class ClusterLogin:
             return ""  # neither a login nor a certificate
         with self.brokers() as brokers:
             return own_tenant(brokers)
+
+    def other_name(self, topic: str) -> str:
+        """A tenant's topic has two names, `orders` and `red.orders`: the one that this user does not see.
+
+        For a user who may not list the tenants, every prefix that could be a tenant's counts as one.
+        """
+        if self.tenant:
+            return self.tenant + NAME_SEPARATOR + topic
+        prefix, _, own = topic.partition(NAME_SEPARATOR)
+        if not own or tenant_name_problem(prefix):
+            return topic
+        tenants = self.cached_with_brokers("tenant names", visible_tenants).value
+        return own if tenants is None or prefix in tenants else topic
 
     def cached(self, key: str, load: Callable[[Connection], T]) -> CachedValue[T]:
         """The cached result of `load`. It may block, and runs in the background once a value is cached."""

@@ -52,7 +52,7 @@ class _LoginPipeline:
     """The cache runs one `load` at a time."""
 
     def __init__(self, site: Site, login: ClusterLogin) -> None:
-        options = site.options.for_tenant(login.tenant)
+        options = site.options_of(login)
         self._login = login
         self._masking = options.masking
         self._sampler = PipelineSampler(

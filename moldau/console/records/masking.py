@@ -14,7 +14,7 @@ hides the whole key or value. Masking is not access control: any other client wi
 from __future__ import annotations
 
 import tomllib
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from pathlib import Path
@@ -65,8 +65,13 @@ class _Rule:
 class MaskingRules:
     """All rules of a file."""
 
-    def __init__(self, rules: Sequence[_Rule] = ()) -> None:
+    def __init__(self, rules: Sequence[_Rule] = (), other_name: Callable[[str], str] = str) -> None:
         self._rules = rules
+        self._other_name = other_name
+
+    def also_by(self, other_name: Callable[[str], str]) -> MaskingRules:
+        """The same rules, which also match a second name of each topic. It is asked for only if there are rules."""
+        return MaskingRules(self._rules, other_name)
 
     def touches(self, topics: Sequence[str]) -> bool:
         """Whether records of these topics have masked parts; `topics` is empty where they are not known."""
@@ -74,7 +79,8 @@ class MaskingRules:
 
     def of(self, topic: str) -> TopicMask:
         """The combined rules for a topic."""
-        found = [rule for rule in self._rules if any(fnmatchcase(topic, each) for each in rule.topics)]
+        names = {topic, self._other_name(topic)} if self._rules else ()
+        found = [rule for rule in self._rules if any(fnmatchcase(name, each) for name in names for each in rule.topics)]
         return TopicMask(
             [rule.key for rule in found if rule.key],
             [rule.value for rule in found if rule.value],

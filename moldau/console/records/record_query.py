@@ -96,7 +96,7 @@ def bulk_reader(context: PageContext, *, live: bool = False, read_committed: boo
 def record_reader(context: PageContext, topic: str) -> DisplayDecoder:
     """A decoder that uses the registry, if there is one, the topic's masking rules and the request's formats."""
     view = parse_view(context.lists)
-    mask = context.site.options.masking.of(topic)
+    mask = context.options.masking.of(topic)
     return DisplayDecoder(topic, mask, _decode(context, topic), view.key_format, view.value_format)
 
 

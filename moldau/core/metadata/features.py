@@ -15,13 +15,13 @@ from moldau.core.metadata.image.metadata_delta import MetadataDelta
 from moldau.core.metadata.image.metadata_image import FeatureRange, MetadataImage
 from moldau.core.metadata.image.verbatim_records import registered_controllers
 from moldau.core.protocol.stored.metadata import FeatureLevelRecord
+from moldau.security.tenants.settings import TENANT_VERSION
 
 METADATA_VERSION = "metadata.version"
 KRAFT_VERSION = "kraft.version"
 GROUP_VERSION = "group.version"  # 1: consumer groups of KIP-848
 TRANSACTION_VERSION = "transaction.version"
 ELIGIBLE_REPLICAS_VERSION = "eligible.leader.replicas.version"  # 1: KIP-966
-TENANT_VERSION = "moldau.tenant.version"  # 1 while tenants exist; only the controller changes it
 
 # 4.3-IV0, the format every record is written in.
 METADATA_LEVEL = 30

@@ -19,6 +19,7 @@ from moldau.security.tenants.tenant import Tenant, TenantLimits
 
 TENANT_RESOURCE = 127  # a ConfigResource.Type that Apache Kafka does not use: its own are powers of two
 
+TENANT_VERSION = "moldau.tenant.version"  # a feature: 1 while tenants exist; only the controller changes it
 DELETED_TENANTS = "moldau.deleted.tenants"  # a cluster-wide broker setting, so that Apache Kafka can read the metadata
 
 ID = "id"

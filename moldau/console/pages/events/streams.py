@@ -35,7 +35,7 @@ def event_topic(context: PageContext) -> tuple[TopicDescription, TopicKind]:
 
 def _display(context: PageContext, topic: TopicDescription) -> EventDisplay:
     """Raises PageError if the keys are masked: a lookup would tell which names exist."""
-    mask = context.site.options.masking.of(topic.name)
+    mask = context.options.masking.of(topic.name)
     if mask.key:
         raise PageError(f"The keys of {topic.name} are masked, and they name its streams. Use its Messages tab.", 403)
     return EventDisplay(topic.name, mask)

@@ -66,7 +66,7 @@ def show(context: PageContext) -> Response:
 def show_parked(context: PageContext) -> Response:
     topic, _ = event_topic(context)
     name = context.query.get("subscription", "")
-    mask = context.site.options.masking.of(topic.name)
+    mask = context.options.masking.of(topic.name)
     display = EventDisplay(topic.name, mask)
     rows = [
         {

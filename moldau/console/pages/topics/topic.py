@@ -49,7 +49,7 @@ def topic_page(context: PageContext, template: str, tab: str, *, topic: TopicDes
     has_events = not problem and _has_events(context, topic)  # do not wait again for a cluster that does not respond
     if not has_events:
         hidden |= {"streams", "subscriptions"}
-    if context.site.options.masking.of(topic.name).key:
+    if context.options.masking.of(topic.name).key:
         hidden.add("streams")
     tabs = [
         (key, title, context.url("topics", topic.name, *filter(None, [path])))

@@ -18,7 +18,7 @@ from typing import NamedTuple
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata.brokers.log_directories import directory_of
 from moldau.core.metadata.decision import Decision, MetadataRecord
-from moldau.core.metadata.features import ELIGIBLE_REPLICAS_VERSION, METADATA_VERSION, NEEDS_TENANTS, TENANT_VERSION
+from moldau.core.metadata.features import ELIGIBLE_REPLICAS_VERSION, METADATA_VERSION, NEEDS_TENANTS
 from moldau.core.metadata.image.metadata_image import (
     MIGRATING_DIRECTORY,
     UNASSIGNED_DIRECTORY,
@@ -46,6 +46,7 @@ from moldau.core.protocol.stored.metadata import (
     RegisterBrokerRecord,
     RegisterControllerRecord,
 )
+from moldau.security.tenants.settings import TENANT_VERSION
 
 RESERVED_DIRECTORIES = 100  # Kafka reserves the lowest directory ids
 SECURITY_PROTOCOLS = range(4)  # Kafka's numbers, from PLAINTEXT to SASL_SSL

@@ -20,7 +20,7 @@ from moldau.core.metadata.configs.config_alteration import (
     apply_alteration,
 )
 from moldau.core.metadata.decision import Decision, MetadataRecord
-from moldau.core.metadata.features import TENANT_VERSION, controllers_with_tenants
+from moldau.core.metadata.features import controllers_with_tenants
 from moldau.core.metadata.image.metadata_image import CLUSTER_DEFAULT, NO_LEADER, MetadataImage, ResourceType
 from moldau.core.metadata.tenants import shares, tenant_resources
 from moldau.core.metadata.tenants.tenant_settings import settings_problem
@@ -34,6 +34,7 @@ from moldau.security.tenants.settings import (
     KEEP_DATA,
     SUSPENDED,
     TENANT_RESOURCE,
+    TENANT_VERSION,
     unknown_tenant,
 )
 from moldau.security.tenants.tenant import some_of, tenant_name_problem

@@ -4,16 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
+from confluent_kafka import Producer
 
 from moldau.cli.common.errors import CliError
 from moldau.cli.services.console import _tenant_services
-from moldau.client.admin import tenants
+from moldau.client.admin import acls, tenants
 from moldau.client.admin.admin_client import Admin
 from moldau.client.pipeline.parts import PartAddress
 from moldau.console.navigation import PAGES
+from moldau.console.records import masking
 from moldau.console.site import ConsoleOptions, TenantServices
+from moldau.security import acl_text
 from tests.support.brokers.ports import refusing_port
 from tests.support.clients.group_members import wait_until
 from tests.support.console.asgi_client import Web
@@ -107,3 +111,25 @@ def test_the_operator_sees_usage_against_limits_and_shares(site: Site) -> None:
         assert "Shares orders with crimson as theirs" in web.get("/tenants/azure").text
         assert "Reads azure.orders as theirs" in web.get("/tenants/crimson").text
         assert web.get("/tenants/green").status == 404
+
+
+def test_masking_rules_match_both_names_of_a_tenants_topic(site: Site, tmp_path: Path) -> None:
+    rules = {"salaries": "email", "azure.salaries": "iban", "crimson.salaries": "team"}
+    (tmp_path / "rules").write_text("".join(f'[[mask]]\ntopics=["{k}"]\nvalue=["{v}"]\n' for k, v in rules.items()))
+    Admin(site.root).create_replicated_topic("app.salaries", 1, -1, {})
+    producer = Producer(dict(site.root.settings))
+    for topic in ("azure.salaries", "app.salaries"):
+        producer.produce(topic, b'{"email": "ann@x", "iban": "DE02", "team": "ops"}')
+    assert producer.flush(60) == 0
+    site.add_user("auditor")
+    acls.create_acls(site.root, acl_text.parse("allow User:auditor read on topic azure.salaries"))
+    with Web({"here": site.root}, ConsoleOptions(masking=masking.read(str(tmp_path / "rules")))) as web:
+        for user, topic, shown in (
+            ("azure/admin", "salaries", ["ops"]),
+            ("root", "azure.salaries", ["ops"]),
+            ("auditor", "azure.salaries", ["ops"]),  # who may not list the tenants
+            ("root", "app.salaries", ["ann@x", "DE02", "ops"]),  # app is no tenant
+        ):
+            log_in(web, user)
+            text = web.get(f"/topics/{topic}/record?partition=0&offset=0").text
+            assert [each for each in ("ann@x", "DE02", "ops") if each in text] == shown, (user, topic)

@@ -10,7 +10,7 @@ from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata import features, record_serde
 from moldau.core.metadata.brokers import broker_records, broker_registration
 from moldau.core.metadata.configs.config_alteration import AlterConfigOp, ConfigAlteration, ConfigChange
-from moldau.core.metadata.features import NODE_FEATURES, TENANT_VERSION
+from moldau.core.metadata.features import NODE_FEATURES
 from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage, ResourceType
 from moldau.core.metadata.loader import dump
 from moldau.core.metadata.tenants import shares
@@ -31,7 +31,7 @@ from moldau.core.protocol.stored.metadata import (
     UserScramCredentialRecord,
 )
 from moldau.security import acl_text
-from moldau.security.tenants.settings import TENANT_RESOURCE
+from moldau.security.tenants.settings import TENANT_RESOURCE, TENANT_VERSION
 from moldau.security.tenants.tenant import Tenant, TenantLimits
 from tests.support.metadata.images import EMPTY, Random, created, registration, replayed, with_brokers, with_topics
 
