@@ -12,6 +12,7 @@ import click
 from moldau.cli.common.errors import CliError, Exit, needs_diagnosis
 from moldau.cli.common.output import FORMATS
 from moldau.cli.common.profile_files import VARIABLE, Profile, active_profile
+from moldau.cli.common.tenant_errors import describe_tenant_error
 from moldau.core.base.properties import decode_properties, parse_properties
 
 DEFAULT_BOOTSTRAP = "localhost:9092"
@@ -111,13 +112,15 @@ def connection_options_without_x(command: Callable[..., Any]) -> Callable[..., A
             return command(*args, connection=connection, **kwargs)
         except Exception as error:
             if not needs_diagnosis(error):
+                if connection.tenant and (hinted := describe_tenant_error(error, connection.tenant)):
+                    raise hinted from None
                 raise
             from moldau.client.diagnostics.connectivity import find_cause
 
             cause = find_cause(connection)
             if cause is None:
                 raise
-            raise cause from None
+            raise (describe_tenant_error(cause, connection.tenant) if connection.tenant else None) or cause from None
 
     return with_connection
 

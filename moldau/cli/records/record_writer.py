@@ -223,7 +223,10 @@ class CliProducer:
             if known.error.code() not in _UNKNOWN_TOPIC:
                 raise KafkaException(known.error)
             if time.monotonic() > deadline:
-                raise NotFound(f"topic {self._topic} does not exist, and the cluster does not auto-create it")
+                raise NotFound(
+                    f"topic {self._topic} does not exist, and the cluster does not auto-create it; "
+                    f"`moldau topic create {self._topic}` creates it or says why it cannot"
+                )
             self._producer.poll(0.05)
         if not was_there:
             message(f"Topic {self._topic} did not exist: created it with {_partitions(len(known.partitions))}.")

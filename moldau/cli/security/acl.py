@@ -12,6 +12,7 @@ import click
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message
+from moldau.cli.common.tenant_errors import check_own_name
 from moldau.client.admin.acls import AuthorizerSettings, acls, authorizer_settings, create_acls, delete_acls
 from moldau.client.admin.tenants import describe_tenant
 from moldau.client.config import Connection
@@ -111,9 +112,12 @@ def create(connection: Connection, words: tuple[str, ...]) -> None:
       moldau acl create deny User:bob write on topic '*' from 10.0.0.7
     """
     try:
-        wanted = acl_text.entries(words)
+        # One argument is a quoted rule, as in the files of `apply`.
+        wanted = (acl_text.parse(words[0]) if len(words) == 1 else []) or acl_text.entries(words)
     except AclSyntaxError as error:
         raise CliError(str(error), code=Exit.USAGE) from None
+    for each in wanted:
+        check_own_name(connection.tenant, each.principal)
     create_acls(connection, wanted)
     message(f"{len(wanted)} created")
 

@@ -11,6 +11,7 @@ import click
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import emit_rows, message
+from moldau.cli.common.tenant_errors import check_own_name
 from moldau.client.admin.roles import grant_role, list_roles, revoke_role
 from moldau.client.config import Connection
 from moldau.security.acl_text import format_acl
@@ -58,6 +59,7 @@ def as_usage_error() -> Iterator[None]:
 
 
 def give(connection: Connection, principal: str, wanted: Mapping[str, Any]) -> None:
+    check_own_name(connection.tenant, principal)
     with as_usage_error():
         grant_role(connection, principal, wanted)
     message(f"granted {wanted['role']} to {principal}")

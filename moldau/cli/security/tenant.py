@@ -11,6 +11,7 @@ import click
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import KEY_VALUE, connection_options, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
+from moldau.cli.common.tenant_errors import check_own_name
 from moldau.cli.security.tenant_login import LoginFile, has_user, login_file
 from moldau.client.admin import tenants
 from moldau.client.admin.tenant_deletion import delete_tenant, tenant_contents
@@ -90,6 +91,7 @@ def create(connection: Connection, output: str, name: str, admins: tuple[str, ..
     Example:
       moldau tenant create red --partitions 200 --storage 50GiB --save red.properties
     """
+    _check_admins(name, admins, flags)
     settings = {key: value for key, value in _settings(flags).items() if value is not None}
     login = _login(connection, flags)
     if names := [*admins, *([login.user] if login else [])]:
@@ -125,6 +127,7 @@ def alter(
     Example:
       moldau tenant alter red --storage 100GiB --partitions unlimited --topic-max retention.ms=604800000
     """
+    _check_admins(name, admins, flags)
     changes = _settings(flags)
     login = _login(connection, flags)
     if not (changes or admins or removed or login):
@@ -141,6 +144,9 @@ def alter(
     tenants.alter_tenant(connection, name, setting, [key for key in changes if key not in setting])
     message(f"tenant {name} changed")
     after = tenants.describe_tenant(connection, name)
+    for limit in LIMITS:
+        if limit.setting in setting and (_used(after, limit) or 0) > int(setting[limit.setting]):
+            message(f"it is already over its limit on {limit.name}: {_used_of(after, limit)}")
     if login is not None:
         _save(connection, login, after)
     emit_object(output, _row(after), list)
@@ -242,8 +248,10 @@ def delete(connection: Connection, output: str, name: str, keep_data: bool, dry_
     confirm(f"Delete tenant {name} and all of this?", yes=yes)
     try:
         delete_tenant(connection, name, keep_data=keep_data)
-    except BaseException:
-        message(f"tenant {name} is not deleted completely: run this command again")
+    except BaseException as error:
+        is_denied = isinstance(error, KafkaError) and error.code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+        if not is_denied or tenants.describe_tenant(connection, name).tenant.deleting:
+            message(f"tenant {name} is not deleted completely: run this command again")
         raise
     message(f"tenant {name} deleted")
     message(f"if it used a schema registry, remove its schemas there with the request DELETE /tenants/{name}")
@@ -262,6 +270,11 @@ def _settings(flags: Mapping[str, Any]) -> dict[str, str | None]:
         for key, text in flags[flag.replace("-", "_")]:
             found[prefix + key] = _number(f"--{flag} {key}", text, partial(parse_bound, key))
     return found
+
+
+def _check_admins(name: str, admins: Sequence[str], flags: Mapping[str, Any]) -> None:
+    for each in (*admins, flags["user"] or DEFAULT_ADMIN):
+        check_own_name(name, each)
 
 
 def _number(flag: str, text: str, parse: Callable[[str], int]) -> str | None:

@@ -18,6 +18,7 @@ import click
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message
+from moldau.cli.common.tenant_errors import check_own_name
 from moldau.cli.security.role import as_usage_error, give, grant_from, role_options
 from moldau.client.admin import users
 from moldau.client.admin.users import MAX_LIFETIME, DelegationTokenInfo, ScramUser
@@ -88,6 +89,7 @@ def create(connection: Connection, name: str, mechanisms: tuple[str, ...], role:
       moldau user create alice --generate
       moldau user create totals --generate --role stream-program --read orders --write totals
     """
+    check_own_name(connection.tenant, name)
     grant = grant_from(role, source)
     if role is not None:
         with as_usage_error():
@@ -98,7 +100,7 @@ def create(connection: Connection, name: str, mechanisms: tuple[str, ...], role:
         raise CliError(f"{name} already exists", hint=f"moldau user password {name}")
     wanted = [MECHANISMS[each] for each in mechanisms] or [ScramMechanism.SCRAM_SHA_512]
     users.set_password(connection, name, password_from(name, **source), wanted)
-    message(f"{name} created")
+    message(f"{name} created" + (f"; it logs in as {connection.tenant}/{name}" if connection.tenant else ""))
     if role is not None:
         give(connection, f"User:{name}", grant)
 

@@ -71,8 +71,20 @@ def size_text(size: int) -> str:
     if not power:
         return f"{size}B"
     if size % 1024**power and not size % 1000**power:
+        if power + 1 < len(_PREFIXES) and not size % 1000 ** (power + 1):  # 1MB is less than 1MiB
+            power += 1
         return f"{size // 1000**power}{_PREFIXES[power]}B"
     return f"{size / 1024**power:.1f}".removesuffix(".0") + f"{_PREFIXES[power]}iB"
+
+
+def full_name_problem(tenant: str, who: str) -> str | None:
+    """Why a user or principal is not meant as it is written: in the tenant `red`, `red/alice` is `red/red/alice`."""
+    kind = next((each for each in ("User:", "Group:") if who.startswith(each)), "")
+    name = who.removeprefix(kind)
+    if not name.startswith(f"{tenant}/"):
+        return None
+    own = kind + name.removeprefix(f"{tenant}/")
+    return f"write {own} instead of {who}: names inside the tenant {tenant} get the prefix {tenant}/ automatically"
 
 
 def admins_text(names: list[str]) -> str:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any
 
-from moldau.client.admin.tenant_limits import LIMITS, UNLIMITED, admins_text, parse_bound
+from moldau.client.admin.tenant_limits import LIMITS, UNLIMITED, admins_text, full_name_problem, parse_bound
 from moldau.client.admin.tenants import TenantDescription
 from moldau.client.declarative.documents import DocumentTable, text_of, texts
 from moldau.client.declarative.items import (
@@ -36,7 +36,7 @@ def declare_tenant(name: str, table: DocumentTable, source: str, wanted: Declare
     if (problem := tenant_name_problem(name)) is not None:
         raise InvalidDeclaration(f"{source}: tenants: {problem}")
     wanted.add(ItemKey(TENANT, name), TenantState(), source)
-    for key, value in _settings(table).items():
+    for key, value in _settings(name, table).items():
         wanted.add(ItemKey(TENANT_SETTING, name, key), value, source)
     for row in table.rows("shares"):
         share = DocumentTable(row, f"{table.where}: shares")
@@ -49,10 +49,14 @@ def declare_tenant(name: str, table: DocumentTable, source: str, wanted: Declare
     table.end(_KEYS)
 
 
-def _settings(table: DocumentTable) -> dict[str, str]:
+def _settings(tenant: str, table: DocumentTable) -> dict[str, str]:
     found: dict[str, str] = {}
     if table.left.get(ADMINS) is not None:
-        found[ADMINS] = admins_text([text_of(each, f"{table.where}: {ADMINS}") for each in table.rows(ADMINS)])
+        admins = [text_of(each, f"{table.where}: {ADMINS}") for each in table.rows(ADMINS)]
+        for each in admins:
+            if (problem := full_name_problem(tenant, each)) is not None:
+                raise InvalidDeclaration(f"{table.where}: {ADMINS}: {problem}")
+        found[ADMINS] = admins_text(admins)
     for limit in LIMITS:
         if text := table.text(limit.name):
             found[limit.setting] = _number(text, limit.parse, f"{table.where}: {limit.name}")

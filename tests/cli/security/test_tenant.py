@@ -91,6 +91,53 @@ def test_alter_changes_only_what_it_names(moldau: Shell) -> None:
     moldau("tenant alter green --groups 1", Exit.NOT_FOUND)
 
 
+def test_a_full_user_name_is_rejected_where_the_tenants_own_is_meant(moldau: Shell, site: Site) -> None:
+    site.properties("blue/admin", Path("blue.properties"))
+    Path("tenants.toml").write_text('[tenants.blue]\nadmins = ["blue/alice"]\n')
+    for line in (
+        "tenant create red --admin red/alice",
+        "tenant alter blue --admin User:blue/alice",
+        "tenant alter blue --save alice.properties --user blue/alice",
+        "apply -f tenants.toml --yes",
+        "user create blue/alice --generate --command-config blue.properties",
+        "role grant reader blue/alice --topic orders --command-config blue.properties",
+        "acl create 'deny User:blue/alice read on topic orders' --command-config blue.properties",
+    ):
+        assert "alice instead of " in moldau(line, Exit.USAGE)
+
+
+@pytest.mark.slow
+def test_errors_point_to_the_limit_and_not_to_acls_or_passwords(
+    moldau: Shell, site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    blue = f"--command-config {site.properties('blue/admin', Path('blue.properties'))}"
+
+    def produce(expected: Exit) -> str:
+        Path("lines").write_text("one\n")
+        with Path("lines").open() as lines:
+            monkeypatch.setattr("sys.stdin", lines)
+            return moldau(f"produce orders {blue}", expected)
+
+    assert "logs in as blue/alice" in moldau(f"user create alice --generate {blue}")
+    moldau(f"topic create orders --partitions 2 {blue}")
+    produce(Exit.OK)
+    wait_until("the partitions are counted", lambda: moldau.json("tenant describe blue")["usage"]["partitions"] == 2)
+    assert "over its limit on partitions: 2 of 1" in moldau("tenant alter blue --partitions 1 --groups 0")
+    assert "limit on groups" in moldau(f"consume orders --group billing --exit {blue}", Exit.ERROR)
+    wait_until("the record is counted", lambda: moldau.json("tenant describe blue")["usage"]["storage_bytes"] > 1)
+    moldau("tenant alter blue --storage 1")
+    assert "limit on storage" in produce(Exit.ERROR)
+    moldau("tenant alter blue --storage unlimited --producer-ids 1")
+    assert "limit on producer ids" in produce(Exit.DENIED)
+    assert "ask the cluster's operator" in moldau(f"tenant alter blue --groups 9 {blue}", Exit.DENIED)
+    assert "again" not in moldau(f"tenant delete blue --yes {blue}", Exit.DENIED)
+    moldau("tenant alter blue --connections 0")
+    assert "sasl.password" not in moldau(f"topic list {blue}", Exit.DENIED)
+    assert "max.connections=0" in moldau(f"topic list {blue}", Exit.DENIED)
+    moldau("tenant suspend blue")
+    assert "sasl.password" not in moldau(f"topic list {blue}", Exit.DENIED)
+
+
 def test_a_suspended_tenant_cannot_log_in(moldau: Shell, site: Site) -> None:
     moldau("tenant suspend blue")
     assert [each["state"] for each in moldau.json("tenant list")] == ["suspended"]

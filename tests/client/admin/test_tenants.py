@@ -26,7 +26,10 @@ from tests.support.tenants import Site, tenant_broker, tenant_cluster
 SMALL = {"offsets.topic.num.partitions": "3", "transaction.state.log.num.partitions": "3"}
 
 
-@pytest.mark.parametrize(("text", "size"), [("0B", 0), ("50GiB", 50 << 30), ("50GB", 5 * 10**10), ("1.5MiB", 3 << 19)])
+@pytest.mark.parametrize(
+    ("text", "size"),
+    [("0B", 0), ("50GiB", 50 << 30), ("50GB", 5 * 10**10), ("1.5MiB", 3 << 19), ("1MB", 10**6), ("1TB", 10**12)],
+)
 def test_sizes(text: str, size: int) -> None:
     assert (parse_size(text), size_text(size)) == (size, text)
 
