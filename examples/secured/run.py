@@ -5,6 +5,7 @@ Exits with 0 if both pipelines ran, and blue could read red's shared topic but n
 
 from __future__ import annotations
 
+import argparse
 import json
 import os
 import secrets
@@ -53,6 +54,9 @@ def show_denials(audit: Path) -> None:
 
 
 def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--one-team", action="store_true", help="stop after red's pipeline")
+    one_team = parser.parse_args().one_team
     with tempfile.TemporaryDirectory(prefix="secured-") as folder:
         data, password = Path(folder), secrets.token_urlsafe()
         moldau(data, "cert ca --dir certs")
@@ -63,8 +67,10 @@ def main() -> int:
             (data / "admin.properties").write_text(ADMIN.format(address=address, password=password))
 
             moldau(data, "tenant create red --partitions 200 --storage 50GiB --save red.properties")
-            moldau(data, "tenant create blue --partitions 200 --storage 50GiB --save blue.properties")
             run_pipeline(data, "red")
+            if one_team:
+                return 0
+            moldau(data, "tenant create blue --partitions 200 --storage 50GiB --save blue.properties")
             run_pipeline(data, "blue")
             moldau(data, "tenant share red orders --with blue --as red-orders")
 
