@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections import defaultdict
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -21,6 +21,7 @@ from starlette.types import Receive, Scope, Send
 
 from moldau.client.config import Connection
 from moldau.client.errors import LoginFailed
+from moldau.client.net.sasl_mechanisms import most_specific
 from moldau.console.auth.clusters import TOKEN, ConsoleCluster, subject_of
 from moldau.console.auth.request_guard import RequestGuard
 from moldau.console.auth.sessions import BrowserSession, ClusterLogin
@@ -183,6 +184,7 @@ def _failed(
     target = site.targets.get(request.path_params.get("cluster", ""))
     if status == 401 and target is not None and target.name in session.logins:
         site.sessions.log_out(session, target)  # the password was changed, or the token has expired
+        session.notices.append(("bad", f"You were logged out: {message}"))
         return _to_login(site, target, request)
     if request.headers.get("hx-request"):
         # An htmx fragment cannot show an error: ignore a failed auto-refresh, otherwise load the whole page.
@@ -223,8 +225,10 @@ def _login_page(
     site: Site, target: ConsoleCluster, session: BrowserSession, then: str, user: str, problem: str
 ) -> Response:
     mechanisms = target.mechanisms()
+    notices, session.notices = session.notices, []
     text = site.render(
         "login.html",
+        notices=notices,
         target=target,
         session=session,
         then=then,
@@ -264,13 +268,16 @@ def _try_login(site: Site, target: ConsoleCluster, session: BrowserSession, form
 
 
 def _accepted(ways: Sequence[Connection]) -> Connection:
-    """The first connection that the broker accepts. Raises the error of the last one."""
-    for each in ways[:-1]:
-        with suppress(LoginFailed, KafkaError):
+    """The first connection that the broker accepts. Raises LoginFailed, KafkaError, Unreachable."""
+    rejections: list[MoldauError] = []
+    for each in ways:
+        try:
             each.check()
+        except (LoginFailed, KafkaError) as error:
+            rejections.append(error)
+        else:
             return each
-    ways[-1].check()
-    return ways[-1]
+    raise most_specific(rejections)
 
 
 async def _log_out(site: Site, request: Request) -> Response:

@@ -86,6 +86,10 @@ class PageContext:
         """The site's options as they apply to this login."""
         return self.site.options_of(self.login)
 
+    def service_option(self, kind: str, url: str = "URL") -> str:
+        """The console's option that names a `connect`, `program` or `projection` for this user."""
+        return f"--tenant-service {self.login.tenant}:{kind}={url}" if self.login.tenant else f"--{kind} {url}"
+
     def may_change_cluster(self, operations: int, operation: AclOperation) -> bool:
         """For brokers and replicas, which a right on a tenant's virtual cluster does not cover."""
         return not self.login.tenant and is_authorized(operations, operation)

@@ -57,7 +57,8 @@ def connect(context: PageContext) -> ConnectClient:
     """A Connect client. Raises PageError if no worker is configured."""
     url = context.options.connect
     if not url:
-        raise PageError("No Connect worker is configured. Start the console with --connect URL.", 404)
+        option = context.service_option("connect")
+        raise PageError(f"No Connect worker is configured. Start the console with {option}.", 404)
     return ConnectClient.for_user(url, context.login.connection.settings, TIMEOUT_S)
 
 

@@ -21,7 +21,7 @@ from moldau.client.config import Connection
 from moldau.client.errors import LoginFailed, raise_for_error
 from moldau.client.net.authentication import mechanism_of
 from moldau.client.net.broker_pool import GROUP_KEY, BrokerPool
-from moldau.client.net.sasl_mechanisms import PASSWORD_MECHANISMS, accepted_mechanisms, without_login
+from moldau.client.net.sasl_mechanisms import PASSWORD_MECHANISMS, accepted_mechanisms, most_specific, without_login
 from moldau.client.permissions import Permissions
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.core.protocol.messages.describe_cluster import DescribeClusterRequest, DescribeClusterResponse
@@ -125,11 +125,12 @@ class BrokerAuthenticator:
     def _try_other_mechanisms(
         self, credentials: Mapping[str, str], tried: str, rights: _AuthorizedOperations, refused: RestError
     ) -> _BrokerCaller:
-        """Try the broker's other mechanisms. Raises the original error if all fail."""
+        """Try the broker's other mechanisms. Raises RestError if all fail."""
         try:
             accepted = accepted_mechanisms(without_login(self._connection), self._client_id)
         except MoldauError:
             raise refused from None
+        rejections = [refused]
         for mechanism in PASSWORD_MECHANISMS:
             if mechanism in accepted and mechanism != tried:
                 caller = self._caller_for(credentials, mechanism, rights)
@@ -138,9 +139,10 @@ class BrokerAuthenticator:
                 except RestError as error:
                     if error.status != UNAUTHORIZED:
                         raise
+                    rejections.append(error)
                 else:
                     return caller
-        raise refused
+        raise most_specific(rejections)
 
     def _own_mechanism(self) -> str:
         mechanism = mechanism_of(self._connection.settings)

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Sequence
 from dataclasses import replace
+from typing import TypeVar
 
 from moldau.client.config import Connection, split_address
 from moldau.client.errors import NotListening, Unreachable
@@ -10,6 +13,9 @@ from moldau.client.net.broker_connection import BrokerConnection
 from moldau.core.base.errors import MoldauError
 from moldau.core.protocol.messages.sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
 
+E = TypeVar("E", bound=Exception)
+
+_WRONG_PASSWORD = re.compile("Invalid username or password|invalid credentials")  # Kafka's texts for PLAIN and SCRAM
 PASSWORD_MECHANISMS = ("SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN")  # the best first
 
 
@@ -35,3 +41,11 @@ def accepted_mechanisms(connection: Connection, client_id: str) -> tuple[str, ..
         except (MoldauError, OSError) as error:
             problems.append(str(error))
     raise (NotListening if all("no broker answers" in each for each in problems) else Unreachable)("; ".join(problems))
+
+
+def most_specific(rejections: Sequence[E]) -> E:
+    """Of one password's rejections by several mechanisms: the first that says more than that the password is wrong.
+
+    Only the mechanism for which the user has credentials tells, for example, that its tenant is suspended.
+    """
+    return next((each for each in rejections if not _WRONG_PASSWORD.search(str(each))), rejections[0])

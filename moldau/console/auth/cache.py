@@ -8,7 +8,9 @@ from collections.abc import Callable
 from concurrent.futures import Executor
 from typing import Any, Generic, NamedTuple, TypeVar
 
+from moldau.client.connect_rest import ConnectRejected
 from moldau.console.errors import describe_error
+from moldau.serialization.registry_client import RegistryRejected
 
 T = TypeVar("T")
 Clock = Callable[[], float]
@@ -95,5 +97,7 @@ class RefreshingCache:
 
 
 def _is_denied(error: Exception) -> bool:
+    if isinstance(error, ConnectRejected | RegistryRejected):
+        return error.status in (401, 403)
     known = describe_error(error)
     return known is not None and known[0] in (401, 403)

@@ -66,7 +66,8 @@ class ClusterSnapshot:
 class ClusterMonitor:
     """Polls for one login and keeps its trends. Polls are serialized; their results can be shared by threads."""
 
-    def __init__(self, now: Clock = time.time) -> None:
+    def __init__(self, now: Clock = time.time, *, in_tenant: bool = False) -> None:
+        self._in_tenant = in_tenant
         self._now = now
         self._lock = threading.Lock()
         self._lag = LagReader()
@@ -96,7 +97,8 @@ class ClusterMonitor:
             rates = self._rates(brokers, state, began_s)
             if began_s - self._slow_at >= SLOW_S:
                 self._slow_at = began_s
-                self._directories, self._quorum = _directories(brokers), _quorum(brokers)
+                self._directories = _directories(brokers)
+                self._quorum = None if self._in_tenant else _quorum(brokers)  # always denied, and audited
             seen = ClusterSnapshot(
                 int(began_s * 1000), state, lag, groups.silent, self._directories, self._quorum, tuple(rates)
             )
@@ -158,7 +160,7 @@ def _quorum(brokers: BrokerPool) -> QuorumInfo | None:
 
 
 def monitor_of(login: ClusterLogin) -> ClusterMonitor:
-    watch: ClusterMonitor = login.store.setdefault(KEY, ClusterMonitor())
+    watch: ClusterMonitor = login.store.setdefault(KEY, ClusterMonitor(in_tenant=bool(login.tenant)))
     return watch
 
 

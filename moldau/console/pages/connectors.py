@@ -46,9 +46,7 @@ def show(context: PageContext) -> Response:
             title="Connectors",
             missing="No Kafka Connect worker is configured.",
             step="Start the console with its address:",
-            example=f"--tenant-service {tenant}:connect=URL"
-            if (tenant := context.login.tenant)
-            else "--connect http://localhost:8083",
+            example=context.service_option("connect", "http://localhost:8083"),
         )
     client = connect(context)
     found, age_s, problem = cached_connectors(context)

@@ -87,7 +87,8 @@ def show_table(context: PageContext) -> Response:
     plan = None if part is None else part.report
     table = next((each for each in plan.tables if each.name == name), None) if plan else None
     if part is None or plan is None or table is None:
-        raise NotFound(f"Program {node.name} has no table {name}, or the console has no --program URL for it.")
+        option = context.service_option("program")
+        raise NotFound(f"Program {node.name} has no table {name}, or the console has no {option} for it.")
     if not any(topic.name == table.changelog and "READ" in topic.may for topic in view.sample.cluster.topics):
         raise PageError(
             f"Reading table {name} needs READ on topic {table.changelog}, which the program creates at its start.", 403

@@ -7,8 +7,10 @@ from typing import Any
 
 import pytest
 
+from moldau.client.connect_rest import ConnectRejected
 from moldau.console.auth.cache import RefreshingCache
 from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.serialization.registry_client import RegistryRejected
 
 
 class Later(Executor):
@@ -96,3 +98,18 @@ def test_what_is_not_allowed_any_more_is_not_shown() -> None:
 
     with pytest.raises(KafkaError):
         cache.get("a", refuse)
+
+
+@pytest.mark.parametrize("denial", [ConnectRejected(403, "not yours"), RegistryRejected(403, 40301, "not yours")])
+def test_a_value_is_dropped_when_a_worker_or_registry_denies_it(denial: Exception) -> None:
+    clock = Clock()
+    cache = RefreshingCache(Later(), now=clock)
+
+    def denied() -> int:
+        raise denial
+
+    cache.get("a", lambda: 1)
+    clock.now = 60
+    with pytest.raises(type(denial)):
+        cache.get("a", denied)
+    assert cache.known("a") is None

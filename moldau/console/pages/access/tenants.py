@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
@@ -28,7 +29,7 @@ TITLES = {
     "max.producer.ids": "Producer ids",
 }
 LISTED = ("max.partitions", "max.storage.bytes", "max.produce.bytes.per.second", "max.connections")
-COLUMNS = ("name", "state", "fullest", "shares", *LISTED)
+COLUMNS = ("name", "state", "fullest", "shares_in", "shares_out", *LISTED)
 
 
 class LimitUsage(NamedTuple):
@@ -72,7 +73,7 @@ def _all(connection: Connection) -> list[TenantDescription] | None:
         return None
 
 
-def _row(found: TenantDescription) -> dict[str, Any]:
+def _row(found: TenantDescription, shares_out: int) -> dict[str, Any]:
     usage = limit_usage(found)
     fullest = max((each for each in usage.values() if each.limit is not None), key=_fraction, default=None)
     return {
@@ -81,7 +82,8 @@ def _row(found: TenantDescription) -> dict[str, Any]:
         "usage": usage,
         "fullest": None if fullest is None else fullest.fraction,
         "fullest_limit": fullest,
-        "shares": len(found.tenant.shares),
+        "shares_in": len(found.tenant.shares),
+        "shares_out": shares_out,
         **{setting: usage[setting].used for setting in LISTED},
     }
 
@@ -96,12 +98,14 @@ def show(context: PageContext) -> Response:
         return show_own(context)
     found, age_s, problem = context.login.cached("tenants", _all)
     q = context.query.get("q", "")
+    owners = Counter(name.partition(NAME_SEPARATOR)[0] for each in found or () for name in each.tenant.shares.values())
+    rows = [_row(each, owners[each.name]) for each in found or () if q.lower() in each.name]
     return context.page(
         "tenants.html",
         age_s=age_s,
         problem=problem,
         supported=found is not None,
-        page=paginate([_row(each) for each in found or () if q.lower() in each.name], context.query, "name", COLUMNS),
+        page=paginate(rows, context.query, "name", COLUMNS),
         listed={setting: TITLES[setting] for setting in LISTED},
         near=NEAR,
         q=q,

@@ -24,6 +24,9 @@ def show(context: PageContext) -> Response:
     topic, _, _, _ = find(context)
     listing, age_s, problem = subjects(context)
     parts = {name: named.part for name in listing.subjects if (named := topic_of(name)) and named.topic == topic.name}
+    of_other_tenant = not context.login.tenant and context.login.other_name(topic.name) != topic.name
+    if of_other_tenant:
+        parts |= {f"{topic.name}-{part}": part for part in ("key", "value")}  # a tenant's subjects are not listed
     used = _used_versions(context, topic.name) if "READ" in topic.may else {}
     names = sorted(parts.keys() | used.keys())
     rows = []
@@ -38,6 +41,7 @@ def show(context: PageContext) -> Response:
         "schemas",
         topic=topic,
         rows=rows,
+        of_other_tenant=of_other_tenant,
         total=len(names) if len(names) > SUBJECTS_MAX else 0,
         examined=RECORDS,
         age_s=age_s,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -18,6 +19,8 @@ from moldau.console.navigation import PAGES
 from moldau.console.records import masking
 from moldau.console.site import ConsoleOptions, TenantServices
 from moldau.security import acl_text
+from moldau.worker.authentication import BrokerAuthenticator
+from moldau.worker.rest import RestError
 from tests.support.brokers.ports import refusing_port
 from tests.support.clients.group_members import wait_until
 from tests.support.console.asgi_client import Web
@@ -74,6 +77,7 @@ def test_a_tenant_sees_only_its_own_on_every_page(site: Site) -> None:
             for foreign in ("azure", "salaries", "operators-program", "crimson.orders"):
                 assert foreign not in page.text, (path, foreign)
         assert "No Kafka Connect worker is configured" in web.get("/connectors").text
+        assert "--tenant-service crimson:projection=URL" in web.get("/programs").text
         assert "Reassign" not in web.get("/brokers").text
         limits = web.get("/limits").text
         assert "Reads theirs" in limits
@@ -107,7 +111,8 @@ def test_the_operator_sees_usage_against_limits_and_shares(site: Site) -> None:
         log_in(web, "root")
         listing = web.get("/tenants").text
         assert "crimson active 4 of 5" in listing
-        assert "80 % near the limit partitions" in listing
+        assert "80 % near the limit partitions 1 0" in listing  # shares in and out
+        assert "no limits 0 1" in listing
         assert "Shares orders with crimson as theirs" in web.get("/tenants/azure").text
         assert "Reads azure.orders as theirs" in web.get("/tenants/crimson").text
         assert web.get("/tenants/green").status == 404
@@ -133,3 +138,18 @@ def test_masking_rules_match_both_names_of_a_tenants_topic(site: Site, tmp_path:
             log_in(web, user)
             text = web.get(f"/topics/{topic}/record?partition=0&offset=0").text
             assert [each for each in ("ann@x", "DE02", "ops") if each in text] == shown, (user, topic)
+
+
+def test_a_suspended_tenants_user_is_told_why_the_login_fails(site: Site) -> None:
+    site.add_tenant("paused")
+    with Web({"here": site.root}) as web:
+        log_in(web, "paused/admin")
+        tenants.suspend_tenant(site.root, "paused")
+        page = web.get("/limits").text
+        assert "You were logged out" in page
+        assert "the tenant paused is suspended" in page
+        assert "is suspended" in web.post("/login", {"user": "paused/admin", "password": PASSWORD}).text
+        assert "suspended" not in web.post("/login", {"user": "paused/admin", "password": "wrong"}).text
+    # So do a registry and a worker whose own login has another mechanism.
+    with pytest.raises(RestError, match="the tenant paused is suspended"):
+        BrokerAuthenticator(site.root).log_in(f"Basic {b64encode(f'paused/admin:{PASSWORD}'.encode()).decode()}")
