@@ -16,12 +16,19 @@ from moldau.core.log.file_names import (
     segment_file,
 )
 from moldau.core.log.producer_state.transaction_index import TransactionIndex
-from moldau.core.log.segments.batch_scan import BASE_OFFSET, LAST_OFFSET_DELTA, MAGIC_BYTE, MAX_TIMESTAMP, BatchScan
+from moldau.core.log.segments.batch_scan import (
+    BASE_OFFSET,
+    LAST_OFFSET_DELTA,
+    MAGIC_BYTE,
+    MAX_TIMESTAMP,
+    PREFIX,
+    BatchScan,
+)
 from moldau.core.log.segments.damage import DamagedSegment
 from moldau.core.log.segments.indexes import OffsetIndex, TimeIndex
 from moldau.core.log.segments.preallocation import Preallocation
 from moldau.core.log.segments.segment_verification import SegmentVerification, UnverifiedRange
-from moldau.core.protocol.batch import HEADER, HEADER_SIZE, MAGIC, NO_TIMESTAMP
+from moldau.core.protocol.batch import HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC, NO_TIMESTAMP
 
 logger = logging.getLogger(__name__)
 
@@ -63,6 +70,18 @@ class FileSlice:
     def read(self) -> bytes:
         """The bytes. Blocks if they are not in the page cache. Raises OSError."""
         return self.file._files.pread(self.file.handle, self.length, self.position)
+
+    def drop_partial_batch(self, batches_max: int) -> None:
+        """End at a batch boundary, unless that takes reading more than `batches_max` headers. Raises OSError."""
+        whole = 0
+        for _ in range(batches_max):
+            prefix = self.file._files.pread(self.file.handle, PREFIX.size, self.position + whole)
+            if len(prefix) < PREFIX.size or (size := PREFIX.unpack(prefix)[1] + LENGTH_FROM) < HEADER_SIZE:
+                return
+            if whole + size > self.length:
+                self.length = whole or self.length
+                return
+            whole += size
 
 
 class LogSegment:

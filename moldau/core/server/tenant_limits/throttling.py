@@ -5,10 +5,12 @@ connection is muted for that long (KIP-219).
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.pending_results import map_pending
+from moldau.core.log.segments.log_segment import FileSlice
 from moldau.core.protocol.messages.fetch import FetchResponse
 from moldau.core.server.dispatch.api_registry import FETCH, ApiEndpoint
 from moldau.core.server.dispatch.context import RequestContext
@@ -16,6 +18,7 @@ from moldau.core.server.quotas.throttling import bytes_read, throttled_fetch_res
 from moldau.core.server.tenant_limits.account import MAX_FETCH, TenantAccount
 
 FETCHES_PER_SECOND = 4  # a response holds at most this part of the rate, so that consumers take turns
+BATCHES_SCANNED = 32  # with more batches than this in a response, a partial one wastes little
 
 
 def limit_fetch(account: TenantAccount, request: Any) -> None:
@@ -23,6 +26,20 @@ def limit_fetch(account: TenantAccount, request: Any) -> None:
     limit = account.fetched.limit
     if limit is not None:
         request.max_bytes = min(request.max_bytes, max(1, limit // FETCHES_PER_SECOND))
+
+
+def _bytes_to_charge(response: FetchResponse, size: int, limit: int | None) -> int:
+    """Drop the partial batch that the cap of `limit_fetch` left at the end of `size` bytes, and return the new size.
+
+    A consumer discards that batch and fetches it again, which could take half of the tenant's rate.
+    """
+    if limit is None or size != limit // FETCHES_PER_SECOND:
+        return size
+    last = [part.records for topic in response.responses for part in topic.partitions if part.records][-1]
+    if isinstance(last, FileSlice):
+        with suppress(OSError):  # sending the slice reports it
+            last.drop_partial_batch(BATCHES_SCANNED)
+    return bytes_read(response)
 
 
 def apply_tenant_limits(
@@ -67,7 +84,7 @@ def _throttle(
             if account.far_ahead(account.fetched):
                 value = throttled_fetch_response(value, ctx.services.fetch_sessions)
             else:
-                account.fetched.used += size
+                account.fetched.used += _bytes_to_charge(value, size, account.fetched.limit)
             total_ms = max(total_ms, account.throttle(account.fetched, MAX_FETCH))
         if total_ms > wait_ms:
             mute(total_ms)

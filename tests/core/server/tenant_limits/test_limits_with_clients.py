@@ -214,6 +214,19 @@ def test_reading_a_shared_topic_counts_for_the_reader(new_team: NewTeam) -> None
     assert (owner.usage("bytes.out"), reader.usage("bytes.out") // 1000) == (0, 500)
 
 
+def test_a_throttled_reader_is_not_charged_for_partial_batches(new_team: NewTeam) -> None:
+    team = new_team(max_fetch_bytes_per_second=300_000)
+    wire, batch = team.wire(), batches.build([bytes(30_000)])
+    topic = new_topic(wire, name="t")
+    for _ in range(3):
+        produce(wire, topic, batch)
+    for _ in range(10_000):
+        response = wire.call(fetch_request(topic), FetchResponse, 12)
+        if response.throttle_time_ms:
+            break
+    assert len(response.responses[0].partitions[0].records) == 2 * len(batch)
+
+
 def test_request_time_is_throttled(new_team: NewTeam) -> None:
     team = new_team(max_request_percentage=1)
     wire = team.wire()
