@@ -8,11 +8,13 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import click
+from click.core import ParameterSource
 
 from moldau.cli.common.errors import CliError, Exit, needs_diagnosis
-from moldau.cli.common.output import FORMATS
+from moldau.cli.common.output import FORMATS, message
 from moldau.cli.common.profile_files import VARIABLE, Profile, active_profile
 from moldau.cli.common.tenant_errors import describe_tenant_error
+from moldau.client.errors import LoginFailed, TlsFailed, Unreachable
 from moldau.core.base.properties import decode_properties, parse_properties
 
 DEFAULT_BOOTSTRAP = "localhost:9092"
@@ -111,6 +113,7 @@ def connection_options_without_x(command: Callable[..., Any]) -> Callable[..., A
         try:
             return command(*args, connection=connection, **kwargs)
         except Exception as error:
+            _explain_address(error, connection.bootstrap, from_file.get("bootstrap.servers"), command_config)
             if not needs_diagnosis(error):
                 if connection.tenant and (hinted := describe_tenant_error(error, connection.tenant)):
                     raise hinted from None
@@ -123,6 +126,18 @@ def connection_options_without_x(command: Callable[..., Any]) -> Callable[..., A
             raise (describe_tenant_error(cause, connection.tenant) if connection.tenant else None) or cause from None
 
     return with_connection
+
+
+def _explain_address(error: Exception, used: str, in_file: str | None, file: str | None) -> None:
+    """A login can fail because MOLDAU_BOOTSTRAP or the current profile sent it to another listener than its file's."""
+    from moldau.client.config import with_hosts
+
+    source = click.get_current_context().get_parameter_source("bootstrap")
+    if not in_file or with_hosts(in_file) == used or source is ParameterSource.COMMANDLINE:
+        return
+    if isinstance(error, LoginFailed | TlsFailed | Unreachable) or needs_diagnosis(error):
+        origin = "MOLDAU_BOOTSTRAP" if source is ParameterSource.ENVIRONMENT else "a profile or -X"
+        message(f"note: the address {used} comes from {origin}; to use that of {file}, add -b {in_file}")
 
 
 def validate_text_params(context: click.Context) -> None:

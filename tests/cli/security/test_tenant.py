@@ -21,6 +21,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
 from moldau.core.base.errors import ConfigError
+from tests.support.brokers.ports import free_port
 from tests.support.clients.group_members import wait_until
 from tests.support.tenants import ROOT, Site, tenant_broker
 
@@ -225,6 +226,15 @@ password = {generate = "red.password"}
 
 
 @pytest.mark.slow
+def test_a_failure_says_that_the_address_of_a_saved_login_was_overridden(
+    moldau: Shell, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    nobody = f"127.0.0.1:{free_port()}"
+    assert "note:" not in moldau(f"user list -b {nobody} --timeout 0.2", Exit.TIMEOUT)
+    monkeypatch.setenv("MOLDAU_BOOTSTRAP", nobody)
+    assert f"{nobody} comes from MOLDAU_BOOTSTRAP" in moldau("user list --timeout 0.2", Exit.TIMEOUT)
+
+
 def test_apply_creates_exports_and_prunes_tenants(moldau: Shell, site: Site) -> None:
     file = Path("cluster.toml")
     file.write_text(DECLARED)
