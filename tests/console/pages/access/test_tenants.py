@@ -24,6 +24,7 @@ from moldau.worker.rest import RestError
 from tests.support.brokers.ports import refusing_port
 from tests.support.clients.group_members import wait_until
 from tests.support.console.asgi_client import Web
+from tests.support.console.browser import Chromium, Console
 from tests.support.tenants import PASSWORD, Site, tenant_broker
 
 pytestmark = pytest.mark.slow
@@ -153,3 +154,17 @@ def test_a_suspended_tenants_user_is_told_why_the_login_fails(site: Site) -> Non
     # So do a registry and a worker whose own login has another mechanism.
     with pytest.raises(RestError, match="the tenant paused is suspended"):
         BrokerAuthenticator(site.root).log_in(f"Basic {b64encode(f'paused/admin:{PASSWORD}'.encode()).decode()}")
+
+
+@pytest.mark.prove
+def test_the_header_fits_a_phone_with_the_longest_tenant_name(site: Site, tmp_path: Path) -> None:
+    name = "w" * 32
+    site.add_tenant(name, {"max.partitions": "5"})
+    with Console(tmp_path, ["-b", site.bootstrap]) as served, Chromium() as chromium, chromium.tab() as tab:
+        tab.page.goto(served.url)
+        tab.page.get_by_label("Name").fill(f"{name}/admin")
+        tab.page.get_by_label("Password").fill(PASSWORD)
+        tab.page.get_by_role("button", name="Log in", exact=True).click()
+        tab.page.get_by_role("link", name="Limits").click()
+        tab.page.get_by_role("heading", name="Usage and limits").wait_for()
+        tab.look_at()
