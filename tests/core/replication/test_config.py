@@ -17,5 +17,6 @@ def test_names_and_defaults() -> None:
         "replica.fetch.backoff.ms": 1000,
         "replica.selector.class": "",
         "replica.socket.timeout.ms": 30_000,
+        "moldau.append.index.memory.bytes": 128 << 20,
     }
     assert parse(ReplicationConfig, {"replica.fetch.max.bytes": "7"}).fetch_max_bytes == 7

@@ -61,7 +61,7 @@ class Values:
 
     def value(self, field: FieldSpec) -> Any:
         if field.is_extension:  # it would turn the message into another one, which has its own tests
-            return field.default
+            return [] if field.has_new_default() else field.default
         if field.tagged.covers(self.version) and self.random.random() < 0.4 and not field.has_new_default():
             return field.default
         if field.nullable.covers(self.version) and self.random.random() < 0.2:
