@@ -8,6 +8,9 @@ import sys
 
 LOOPBACK = "127.0.0.1"
 
+_ATTEMPTS = 100  # to find free ports in a row
+_PORT_MAX = 65535
+
 
 class PortUnavailable(Exception):
     """An address cannot be listened on. The message says why."""
@@ -20,34 +23,55 @@ class PortReservations:
         self._ports: dict[tuple[str, str, int | None], int] = {}
         self._sockets: list[socket.socket] = []
 
-    def reserve(self, owner: str, host: str, port: int | None, default: int = 0) -> int:
-        """`port` 0 is any free port; None is `default` if that is free, otherwise any. Raises PortUnavailable."""
+    def reserve(self, owner: str, host: str, port: int | None, default: int = 0, following: int = 0) -> int:
+        """`port` 0 is any free port; None is `default` if that is free, otherwise any. Raises PortUnavailable.
+
+        A port that is chosen here is followed by `following` free ones, which are reserved too.
+        """
         key = (owner, host, port)
         if key not in self._ports:
             owned = {each for (name, _, _), each in self._ports.items() if name == owner}
             # A running part listens on its own port, which would look taken.
-            self._ports[key] = port if port and port in owned else self._choose(host, port, default)
+            self._ports[key] = port if port and port in owned else self._choose(host, port, default, following)
         return self._ports[key]
 
     def close(self) -> None:
         for each in self._sockets:
             each.close()
 
-    def _choose(self, host: str, port: int | None, default: int) -> int:
+    def _choose(self, host: str, port: int | None, default: int, following: int) -> int:
         try:
             if port is None and default not in self._ports.values():
                 try:
-                    return self._bind(host, default)
+                    return self._bind_row(host, default, following)
                 except OSError as error:
                     if error.errno != errno.EADDRINUSE:
                         raise
-            return self._bind(host, port or 0)
+            return self._bind(host, port) if port else self._bind_row(host, 0, following)
         except OSError as error:
             address = join_address(host, port or default)
             if error.errno == errno.EADDRINUSE:
                 reason = f"{address} is in use; stop the program that listens there, or choose another port"
                 raise PortUnavailable(reason) from None
             raise PortUnavailable(f"cannot listen on {address}: {error.strerror}") from None
+
+    def _bind_row(self, host: str, port: int, following: int) -> int:
+        attempts, held = 1 if port else _ATTEMPTS, len(self._sockets)
+        while True:
+            try:
+                first = self._bind(host, port)
+                if first + following > _PORT_MAX:
+                    raise OSError(errno.EADDRINUSE, "too few ports follow")
+                for each in range(first + 1, first + 1 + following):
+                    self._bind(host, each)
+            except OSError as error:
+                while len(self._sockets) > held:
+                    self._sockets.pop().close()
+                attempts -= 1
+                if error.errno != errno.EADDRINUSE or not attempts:
+                    raise
+            else:
+                return first
 
     def _bind(self, host: str, port: int) -> int:
         probe = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET)

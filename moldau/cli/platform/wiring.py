@@ -16,6 +16,7 @@ from moldau.cli.platform.state_dir import STATUS
 from moldau.client.config import Connection, from_java
 from moldau.core.base.errors import ConfigError
 
+_BROKERS_RESERVED_MAX = 100
 _DEFAULT_PORTS = {PartKind.BROKER: 9092, PartKind.REGISTRY: 8081, PartKind.CONNECT: 8083, PartKind.CONSOLE: 8080}
 _LISTENER = re.compile(r"(?:([\w-]+)://)?(?:(\[[^\]]+\]|[^:/\s]*):)?([0-9]{1,5})/?")
 _PROTOCOLS = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
@@ -110,8 +111,11 @@ class _Wiring:
         given = settings.get(key, "")
         for each in ("listener", "listeners"):
             values.pop(each, None)
+        # Several brokers derive their ports from each listener's. The broker reports a count that is invalid.
+        count = values.get("brokers", "")
+        following = int(count) + 1 if count.isdecimal() and 1 < int(count) <= _BROKERS_RESERVED_MAX else 0
         found = [
-            self._reserve(f"broker.{key}", f"broker {index}", text.strip(), _DEFAULT_PORTS[PartKind.BROKER])
+            self._reserve(f"broker.{key}", f"broker {index}", text.strip(), _DEFAULT_PORTS[PartKind.BROKER], following)
             for index, text in enumerate(given.split(","))
         ]
         found = [each._replace(scheme=each.scheme.upper() or "PLAINTEXT") for each in found]
@@ -159,13 +163,14 @@ class _Wiring:
         url = f"{'https' if is_tls else 'http'}://{join_address(name or reachable_host(host), port)}"
         return join_address(host, port), url
 
-    def _reserve(self, key: str, owner: str, text: str, default: int) -> _Listener:
+    def _reserve(self, key: str, owner: str, text: str, default: int, following: int = 0) -> _Listener:
         scheme, host, port = self._parse(key, text or "0")
         other, other_host = self._owners.get(port, ("", ""))
         if other and (host == other_host or any(reachable_host(each) != each for each in (host, other_host))):
             raise InvalidPlatform(self._file.name, key, f"{other} has port {port} too")
         try:
-            chosen = self._ports.reserve(owner, host, port if text else None, 0 if self._is_named(default) else default)
+            preferred = 0 if self._is_named(default) else default
+            chosen = self._ports.reserve(owner, host, port if text else None, preferred, following)
         except PortUnavailable as error:
             raise InvalidPlatform(self._file.name, key, str(error)) from None
         if not text and default and chosen != default:
