@@ -73,6 +73,11 @@ NO_PAGES = {
 }
 # They need running programs: tests/console/pages/test_programs.py checks them in a browser.
 PROGRAM_PAGES = {"/programs/show", "/programs/table", "/projections/show"}
+# They need an event store or tenants: test_event_stores.py and access/test_tenants.py in that folder check them.
+EVENT_PAGES = {"/event-stores"} | {
+    f"/topics/{{topic}}/{page}" for page in ("streams", "timeline", "correlation", "subscriptions", "parked")
+}
+TENANT_PAGES = {"/tenants", "/tenants/{tenant}", "/limits"}
 
 
 class World:
@@ -105,7 +110,7 @@ def window(world: World) -> Iterator[Tab]:
 
 def test_no_page_is_forgotten() -> None:
     routes = {route.path for page in PAGES for route in page.routes if route.method == "GET"}
-    assert routes - NO_PAGES - PROGRAM_PAGES == VIEWS.keys()
+    assert routes - NO_PAGES - PROGRAM_PAGES - EVENT_PAGES - TENANT_PAGES == VIEWS.keys()
 
 
 @pytest.mark.parametrize("address", VIEWS.values())
