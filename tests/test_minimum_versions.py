@@ -18,7 +18,9 @@ ROOT = Path(__file__).parent.parent
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 MAIN_JOBS = [
     "tests/examples/test_log_pipeline.py",  # broker, file source, stream program, SQL sink
-    "tests/examples/test_orders.py",  # event store and views
+    # The event store. Not the orders example: FastAPI needs a newer Starlette than Moldau does.
+    "tests/eventstore/projections/test_projection.py",
+    "tests/eventstore/privacy/test_personal_fields.py",
     "tests/examples/test_secured.py",  # certificates, logins, ACLs
     "tests/connect/sql/postgresql/test_dialect.py",
     "tests/serialization/test_schema_decoder.py",
