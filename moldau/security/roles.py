@@ -84,7 +84,6 @@ _RIGHTS: dict[str, dict[str, Callable[[str, str], list[_Right]]]] = {
     },
 }
 ROLES = tuple(_RIGHTS)
-ROLE_KEYS = ("role", "name", "topics", "groups", "transactional_ids", "reads", "writes", "dead_letters", "worker_group")
 
 _TOPIC_KEYS = frozenset({"topics", "reads", "writes", "dead_letters", "worker_group"})
 _TOPIC_PATTERN = re.compile(r"[A-Za-z0-9._-]*\*?")

@@ -17,8 +17,6 @@ from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, 
 from moldau.cli.platform.parts.part_commands import prepare
 
 _IMPORTS_POLL_S = 1.0
-
-
 _WITH_USER_CODE = (PartKind.CONNECT, PartKind.STREAMS, PartKind.PROJECTIONS, PartKind.SUBSCRIPTIONS)
 
 
@@ -36,12 +34,7 @@ def main() -> int:
         control.sendall(encode(replace(checked, files=[*checked.files, *_imported_files()])))
         if checked.problems or not (line := requests.readline()):
             return 0
-        if spec.watch and spec.kind in (
-            PartKind.CONNECT,
-            PartKind.STREAMS,
-            PartKind.PROJECTIONS,
-            PartKind.SUBSCRIPTIONS,
-        ):
+        if spec.watch and spec.kind in _WITH_USER_CODE:
             threading.Thread(target=_report_imports, args=(control, checked), name="imports", daemon=True).start()
         return run(msgspec.json.decode(line, type=StartRequest))
 
