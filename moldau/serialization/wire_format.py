@@ -36,6 +36,11 @@ def prefix(schema_id: int) -> bytes:
     return b"\0" + schema_id.to_bytes(4, "big")
 
 
+def header_name(*, is_key: bool) -> str:
+    """The header that may hold the schema id of a key or of a value."""
+    return KEY_HEADER if is_key else VALUE_HEADER
+
+
 def frame(data: bytes, headers: Headers | None = None, *, is_key: bool = False) -> SchemaFrame | None:
     """Split off the schema id that a serializer added; None if there is none."""
     if headers:

@@ -16,10 +16,15 @@ from typing import Any, BinaryIO, Protocol
 import msgspec
 
 from moldau.client.consumer.headers import headers_of
+from moldau.serialization.wire_format import KEY_HEADER, VALUE_HEADER
 
 
 class JsonText(bytes):
     """A key or value that is JSON. It is embedded in a record's JSON form, not quoted as a string."""
+
+
+class TranscodedJson(JsonText):
+    """JSON decoded from Avro or Protobuf. A schema id in a header describes the original bytes, not this text."""
 
 
 class UndecodedBytes(bytes):
@@ -62,10 +67,13 @@ def as_json(message: ConsumedMessage) -> dict[str, Any]:
         "offset": message.offset(),
         "timestamp": message.timestamp()[1],
     }
-    _put(shown, "key", message.key())
-    _put(shown, "value", message.value())
+    key, content = message.key(), message.value()
+    _put(shown, "key", key)
+    _put(shown, "value", content)
     headers = []
     for name, value in headers_of(message):
+        if name in (KEY_HEADER, VALUE_HEADER) and isinstance(key if name == KEY_HEADER else content, TranscodedJson):
+            continue  # like an id before the data, it is part of the encoding; a copy must not inherit it
         header: dict[str, Any] = {"key": name}
         _put(header, "value", value)
         headers.append(header)

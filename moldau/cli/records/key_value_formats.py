@@ -13,7 +13,7 @@ import msgspec
 
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.output import message
-from moldau.cli.records.formatters import JsonText, UndecodedBytes
+from moldau.cli.records.formatters import JsonText, TranscodedJson, UndecodedBytes
 from moldau.cli.records.record_writer import InputEncoder
 from moldau.cli.services.schema import client_of, registry_error, schema_type_of
 from moldau.client.consumer.headers import headers_of
@@ -98,9 +98,9 @@ class OutputDecoder:
             )
             if found and found.problem:
                 raise InvalidData(found.problem)
-            return JsonText(exact_json.dumps(found.value)) if found else data
+            return _decoded_json(found.value, found.kind) if found else data
         if form.schema_type:
-            return JsonText(exact_json.dumps(self._with_schema(form, data, record, is_key)))
+            return _decoded_json(self._with_schema(form, data, record, is_key), form.schema_type)
         if form.name == "bytes":
             return UndecodedBytes(data)
         value = form.to_json(data)
@@ -136,6 +136,10 @@ class OutputDecoder:
             message(f"not decoded: the {part} at {record.topic()}-{record.partition()}@{record.offset()}: {problem}")
 
 
+def _decoded_json(value: Any, schema_type: str) -> JsonText:
+    return (JsonText if schema_type == "JSON" else TranscodedJson)(exact_json.dumps(value))
+
+
 def input_encoder(
     topic: str, format_name: str | None, which: str | None, url: str | None, *, is_key: bool
 ) -> InputEncoder | None:
@@ -145,7 +149,10 @@ def input_encoder(
     if form is not None and not form.schema_type:
         if which is not None:
             raise CliError(f"--{part}-format {form.name} has no schema: omit {option}", code=Exit.USAGE)
-        return None if form.name == "bytes" else InputEncoder(form.from_text, form.is_structured, has_schema=False)
+        if form.name == "bytes":
+            return None
+        transcodes = form.is_structured and form.name != "json"
+        return InputEncoder(form.from_text, form.is_structured, has_schema=False, transcodes=transcodes)
     if form is None and which is None:
         return None
     with closing(registry_of(url)) as client:
@@ -160,7 +167,8 @@ def input_encoder(
             raise CliError(str(error), code=Exit.TIMEOUT, hint=_HINT_REGISTRY) from None
         except SchemaError as error:
             raise CliError(str(error)) from None
-    return InputEncoder(partial(wire_format.from_text, schema.id, parsed), takes_json=True, has_schema=True)
+    encode = partial(wire_format.from_text, schema.id, parsed)
+    return InputEncoder(encode, takes_json=True, has_schema=True, transcodes=True)
 
 
 def _schema(client: RegistryClient, subject: str, which: str, kind: str | None) -> RegisteredSchema:

@@ -18,6 +18,7 @@ from moldau.client.config import Connection
 from moldau.client.diagnostics.connectivity import FailureWatch
 from moldau.client.errors import NotFound
 from moldau.serialization.schemas import exact_json
+from moldau.serialization.wire_format import header_name
 
 _UNKNOWN_TOPIC = frozenset({3, 5, 100})
 _ANY_PARTITION = -1
@@ -40,6 +41,7 @@ class InputEncoder(NamedTuple):
     encode: Callable[[bytes], bytes]  # raises ValueError
     takes_json: bool  # a string in ndjson keeps its quotes
     has_schema: bool
+    transcodes: bool = False  # the result is not the copied record's own bytes
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +80,12 @@ class InputLineParser:
         self._tombstones = shape.tombstones
         self._lines = 0
         self._encode_key, self._encode_value = shape.encode_key, shape.encode_value
+        # Readers prefer a schema id in a header to the one before the data, so it must not outlive its bytes.
+        self._stale_headers = {
+            header_name(is_key=is_key)
+            for is_key, encoder in ((True, shape.encode_key), (False, shape.encode_value))
+            if encoder and encoder.transcodes
+        }
         has_format = shape.encode_key is not None or shape.encode_value is not None
         self.takes_every_line = shape.form == "lines" and self._separator is None and not has_format
         read = self._from_formatted_line if has_format else self._from_line
@@ -127,6 +135,8 @@ class InputLineParser:
                 # Another format, such as kcat's or a bare value. Sending null would delete its key if compacted.
                 raise InvalidLine('has no "value" in it', f"{_RECORD}; to send each line as a value, omit -i ndjson")
             headers = [_header(header) for header in item.get("headers") or ()]
+            if self._stale_headers:
+                headers = [header for header in headers if header[0] not in self._stale_headers]
             key, value = _content(item, "key", self._encode_key), _content(item, "value", self._encode_value)
             if key is None:
                 key = _encoded(self._key, "key", self._encode_key)

@@ -172,3 +172,38 @@ def test_a_schema_format_prints_nothing_undecoded_during_an_outage(
     ):
         decode(record)
     assert raised.value.code == Exit.TIMEOUT
+
+
+@pytest.mark.parametrize(
+    ("schema_type", "data", "read_as", "written_as", "copy", "keeps_id"),
+    [
+        ("AVRO", b"\x0e", "avro", "avro", b"\0\0\0\0\1\x0e", False),
+        ("AVRO", b"\x0e", "avro", "json", b'{"id":7}', False),
+        ("AVRO", b"\x0e", "hex", "hex", b"\x0e", True),
+        ("JSON", b'{"id":7}', "json-schema", "json-schema", b'\0\0\0\0\1{"id": 7}', False),
+        ("JSON", b'{"id":7}', "json-schema", "msgpack", b"\x81\xa2id\7", False),
+        ("JSON", b'{"id":7}', "json-schema", "json", b'{"id":7}', True),
+    ],
+)
+@pytest.mark.parametrize("part", ["key", "value"])
+def test_a_copy_has_a_schema_id_header_only_with_the_bytes_that_it_describes(
+    client: RegistryClient,
+    held: FakeConnection,
+    produce: Produce,
+    part: str,
+    schema_type: str,
+    data: bytes,
+    read_as: str,
+    written_as: str,
+    copy: bytes,
+    keeps_id: bool,
+) -> None:
+    client.register(f"topic-{part}", ORDER if schema_type == "AVRO" else '{"type":"object"}', schema_type)
+    headers = [("trace", b"1"), (f"__{part}_schema_id", b"\0\0\0\0\1")]
+    is_key = part == "key"
+    record = FakeMessage(None if is_key else data, data if is_key else None, headers=headers)
+    OutputDecoder(read_as if is_key else None, None if is_key else read_as, lambda: client)(record)
+    line = msgspec.json.encode(as_json(record)).decode()
+    sent = (copy, None) if is_key else (None, copy)
+    assert produce(line, "-i", "ndjson", f"--{part}-format", written_as) == (Exit.OK, [sent])
+    assert held.producers[0].produced[0][-1] == (headers if keeps_id else headers[:1])

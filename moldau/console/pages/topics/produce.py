@@ -26,7 +26,7 @@ from moldau.console.services import registry
 from moldau.core.base.errors import MoldauError
 from moldau.serialization.schemas import exact_json
 from moldau.serialization.schemas.errors import SchemaError
-from moldau.serialization.wire_format import frame
+from moldau.serialization.wire_format import frame, header_name
 
 SUGGESTED_MAX = 500
 EXAMPLE = "This is an example made from the schema. Edit it before you produce it."
@@ -152,7 +152,7 @@ def produce(context: PageContext) -> Response:
             topic.name,
             _data(context, "key", key),
             _data(context, "value", value),
-            produce_form.headers_from(headers),
+            _headers(headers, key, value),
             partition,
         )
     except Exception as error:
@@ -172,6 +172,13 @@ def _data(context: PageContext, name: str, field: RecordField) -> bytes | None:
         return produce_form.from_field(name, field.form, field.text)
     with registry(context) as client:
         return encode(client, field.schema, field.text)
+
+
+def _headers(text: str, key: RecordField, value: RecordField) -> produce_form.Headers:
+    """The form's headers. A schema id in one is left out where the form writes the id before the data."""
+    fields = ((True, key), (False, value))
+    stale = {header_name(is_key=is_key) for is_key, field in fields if field.form == produce_form.SCHEMA}
+    return [header for header in produce_form.headers_from(text) if header[0] not in stale]
 
 
 def resend(context: PageContext) -> Response:

@@ -51,6 +51,14 @@ def test_a_record_with_a_schema_is_edited_as_json(full: Full) -> None:
     assert "typed: before" in refused.source  # nothing is typed twice
 
 
+def test_a_record_written_with_a_schema_loses_the_schema_id_header_of_its_original(full: Full) -> None:
+    given = {"key_form": "none", "value_form": "schema", "value_schema": "orders-value", "partition": "0"}
+    headers = "__value_schema_id: base64:AAAAAGM=\ntrace: kept"
+    done = full.web.post("/topics/orders/produce", {**given, "value": '{"id": "a-2", "n": 3}', "headers": headers})
+    assert "kept" in done.text
+    assert "__value_schema_id" not in done.text
+
+
 def test_what_cannot_be_written(web: Web) -> None:
     web.post("/topics", {"name": "refusing", "partitions": "1", "replicas": ""})
     assert web.post("/topics/refusing/produce", {"value_form": "base64", "value": "?"}).status == 400
