@@ -38,10 +38,11 @@ def populated(directory: Path, start: Start = tenant_broker) -> Iterator[World]:
             assert site.server.errors == []
 
 
-@pytest.fixture(scope="module")
-def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
-    with populated(tmp_path_factory.mktemp("tenants")) as found:
-        yield found
+@pytest.fixture
+def world(tmp_path: Path) -> Iterator[World]:
+    """For each test: a planted fault lets requests change what the next test would expect."""
+    with populated(tmp_path) as populated_world:
+        yield populated_world
 
 
 def test_every_served_api_has_a_sample_and_a_mapping_for_every_field(world: World) -> None:

@@ -45,7 +45,7 @@ password = {{generate = "{tenant}.password"}}
 """
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     with tenant_broker(tmp_path_factory.mktemp("broker"), SETTINGS) as running:
         yield running

@@ -55,10 +55,10 @@ class Clock:
         return self.now_s
 
 
-@pytest.fixture(scope="module")
-def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Connection]:
+@pytest.fixture
+def guarded(tmp_path: Path) -> Iterator[Connection]:
     """A cluster where alice may do everything, and bob what entries say. The registry logs in as alice."""
-    with InProcessBroker(tmp_path_factory.mktemp("guarded"), {**SETTINGS, **RULES}) as broker:
+    with InProcessBroker(tmp_path, {**SETTINGS, **RULES}) as broker:
         login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN"}
         alice = {**login, "sasl.username": "alice", "sasl.password": "secret"}
         connection = Connection.build(f"127.0.0.1:{broker.port}", "", overrides=alice)

@@ -6,6 +6,7 @@ import json
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from functools import partial
+from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
@@ -58,10 +59,11 @@ class Served(NamedTuple):
         Admin(self.site.connection(f"{tenant}/admin")).create_replicated_topic(name, 1, -1, {})
 
 
-@pytest.fixture(scope="module")
-def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
+@pytest.fixture
+def served(tmp_path: Path) -> Iterator[Served]:
+    """For each test: the subjects and ids outside tenants would otherwise depend on the tests before it."""
     small = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}
-    with tenant_broker(tmp_path_factory.mktemp("tenants"), {**small, "group.initial.rebalance.delay.ms": "0"}) as site:
+    with tenant_broker(tmp_path, {**small, "group.initial.rebalance.delay.ms": "0"}) as site:
         settings = RegistrySettings(port=0, tenant_limits=TenantSchemaLimits(BYTES_MAX, 3))
         with closing(RegistryServer(site.root, settings)) as registry:
             registry.start()
