@@ -22,6 +22,7 @@ KRAFT_VERSION = "kraft.version"
 GROUP_VERSION = "group.version"  # 1: consumer groups of KIP-848
 TRANSACTION_VERSION = "transaction.version"
 ELIGIBLE_REPLICAS_VERSION = "eligible.leader.replicas.version"  # 1: KIP-966
+LOG_ENDS_VERSION = "moldau.log.ends.version"  # never finalized: a broker that supports it reports its log ends
 
 # 4.3-IV0, the format every record is written in.
 METADATA_LEVEL = 30
@@ -36,13 +37,15 @@ SUPPORTED = {
     ELIGIBLE_REPLICAS_VERSION: FeatureRange(0, 1),
 }
 
-# What a node registers with.
+# What this release supports. A node registers with `node_features`.
 NODE_FEATURES = {**SUPPORTED, TENANT_VERSION: FeatureRange(0, 1)}
+BROKER_FEATURES = {**NODE_FEATURES, LOG_ENDS_VERSION: FeatureRange(0, 1)}
 
 UNSUPPORTED_FEATURES = ("share.version", "streams.version")  # Apache Kafka's other features
 
 NEEDS_TENANTS = (
-    "The cluster has tenants, so only nodes of a Moldau release with tenants can join it (docs/migration.md)."
+    "The cluster has tenants, so a node can join it only if it has an authorizer (authorizer.class.name) and runs a "
+    "Moldau release with tenants (docs/migration.md)."
 )
 
 DISABLED_RANGE = FeatureRange(0, 0)  # the supported range of an unknown feature
@@ -54,6 +57,11 @@ DEFAULT_LEVELS = {
     TRANSACTION_VERSION: TRANSACTION_LEVEL,
     ELIGIBLE_REPLICAS_VERSION: 1,
 }
+
+
+def node_features(*, has_authorizer: bool) -> Mapping[str, FeatureRange]:
+    """The features that a node registers with. Without an authorizer it cannot keep tenants apart."""
+    return NODE_FEATURES if has_authorizer else SUPPORTED
 
 
 def decide_bootstrap(image: MetadataImage, levels: Mapping[str, int] = {}) -> Decision[None]:
@@ -158,7 +166,7 @@ def _other_nodes(image: MetadataImage, node_id: int) -> Iterator[tuple[str, Mapp
 
 
 def controllers_with_tenants(image: MetadataImage) -> set[int]:
-    """The ids of the registered controllers whose release supports tenants."""
+    """The ids of the registered controllers that support tenants."""
     return {
         controller.controller_id
         for controller in registered_controllers(image)

@@ -84,6 +84,7 @@ from moldau.core.server.subprocesses.recompression_pool import RecompressionPool
 from moldau.core.server.tenant_limits.holdings import HoldingsMeter
 from moldau.core.server.tenant_limits.limiter import TenantLimiter
 from moldau.core.server.tenant_limits.usage_handler import install_usage_handler
+from moldau.core.server.tenants.authorizer_check import missing_authorizer
 from moldau.core.server.tenants.table import TenantTables
 from moldau.core.server.ticker import Ticker
 from moldau.core.server.transactions.add_partitions import AddPartitionsToTxnManager
@@ -224,6 +225,7 @@ class BrokerServer:
         if isinstance(outcome, Refusal):
             path = self.directories.metadata.path
             raise StorageError(f"{path}: the metadata cannot be written: {outcome.message or outcome.code.name}")
+        self._require_authorizer(self.controller.image)
         self._check_partitions()
         self._assemble()
         await self._open_controller_listeners()
@@ -237,6 +239,8 @@ class BrokerServer:
         """Join the metadata quorum, then register with the active controller."""
         if self.configs.broker.authorizer_class_name:
             self._stored = self.controller.writer.stored()
+        elif CONTROLLER in self.configs.broker.process_roles:  # before it listens, votes or is elected
+            self._require_authorizer(self.controller.writer.stored())
         self._assemble()
         await self._open_controller_listeners()
         await self._open_monitoring()
@@ -264,6 +268,10 @@ class BrokerServer:
         await self._listen()
         life.ready()
         await wait_for_pending(life.unfenced)
+
+    def _require_authorizer(self, image: MetadataImage) -> None:
+        if problem := missing_authorizer(self.configs.broker, image):
+            raise ConfigError(problem)
 
     def _check_partitions(self) -> None:
         """With current metadata: set stray partitions aside; warn about missing ones and ignored settings."""
@@ -385,9 +393,8 @@ class BrokerServer:
         rack = config.broker_rack or None
         online = self.directories.online_ids
         cordoned = self.directories.cordon(config.cordoned_log_dirs)
-        return LocalRegistration(
-            config.node_id, self._random(16), endpoints, features.NODE_FEATURES, online, rack, cordoned
-        )
+        supported = features.node_features(has_authorizer=bool(config.authorizer_class_name))
+        return LocalRegistration(config.node_id, self._random(16), endpoints, supported, online, rack, cordoned)
 
     def _assemble(self) -> None:
         table = self.table = DispatchTable()
@@ -539,6 +546,10 @@ class BrokerServer:
             return str(error)
 
     def _image_changed(self, image: MetadataImage, before: MetadataImage) -> None:
+        if problem := missing_authorizer(self.configs.broker, image):
+            self.failure = problem
+            self.failed.set()
+            return
         knows_rights = self._stored is not None and image.offset >= self._stored.offset
         rights_changed = image.acls is not before.acls or image.tenants is not before.tenants or knows_rights
         if self._services is not None and rights_changed:  # also on a controller

@@ -2,7 +2,7 @@
 
 Setting `id` to the empty string creates a tenant, and deleting `id` deletes it; together with `keep.data=true`, its
 topics and groups stay under their stored names. The feature `moldau.tenant.version` is finalized exactly while tenants
-exist, which keeps out the nodes that would serve a tenant's client without a mapping.
+exist, which keeps out the nodes that would serve a tenant's client without a mapping or without an authorizer.
 """
 
 from __future__ import annotations
@@ -119,8 +119,9 @@ def _creation_problem(image: MetadataImage, name: str, id: str, voters: Collecti
         return Refusal(ErrorCode.DUPLICATE_RESOURCE, f"Tenant {name} already exists.")
     if nodes := _nodes_without_tenants(image, voters):
         text = (
-            f"Tenants need a release of Moldau that supports them on every node. These run Apache Kafka or an earlier "
-            f"release, or have not registered yet: {some_of(nodes)}. Upgrade or remove them first."
+            "Tenants need an authorizer and a release of Moldau that supports them on every node. These have no "
+            "authorizer.class.name, run Apache Kafka or an earlier release, or have not registered yet: "
+            f"{some_of(nodes)}. Restart them with an authorizer, upgrade them, or remove them first."
         )
         return Refusal(ErrorCode.UNSUPPORTED_VERSION, text)
     if found := tenant_resources.overlaps(image, name):

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from moldau.core.base.clock import Clock
 from moldau.core.metadata.brokers.liveness_probe import LivenessProbe
 from moldau.core.metadata.controller.quorum_controller import QuorumController
-from moldau.core.metadata.features import METADATA_VERSION, NODE_FEATURES, downgrade_hint, unsupported_features
+from moldau.core.metadata.features import METADATA_VERSION, downgrade_hint, node_features, unsupported_features
 from moldau.core.metadata.image.metadata_image import EndpointImage
 from moldau.core.metadata.partitions.leader_changes import shares_an_isr
 from moldau.core.net.node_client import NodeAddress, NodeClient
@@ -174,6 +174,7 @@ class ClusterMembership:
         config = self._configs.broker
         if CONTROLLER not in config.process_roles:
             return
+        supported = node_features(has_authorizer=bool(config.authorizer_class_name))
         request = ControllerRegistrationRequest(
             config.node_id,
             incarnation_id,
@@ -181,7 +182,7 @@ class ClusterMembership:
                 ControllerListener(each.name, each.host, each.port, security_protocol_id(config.protocol(each.name)))
                 for each in advertised_controllers(config)
             ],
-            features=[ControllerFeature(name, *levels) for name, levels in NODE_FEATURES.items()],
+            features=[ControllerFeature(name, *levels) for name, levels in supported.items()],
         )
         introduction = ControllerRegistrationManager(request, self.channel("introduction"), self._later, self._is_alone)
         self._controller.on_image.append(introduction.image_changed)
