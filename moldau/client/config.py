@@ -10,11 +10,13 @@ import socket
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from moldau.client.errors import InvalidAddress, NotListening
+from moldau.client.net.tls_files import follow_inline_pem, with_current_pem
 from moldau.core.base.errors import ConfigError
-from moldau.core.base.properties import parse_properties
+from moldau.core.base.properties import decode_properties, parse_properties
 from moldau.security.sasl.jaas import jaas_options
 from moldau.security.tenants.tenant import USER_SEPARATOR, tenant_name_problem
 from moldau.security.tls.x509 import pem_lines
@@ -152,7 +154,7 @@ class Connection:
         from confluent_kafka.admin import AdminClient
 
         self.check()
-        return AdminClient({**(extra or {}), **self._settings()})
+        return AdminClient(self._settings(extra or {}))
 
     def first_connection_error(self, timeout_s: float = 1.0) -> KafkaException | None:
         """librdkafka's first connection error, such as a TLS or SASL mismatch; None if it reports none.
@@ -163,8 +165,7 @@ class Connection:
         from confluent_kafka.admin import AdminClient
 
         heard: list[KafkaError] = []
-        settings: dict[str, Any] = {**self._settings(), "error_cb": heard.append}
-        client = AdminClient(settings)
+        client = AdminClient(self._settings({"error_cb": heard.append}))
         # This request also connects to the advertised addresses, which the certificates may not name.
         client.describe_cluster(request_timeout=timeout_s).exception()
         client.poll(0)
@@ -176,7 +177,7 @@ class Connection:
         from confluent_kafka import Producer
 
         self.check()
-        settings = {**extra, **self._settings()}
+        settings = self._settings(extra)
         return Producer({**_TRANSACTIONAL, **settings} if "transactional.id" in settings else settings)
 
     def consumer(self, extra: Mapping[str, Any]) -> Consumer:
@@ -184,17 +185,26 @@ class Connection:
         from confluent_kafka import Consumer
 
         self.check()
-        return Consumer({**extra, **self._settings()})
+        return Consumer(self._settings(extra))
 
-    def _settings(self) -> dict[str, Any]:
+    def _settings(self, extra: Mapping[str, Any]) -> dict[str, Any]:
         """Adds a callback for a given or file-based access token: librdkafka accepts one in no other way."""
-        settings: dict[str, Any] = dict(self.settings)
+        settings: dict[str, Any] = {**extra, **with_current_pem(self.settings)}
+        if settings.get("security.protocol", "").lower().endswith("ssl"):
+            from moldau.client.net.tls_renewal import TlsErrorLog
+
+            settings.setdefault("error_cb", TlsErrorLog())
         if "OAUTHBEARER" in (settings.get("sasl.mechanism"), settings.get("sasl.mechanisms")):
             from moldau.client.net.access_token import access_token, is_token_file
 
             if settings.get("sasl.password") or is_token_file(self.settings):
                 settings["oauth_cb"] = lambda _: tuple(access_token(self.settings))
         return settings
+
+
+def follow_settings_file(path: str) -> None:
+    """Use the inline certificates of a client's properties file anew when it is replaced. Raises ValueError."""
+    follow_inline_pem(path, lambda: from_java(parse_properties(decode_properties(Path(path).read_bytes(), path))))
 
 
 def invalid_client_settings(settings: Mapping[str, str]) -> dict[str, str]:

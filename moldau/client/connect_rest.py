@@ -14,7 +14,14 @@ import msgspec
 
 from moldau.client.groups.lag import SINK_GROUP_PREFIX
 from moldau.client.net.credentials import credentials, is_withheld
-from moldau.client.net.http_client import HttpClient, HttpFailure, authorization_header, parse_base_url, trusting
+from moldau.client.net.http_client import (
+    HttpClient,
+    HttpFailure,
+    authorization_header,
+    cluster_cas,
+    parse_base_url,
+    trusting,
+)
 from moldau.core.base.errors import ConfigError, MoldauError
 
 RESPONSE_MAX = 64 << 20
@@ -90,7 +97,8 @@ class SettingCheck:
 class ConnectClient:
     """`url` may contain credentials (http://USER:PASSWORD@HOST:PORT) and a path. Raises ConfigError if invalid.
 
-    All calls raise ConnectUnreachable and ConnectRejected. `ca_file` is trusted in addition to the system's CAs.
+    All calls raise ConnectUnreachable and ConnectRejected. The CAs in `ca_file` and in the text `ca_pem` are trusted
+    in addition to the system's.
     """
 
     def __init__(
@@ -101,11 +109,12 @@ class ConnectClient:
         password: str = "",
         token: str = "",
         ca_file: str | None = None,
+        ca_pem: str | None = None,
         timeout_s: float = 10.0,
     ) -> None:
         base = parse_base_url(url, "the address of Connect")
         self.url, self._path = base.url, base.path
-        tls = trusting(ca_file) if base.is_https else None
+        tls = trusting(ca_file, ca_pem) if base.is_https else None
         self._http = HttpClient(base.host, base.port, tls, timeout_s=timeout_s, response_max=RESPONSE_MAX)
         self._headers = {"Accept": "application/json", "User-Agent": "moldau"}
         self._headers |= authorization_header(base, user, password, token)
@@ -115,7 +124,7 @@ class ConnectClient:
     @classmethod
     def for_user(cls, url: str, settings: Mapping[str, str], timeout_s: float = 10.0) -> ConnectClient:
         """A client with the CA of a user's cluster `settings`, and their credentials if it is safe to send them."""
-        client = cls(url, **credentials(url, settings), ca_file=settings.get("ssl.ca.location"), timeout_s=timeout_s)
+        client = cls(url, **credentials(url, settings), **cluster_cas(settings), timeout_s=timeout_s)
         client._is_login_withheld = is_withheld(url, settings)
         return client
 

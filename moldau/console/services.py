@@ -13,6 +13,7 @@ from moldau.client.connect_rest import ConnectClient, ConnectorStatus
 from moldau.client.connector_access import own_connectors
 from moldau.client.model import is_authorized
 from moldau.client.net.credentials import credentials, is_withheld
+from moldau.client.net.http_client import cluster_cas
 from moldau.console.auth.cache import CachedValue
 from moldau.console.errors import PageError
 from moldau.console.monitoring.cluster_monitor import latest_snapshot
@@ -49,8 +50,7 @@ def registry(context: PageContext) -> Iterator[RegistryClient]:
 
 def registry_client(url: str, settings: Mapping[str, str]) -> RegistryClient:
     """A registry client with the CA and credentials from the user's cluster `settings`."""
-    ca_file = settings.get("ssl.ca.location")
-    return RegistryClient(url, **credentials(url, settings), ca_file=ca_file, timeout_s=TIMEOUT_S)
+    return RegistryClient(url, **credentials(url, settings), **cluster_cas(settings), timeout_s=TIMEOUT_S)
 
 
 def connect(context: PageContext) -> ConnectClient:

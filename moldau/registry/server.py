@@ -11,6 +11,7 @@ from moldau.client.config import Connection
 from moldau.client.diagnostics import authorization_errors
 from moldau.client.diagnostics.permission_check import RequiredAcl, require_permissions
 from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.net.http_client import cluster_cas
 from moldau.core.base.errors import ConfigError
 from moldau.registry.leader.election import LeaderElection
 from moldau.registry.rest.auth import CLIENT_ID, AllowAll, CallerAuthenticator
@@ -70,13 +71,12 @@ class RegistryServer:
         self._leadership = LeaderElection(connection, self._topic, settings.group, settings.address)
         log_in = BrokerAuthenticator(connection, client_id=CLIENT_ID, cluster_id=cluster_id).log_in_any_tenant
         access = CallerAuthenticator(log_in) if self.asks_for_login else AllowAll()
-        ca_file = connection.settings.get("ssl.ca.location")
         self._api = RegistryRestApi(
             self._topic,
             self._leadership,
             access,
             cluster_id,
-            ca_file=ca_file,
+            cas=cluster_cas(connection.settings),
             tenants=TenantDirectory(connection) if self.asks_for_login else None,
             tenant_limits=settings.tenant_limits,
         )

@@ -13,9 +13,16 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
-from moldau.client.net.http_client import HttpClient, HttpFailure, HttpResponse, basic_authorization, parse_base_url
+from moldau.client.net.http_client import (
+    HttpClient,
+    HttpFailure,
+    HttpResponse,
+    add_trust,
+    basic_authorization,
+    parse_base_url,
+    trusting,
+)
 from moldau.core.base.errors import ConfigError, MoldauError
-from moldau.security.tls.trust import client_context
 
 CONTENT_TYPE = "application/vnd.schemaregistry.v1+json"
 ACCEPTED = f"{CONTENT_TYPE}, application/vnd.schemaregistry+json; q=0.9, application/json; q=0.8"
@@ -35,6 +42,10 @@ class RegistryUnreachable(MoldauError):
 
 class RegistryNotListening(RegistryUnreachable):
     """The connection failed, so the request was not sent."""
+
+
+class RegistryUntrusted(RegistryNotListening):
+    """The registry's certificate is not from a trusted CA."""
 
 
 class RegistryRejected(MoldauError):
@@ -75,9 +86,9 @@ class RegistryClient:
 
     `url` may contain credentials (http://USER:PASSWORD@HOST:PORT) and a path. Raises ConfigError if it is invalid.
 
-    All calls raise RegistryUnreachable and RegistryRejected. `ca_file` is trusted in addition to the system's CAs,
-    because the cluster's CA is not always the registry's. `tls` replaces the default context. A `token` that is a
-    function is called for each request.
+    All calls raise RegistryUnreachable and RegistryRejected. The CAs in `ca_file` and in the text `ca_pem` are trusted
+    in addition to the system's, because the cluster's CA is not always the registry's. `tls` replaces the default
+    context. A `token` that is a function is called for each request.
     """
 
     def __init__(
@@ -88,18 +99,16 @@ class RegistryClient:
         password: str = "",
         token: str | Callable[[], str] = "",
         ca_file: str | None = None,
+        ca_pem: str | None = None,
         tls: ssl.SSLContext | None = None,
         timeout_s: float = 10.0,
         connect_timeout_s: float | None = None,
     ) -> None:
         base = parse_base_url(url, "the registry's address")
         self.url, self._path = base.url, base.path
-        tls = (tls or client_context()) if base.is_https else None
-        if tls is not None and ca_file:
-            try:
-                tls.load_verify_locations(ca_file)
-            except OSError as error:
-                raise ConfigError(f"ssl.ca.location: {ca_file}: {error.strerror or 'not a PEM file'}") from None
+        if base.is_https and tls is not None:
+            add_trust(tls, ca_file, ca_pem)
+        tls = (tls or trusting(ca_file, ca_pem)) if base.is_https else None
         self._http = HttpClient(
             base.host,
             base.port,
@@ -299,7 +308,7 @@ class RegistryClient:
             return self._http.request(method, target, body, headers)
         except HttpFailure as error:
             hint = "; set ssl.ca.location to the CA certificate to trust" if error.is_untrusted else ""
-            kind = RegistryUnreachable if error.was_sent else RegistryNotListening
+            kind = RegistryUnreachable if error.was_sent else RegistryUntrusted if hint else RegistryNotListening
             raise kind(f"cannot reach the schema registry at {self.url}: {error}{hint}") from None
 
 

@@ -12,11 +12,12 @@ from typing import Any, Final, Self
 
 from moldau.client.net import access_token
 from moldau.client.net.credentials import takes_login
-from moldau.client.net.http_client import parse_base_url
+from moldau.client.net.http_client import cluster_cas, load_trust, parse_base_url, trust_files
+from moldau.client.net.tls_files import CA_SETTINGS
 from moldau.core.base import options
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import INT_MAX, option
-from moldau.security.tls.trust import client_context
+from moldau.security.tls.reloading import ReloadingContext
 from moldau.serialization.registry_client import RegistryClient
 
 REGISTRY_VARIABLE: Final = "MOLDAU_REGISTRY"
@@ -120,7 +121,7 @@ class SerializerSettings:
     validate_json: bool = option(
         "json.fail.invalid.schema", False, doc="Validate every JSON value that is read or written against its schema."
     )
-    # The Kafka client's settings, if its login and CA are inherited.
+    # The Kafka client's CA settings; all of its settings if its login is inherited too.
     inherited: Mapping[str, str] = field(default_factory=dict, hash=False)
 
     @classmethod
@@ -141,8 +142,11 @@ class SerializerSettings:
         changes: dict[str, Any] = {}
         if not parsed.urls:
             changes["urls"] = options.parse_value(environ.get(REGISTRY_VARIABLE, ""), tuple, "LIST")
-        if not parsed.urls or parsed._asks_to_inherit:
-            changes["inherited"] = {key: _text(value) for key, value in (client_settings or {}).items()}
+        # A login is a secret, and may be meant for the cluster only. Trusting the cluster's CA gives nothing away.
+        with_login = not parsed.urls or parsed._asks_to_inherit
+        changes["inherited"] = {
+            key: _text(value) for key, value in (client_settings or {}).items() if with_login or key in CA_SETTINGS
+        }
         if parsed.user_info and "basic.auth.credentials.source" not in texts:
             changes["credentials_source"] = "USER_INFO"
         parsed = dataclasses.replace(parsed, **changes)
@@ -222,7 +226,13 @@ class SerializerSettings:
         return self.credentials_source == "SASL_INHERIT" or self.token_source == "SASL_OAUTHBEARER_INHERIT"
 
     def _tls(self) -> ssl.SSLContext:
-        context, path = client_context(), self.ca_file or self.inherited.get("ssl.ca.location", "")
+        cas = cluster_cas({} if self.ca_file else self.inherited)
+        own = filter(None, (self.ca_file, self.certificate_file, self.key_file))
+        paths = [*trust_files(**cas), *own]
+        return ReloadingContext(paths, lambda: self._with_own_files(load_trust(**cas)))
+
+    def _with_own_files(self, context: ssl.SSLContext) -> ssl.SSLContext:
+        path = self.ca_file
         try:
             if path:
                 context.load_verify_locations(path)

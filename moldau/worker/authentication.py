@@ -18,7 +18,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 
 from moldau.client.config import Connection
-from moldau.client.errors import LoginFailed, raise_for_error
+from moldau.client.errors import LoginFailed, TlsFailed, raise_for_error
 from moldau.client.net.authentication import mechanism_of
 from moldau.client.net.broker_pool import GROUP_KEY, BrokerPool
 from moldau.client.net.sasl_mechanisms import PASSWORD_MECHANISMS, accepted_mechanisms, most_specific, without_login
@@ -217,6 +217,8 @@ class _BrokerCaller:
         try:
             with BrokerPool(self._connection) as brokers:
                 yield brokers
+        except TlsFailed as error:  # this server's problem, not the caller's
+            raise RestError(UNAVAILABLE, f"Could not get your permissions from the cluster: {error}") from None
         except LoginFailed as error:
             raise RestError(UNAUTHORIZED, f"The cluster does not accept this login: {error}") from None
         except MoldauError as error:

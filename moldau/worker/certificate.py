@@ -2,54 +2,51 @@
 
 from __future__ import annotations
 
-import logging
 import ssl
 from contextlib import suppress
 from pathlib import Path
 
-from moldau.client.net.http_client import trusting
+from moldau.client.net.http_client import load_trust, trust_files
 from moldau.core.base.errors import ConfigError
+from moldau.security.tls.reloading import Reloading, ReloadingContext
 
-logger = logging.getLogger("moldau.worker")
 
-
-def peer_context(certificate: str, ca_file: str | None) -> ssl.SSLContext:
-    """Verifies other instances of a server: by `ca_file`, the system's CAs, or the server's own certificate and CA.
+def peer_context(certificate: str, ca_file: str | None, ca_pem: str | None = None) -> ssl.SSLContext:
+    """Verifies other instances of a server: by the given CAs, the system's, or the server's own certificate and CA.
 
     Raises ConfigError.
     """
-    context = trusting(ca_file)
     own = Path(certificate)
-    for each in (own / "tls.crt", own / "ca.crt", own) if certificate else ():
-        with suppress(OSError):  # it is either a file or a directory, and ca.crt is optional
-            context.load_verify_locations(each)
-    return context
+    own_files = (own / "tls.crt", own / "ca.crt", own) if certificate else ()
+
+    def load() -> ssl.SSLContext:
+        context = load_trust(ca_file, ca_pem)
+        for file in own_files:
+            with suppress(OSError):  # it is either a file or a directory, and ca.crt is optional
+                context.load_verify_locations(file)
+        return context
+
+    return ReloadingContext([*trust_files(ca_file, ca_pem), *map(str, own_files)], load)
 
 
 class ReloadingCertificate:
-    """A PEM file with key and certificate, or a directory with tls.key and tls.crt. Raises ConfigError."""
+    """A PEM file with key and certificate, or a directory with tls.key and tls.crt. Raises ConfigError.
 
-    def __init__(self, path: str, password: str = "") -> None:
+    `client_ca`: a PEM file. With it, clients need a certificate from one of its CAs.
+    """
+
+    def __init__(self, path: str, password: str = "", client_ca: str | None = None) -> None:
         self._path = path
         self._password = password
+        self._client_ca = client_ca
         is_pair = Path(path).is_dir()
         self._chain = Path(path, "tls.crt") if is_pair else Path(path)
         self._key = Path(path, "tls.key") if is_pair else None
-        self._seen = self._file_stamps()  # before reading, so that a concurrent change is noticed next time
-        self._context = self._read()
+        self._contexts = Reloading(map(str, filter(None, (self._chain, self._key, client_ca))), self._read)
 
     def context(self) -> ssl.SSLContext:
         """The context for the next connection. If the changed files are invalid, the previous one is kept."""
-        stamps = self._file_stamps()
-        if stamps != self._seen:
-            self._seen = stamps
-            try:
-                self._context = self._read()
-            except ConfigError as error:
-                logger.error("%s; the previous certificate stays in use", error)
-            else:
-                logger.info("%s was renewed", self._path)
-        return self._context
+        return self._contexts.get()
 
     def _read(self) -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)  # TLS 1.2 and 1.3
@@ -60,15 +57,10 @@ class ReloadingCertificate:
             raise ConfigError(f"certificate {self._path} cannot be used: {why.replace('_', ' ')}") from None
         except OSError as error:
             raise ConfigError(f"certificate {self._path}: {error.strerror}") from None
-        return context
-
-    def _file_stamps(self) -> list[tuple[int, int, int] | None]:
-        stamps: list[tuple[int, int, int] | None] = []
-        for each in filter(None, (self._chain, self._key)):
+        if self._client_ca is not None:
             try:
-                found = each.stat()
-            except OSError:
-                stamps.append(None)
-            else:
-                stamps.append((found.st_mtime_ns, found.st_ino, found.st_size))
-        return stamps
+                context.load_verify_locations(self._client_ca)
+            except OSError as error:
+                raise ConfigError(f"ssl.truststore.location {self._client_ca}: {error.strerror}") from None
+            context.verify_mode = ssl.CERT_REQUIRED
+        return context

@@ -95,7 +95,7 @@ def connection_options_without_x(command: Callable[..., Any]) -> Callable[..., A
         timeout_s: float,
         **kwargs: Any,
     ) -> Any:
-        from moldau.client.config import Connection, from_java
+        from moldau.client.config import Connection, follow_settings_file, from_java
 
         validate_text_params(click.get_current_context())
         chosen = Profile() if bootstrap and profile is None else active_profile(Path.cwd(), profile)
@@ -108,6 +108,8 @@ def connection_options_without_x(command: Callable[..., Any]) -> Callable[..., A
             pairs = {**{key: value for key, value in chosen.settings.items() if key not in from_file}, **pairs}
             servers = bootstrap or chosen.bootstrap
             connection = Connection.build(servers, DEFAULT_BOOTSTRAP, file, pairs, timeout_s)
+            if command_config:
+                follow_settings_file(command_config)
         except ValueError as error:
             raise CliError(f"{command_config}: {error}", code=Exit.USAGE) from None
         try:

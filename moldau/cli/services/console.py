@@ -160,12 +160,14 @@ def clusters(given: Connection) -> list[tuple[str, Connection, str]]:
 
 
 def _connection(name: str, profile: Profile, given: Connection) -> Connection:
-    from moldau.client.config import Connection
+    from moldau.client.config import Connection, follow_settings_file
 
     try:
         path = profile.command_config
         file = decode_properties(Path(path).read_bytes(), path) if path else ""
         built = Connection.build(profile.bootstrap, given.bootstrap, file, profile.settings, given.timeout_s)
+        if path:
+            follow_settings_file(path)
     except (OSError, ValueError) as error:
         raise CliError(f"profile {name}: {error}", code=Exit.USAGE) from None
     return replace(built, timeout_s=given.timeout_s)

@@ -78,6 +78,7 @@ def client_of(
     timeout_s: float,
 ) -> RegistryClient:
     """A client for the registry that the options or the profile select."""
+    from moldau.client.net.http_client import cluster_cas
     from moldau.serialization.registry_client import RegistryClient
 
     chosen = profile_for(url, profile)
@@ -93,7 +94,7 @@ def client_of(
         user=user,
         password=password,
         token=token,
-        ca_file=settings.get("ssl.ca.location"),
+        **cluster_cas(settings),
         timeout_s=timeout_s,
     )
 

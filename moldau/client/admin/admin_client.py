@@ -11,11 +11,13 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from operator import attrgetter
 from typing import Any, TypeVar
 
 from confluent_kafka import ConsumerGroupTopicPartitions, KafkaException, TopicCollection, TopicPartition
 from confluent_kafka.admin import (
+    AdminClient,
     AlterConfigOpType,
     ConfigEntry,
     ConfigResource,
@@ -41,6 +43,7 @@ from moldau.client.model import (
     TopicDescription,
 )
 from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.net.tls_renewal import RenewedClient
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
 
@@ -76,7 +79,11 @@ class Admin:
         self._connection = connection
         self._timeout_s = connection.timeout_s
         self._watch = FailureWatch(connection)
-        self._admin = connection.admin({"error_cb": self._watch})
+        self._clients = RenewedClient(connection.settings, partial(connection.admin, {"error_cb": self._watch}))
+
+    @property
+    def _admin(self) -> AdminClient:
+        return self._clients.get()
 
     def id(self) -> str:
         return str(self._admin.list_topics(timeout=self._timeout_s).cluster_id or "")

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Self, TypeVar, cast
 
-from moldau.client.errors import LoginFailed, Unreachable
+from moldau.client.errors import TlsFailed, Unreachable
 from moldau.client.net.authentication import mechanism_of, sasl_dialogue, tls_context
 from moldau.client.net.client_protocol import SIZE, ClientProtocol, Exchange, PendingResponse, authenticate, frame_size
 from moldau.core.base.errors import CorruptData
@@ -59,7 +59,7 @@ class AsyncBrokerConnection(asyncio.Protocol):
         except ssl.SSLError as error:
             link.close()
             why = getattr(error, "verify_message", "") or error.reason or error
-            raise LoginFailed(f"TLS with {state.peer} failed: {why}") from None
+            raise TlsFailed(f"TLS with {state.peer} failed: {why}") from None
         except TimeoutError:
             link.close()
             raise Unreachable(f"no broker answers at {state.peer} in time") from None

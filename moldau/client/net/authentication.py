@@ -7,15 +7,19 @@ import secrets
 import ssl
 import tempfile
 from collections.abc import Mapping
+from functools import lru_cache
 
 from moldau.client.errors import LoginFailed
 from moldau.client.net.access_token import access_token, supports_token_settings
+from moldau.client.net.tls_files import SYSTEM_CAS, tls_files, with_current_pem
 from moldau.security.errors import AuthenticationFailed
 from moldau.security.sasl import sasl_client
 from moldau.security.sasl.sasl_client import MECHANISMS, OAUTHBEARER, SaslClientMessages
+from moldau.security.tls.reloading import ReloadingContext
 from moldau.security.tls.trust import client_context
 
 NONCE_BYTES = 24
+_CONTEXTS_MAX = 64
 # The settings for a connection and a password or token login that mean the same to our codec and to librdkafka.
 CONNECTION_SETTINGS = frozenset(
     {
@@ -29,12 +33,27 @@ CONNECTION_SETTINGS = frozenset(
 
 
 def tls_context(settings: Mapping[str, str]) -> ssl.SSLContext:
-    """Raises LoginFailed for key stores that only librdkafka can read, and OSError for unreadable files."""
+    """A shared context that follows the certificate files. Do not change it.
+
+    Raises LoginFailed for key stores that only librdkafka can read, and OSError for unreadable files.
+    """
+    tls = frozenset((name, value) for name, value in settings.items() if name.startswith(("ssl.", "enable.ssl.")))
+    paths = tls_files(settings)
+    # Only files can be half written later. Without them, a new context also sees changes to the system's CAs.
+    return _shared_context(tls, tuple(paths)) if paths else _load_context(settings)
+
+
+@lru_cache(_CONTEXTS_MAX)
+def _shared_context(settings: frozenset[tuple[str, str]], paths: tuple[str, ...]) -> ssl.SSLContext:
+    return ReloadingContext(paths, lambda: _load_context(with_current_pem(dict(settings))))
+
+
+def _load_context(settings: Mapping[str, str]) -> ssl.SSLContext:
     if settings.get("ssl.keystore.location"):
         raise LoginFailed("this command reads keys from PEM files only: ssl.certificate.location and ssl.key.location")
     where = settings.get("ssl.ca.location", "")
     file, folder = (None, where) if os.path.isdir(where) else (where, None)
-    named = bool(where) and where != "probe"
+    named = bool(where) and where != SYSTEM_CAS
     context = client_context(file if named else None, folder if named else None, settings.get("ssl.ca.pem") or None)
     if settings.get("ssl.endpoint.identification.algorithm", "https").lower() == "none":
         context.check_hostname = False

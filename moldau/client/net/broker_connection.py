@@ -129,6 +129,11 @@ class BrokerConnection:
 
     def _lost(self, error: OSError) -> Unreachable:
         self.is_broken = True
+        if "ALERT" in (reason := getattr(error, "reason", None) or ""):
+            # In TLS 1.3, the client's handshake is complete before the broker has checked its certificate.
+            return Unreachable(
+                f"TLS with {self._state.peer} failed: the broker sent {reason.lower().replace('_', ' ')}"
+            )
         return Unreachable(f"the connection broke: {error.strerror or error}")
 
     def fileno(self) -> int:

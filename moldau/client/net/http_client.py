@@ -12,10 +12,12 @@ import threading
 from collections.abc import Mapping
 from email.message import Message
 from http.client import HTTPConnection, HTTPException, HTTPSConnection, IncompleteRead
-from typing import NamedTuple
+from typing import NamedTuple, TypedDict
 from urllib.parse import unquote, urlsplit
 
+from moldau.client.net.tls_files import SYSTEM_CAS, tls_files, with_current_pem
 from moldau.core.base.errors import ConfigError, MoldauError
+from moldau.security.tls.reloading import ReloadingContext
 from moldau.security.tls.trust import client_context
 
 _TRUNCATED = "the connection closed before the end of the response"
@@ -35,6 +37,13 @@ class HttpResponse(NamedTuple):
     status: int
     body: bytes
     headers: Message
+
+
+class TrustedCas(TypedDict):
+    """Keyword arguments of `trusting` and the REST clients: a PEM file or directory, and a PEM text."""
+
+    ca_file: str | None
+    ca_pem: str | None
 
 
 class BaseUrl(NamedTuple):
@@ -75,15 +84,42 @@ def authorization_header(base: BaseUrl, user: str = "", password: str = "", toke
     return {"Authorization": value} if value else {}
 
 
-def trusting(ca_file: str | None) -> ssl.SSLContext:
-    """Trusts `ca_file` besides the system's CAs: the cluster's CA is not always a service's. Raises ConfigError."""
+def trusting(ca_file: str | None, ca_pem: str | None = None) -> ssl.SSLContext:
+    """A context as from `load_trust` that follows its files. Do not change it. Raises ConfigError."""
+    return ReloadingContext(trust_files(ca_file, ca_pem), lambda: load_trust(ca_file, ca_pem))
+
+
+def load_trust(ca_file: str | None, ca_pem: str | None = None) -> ssl.SSLContext:
+    """Trusts these CAs besides the system's: the cluster's CA is not always a service's. Raises ConfigError."""
     context = client_context()
-    if ca_file and ca_file != "probe":  # librdkafka's word for the system's CAs
+    add_trust(context, ca_file, ca_pem)
+    return context
+
+
+def add_trust(context: ssl.SSLContext, ca_file: str | None, ca_pem: str | None) -> None:
+    """Load a PEM file or directory, and a PEM text. Raises ConfigError."""
+    if ca_file and ca_file != SYSTEM_CAS:
         try:
             context.load_verify_locations(*((None, ca_file) if os.path.isdir(ca_file) else (ca_file, None)))
         except OSError as error:
-            raise ConfigError(f"ssl.ca.location: {ca_file}: {error.strerror or 'not a PEM file'}") from None
-    return context
+            reason = "not a PEM file" if isinstance(error, ssl.SSLError) else error.strerror
+            raise ConfigError(f"ssl.ca.location: {ca_file}: {reason}") from None
+    if ca_pem:
+        text = with_current_pem({"ssl.ca.pem": ca_pem})["ssl.ca.pem"]
+        try:  # Python rejects non-ASCII characters, which occur in comments between certificates
+            context.load_verify_locations(cadata=text.encode("ascii", "ignore").decode())
+        except (OSError, ValueError):
+            raise ConfigError("ssl.truststore.certificates (ssl.ca.pem) has no certificate in PEM form") from None
+
+
+def trust_files(ca_file: str | None, ca_pem: str | None = None) -> list[str]:
+    """The files that `load_trust` reads."""
+    return tls_files({"ssl.ca.location": ca_file or "", "ssl.ca.pem": ca_pem or ""})
+
+
+def cluster_cas(settings: Mapping[str, str]) -> TrustedCas:
+    """The CAs in a cluster's client settings. Every client of an HTTP service beside that cluster trusts them."""
+    return {"ca_file": settings.get("ssl.ca.location"), "ca_pem": settings.get("ssl.ca.pem")}
 
 
 class HttpClient:

@@ -24,6 +24,7 @@ from moldau.client.groups.group_admin import coordinator_of
 from moldau.client.model import CONNECT_WORKER
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.net.tls_renewal import TlsWatch
 from moldau.connect.runtime.tasks import summary
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.base import errors
@@ -171,9 +172,10 @@ class Membership:
             self._stops.wait(_RETRY_S)
 
     def _stay_in_group(self) -> None:
+        certificates = TlsWatch(self._connection.settings)
         consumer = self._join()
         try:
-            while not self._stops.is_set():
+            while not self._stops.is_set() and not certificates.is_outdated():
                 message = consumer.poll(0)
                 error = None if message is None else message.error()
                 if error is not None and error.fatal():

@@ -15,6 +15,7 @@ from confluent_kafka import KafkaError, KafkaException, Message
 from msgspec import structs
 
 from moldau.client.config import Connection
+from moldau.client.net.tls_renewal import RenewedClient
 from moldau.connect.cluster.config_state import TopicRecord
 from moldau.connect.cluster.status_state import Status, StatusDetails, StatusState
 from moldau.connect.runtime.tasks import TaskState
@@ -33,18 +34,17 @@ class StatusWriter:
         self._topic = topic
         self._member = member
         self._timeout_s = connection.timeout_s
-        self._producer = connection.producer(
-            {
-                "partitioner": "murmur2_random",
-                "enable.idempotence": False,  # it has fatal errors; one request at a time keeps the order
-                "max.in.flight": 1,
-                "acks": "all",
-                "allow.auto.create.topics": False,  # the broker would create it without compaction
-                "linger.ms": 0,
-                "message.timeout.ms": _DELIVERY_TIMEOUT_MS,
-                "reconnect.backoff.max.ms": 1000,
-            }
-        )
+        settings = {
+            "partitioner": "murmur2_random",
+            "enable.idempotence": False,  # it has fatal errors; one request at a time keeps the order
+            "max.in.flight": 1,
+            "acks": "all",
+            "allow.auto.create.topics": False,  # the broker would create it without compaction
+            "linger.ms": 0,
+            "message.timeout.ms": _DELIVERY_TIMEOUT_MS,
+            "reconnect.backoff.max.ms": 1000,
+        }
+        self._producers = RenewedClient(connection.settings, lambda: connection.producer(settings))
         self._written: dict[str, Status] = {}  # that are not released yet
         self._sent_s: dict[str, float] = {}  # of the last `_REPEAT_S`
         self._is_failing = False
@@ -69,7 +69,7 @@ class StatusWriter:
                     self._write(key, last)
                 else:
                     del self._written[key]
-        self._producer.poll(0)
+        self._producers.get().poll(0)
 
     def send(self, records: Iterable[TopicRecord]) -> None:
         """Write records whose keys were not written a moment ago. The caller repeats those that do not arrive."""
@@ -80,20 +80,21 @@ class StatusWriter:
     def send_and_wait(self, records: Iterable[TopicRecord]) -> None:
         """Raises StorageUnavailable."""
         results: list[KafkaError | None] = []
-        records = list(records)
+        records, producer = list(records), self._producers.get()
         for key, value in records:
-            self._producer.produce(self._topic, value, key, on_delivery=lambda error, _: results.append(error))
+            producer.produce(self._topic, value, key, on_delivery=lambda error, _: results.append(error))
         deadline = time.monotonic() + self._timeout_s
         while len(results) < len(records) and time.monotonic() < deadline:
-            self._producer.poll(0.01)
+            producer.poll(0.01)
         if len(results) < len(records) or any(results):
             why = next((error.str() for error in results if error), "timed out")
             raise StorageUnavailable(f"cannot write to topic {self._topic}: {why}")
 
     def close(self, timeout_s: float) -> None:
-        self._producer.flush(timeout_s)
-        self._producer.purge()
-        self._producer.flush(0)
+        producer = self._producers.get()
+        producer.flush(timeout_s)
+        producer.purge()
+        producer.flush(0)
 
     def _has_changed(self, key: str, status: Status) -> bool:
         return key not in self._written or _without_activity(self._written[key]) != _without_activity(status)
@@ -105,7 +106,7 @@ class StatusWriter:
     def _produce(self, key: str, value: bytes | None) -> None:
         self._sent_s[key] = time.monotonic()
         try:
-            self._producer.produce(self._topic, value, key, on_delivery=self._delivered)
+            self._producers.get().produce(self._topic, value, key, on_delivery=self._delivered)
         except (BufferError, KafkaException) as error:
             self._report(str(error))
 

@@ -72,24 +72,13 @@ def bind(endpoint: Endpoint) -> socket.socket:
 
 
 class ServerTls:
-    """A certificate that is reloaded when it changes. With `client_ca`, clients need one too. Raises ConfigError."""
+    """Certificates that are reloaded when they change. With `client_ca`, clients need one too. Raises ConfigError."""
 
     def __init__(self, certificate: str, password: str, client_ca: str | None) -> None:
-        self._certificate = ReloadingCertificate(certificate, password)
-        self._client_ca = client_ca
-        self._prepared: ssl.SSLContext | None = None
-        self.context()
+        self._certificate = ReloadingCertificate(certificate, password, client_ca)
 
     def context(self) -> ssl.SSLContext:
         context = self._certificate.context()
-        if context is not self._prepared:
-            # A sender that never reads would reset the connection when it closes with unread tickets, and lose data.
-            context.num_tickets = 0
-            if self._client_ca is not None:
-                context.verify_mode = ssl.CERT_REQUIRED
-                try:
-                    context.load_verify_locations(self._client_ca)
-                except OSError as error:
-                    raise ConfigError(f"ssl.truststore.location {self._client_ca}: {error.strerror}") from None
-            self._prepared = context
+        # A sender that never reads would reset the connection when it closes with unread tickets, and lose data.
+        context.num_tickets = 0
         return context

@@ -51,6 +51,10 @@ class TaskFenced(ConnectorTaskFailed):
     """Another worker fenced this source. If both restarted at once, they would fence each other forever."""
 
 
+class CertificatesRenewed(MoldauError):
+    """A run has committed its work and ends, so that the next one connects with new TLS files. It is not a failure."""
+
+
 class WorkerTask:
     """`run` receives this task: it checks `stopping` and `is_paused`, and reports its progress here."""
 
@@ -187,6 +191,8 @@ class WorkerTask:
                     self._run(self)
                 if self.once or self.stopping.is_requested:
                     return
+            except CertificatesRenewed:
+                continue
             except (Exception, SystemExit) as error:  # noqa: BLE001 - a connector may raise anything
                 self.fatal_error = fatal_error(error, self.redacted(error, summary))
                 self.failure, self.trace, self.state = error, self.redacted(error, trace_of), TaskState.FAILED

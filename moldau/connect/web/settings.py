@@ -10,6 +10,7 @@ from typing import ClassVar
 from moldau.connect.connector import Connector
 from moldau.connect.settings import BadSettings, Secret, Setting
 from moldau.connect.web.stores import load_key, trusted_certificates
+from moldau.security.tls.reloading import ReloadingContext
 from moldau.security.tls.trust import client_context
 
 _HEADER_NAME = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
@@ -95,7 +96,10 @@ class ConnectionSettings(Connector):
         return found
 
     def tls_context(self) -> ssl.SSLContext:
-        """Reads the stores. Raises BadSettings."""
+        """A context that reads the stores again when they change. Raises BadSettings."""
+        return ReloadingContext(filter(None, (self.truststore, self.keystore)), self._read_stores)
+
+    def _read_stores(self) -> ssl.SSLContext:
         setting, path = "ssl.truststore.location", self.truststore
         try:
             trusted = trusted_certificates(path, secret_text(self.truststore_password)) if path else None

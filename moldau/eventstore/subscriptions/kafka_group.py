@@ -20,6 +20,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
+from moldau.client.net.tls_renewal import RenewedClient
 from moldau.eventstore.errors import StoreError
 from moldau.eventstore.logs.log import EventLog
 from moldau.eventstore.subscriptions.groups import Member
@@ -131,16 +132,22 @@ class KafkaGroup:
         is_classic = self._connection.settings.get("group.protocol", "classic") == "classic"
         consumer = None
         try:
-            consumer = self._connection.consumer({**_DEFAULTS, **(_CLASSIC_DEFAULTS if is_classic else {})})
-            consumer.subscribe(
-                [self._topic],
-                on_assign=partial(self._on_assign, member),
-                on_revoke=partial(self._on_revoke, member, False),
-                on_lost=partial(self._on_revoke, member, True),
-            )
-            while not self._is_leaving:
-                self._poll(consumer)
-                self._serve_call(consumer, _IDLE_S)
+            settings = {**_DEFAULTS, **(_CLASSIC_DEFAULTS if is_classic else {})}
+            consumers = RenewedClient(self._connection.settings, partial(self._connection.consumer, settings))
+            while consumer is None or not self._is_leaving:
+                if (current := consumers.get()) is not consumer:
+                    previous, consumer = consumer, current
+                    if previous is not None:
+                        with suppress(KafkaException):
+                            previous.close()  # revokes its partitions, as a rebalance does
+                    current.subscribe(
+                        [self._topic],
+                        on_assign=partial(self._on_assign, member),
+                        on_revoke=partial(self._on_revoke, member, False),
+                        on_lost=partial(self._on_revoke, member, True),
+                    )
+                self._poll(current)
+                self._serve_call(current, _IDLE_S)
         except Exception as error:  # noqa: BLE001 - raised by `run`
             is_kafka = isinstance(error, KafkaException)
             self._tell(member.failed, StoreError(f"group {self._group}: {error.args[0].str()}") if is_kafka else error)

@@ -17,6 +17,7 @@ from typing import Any
 from confluent_kafka import Consumer, KafkaException
 
 from moldau.client.config import Connection
+from moldau.client.net.tls_renewal import TlsWatch
 from moldau.core.base.errors import MoldauError
 from moldau.registry import errors
 from moldau.registry.changes.schema_changes import RegistryDecision, leader_record
@@ -164,10 +165,13 @@ class LeaderElection:
         while not self._stops.is_set():
             consumer: Consumer | None = None
             try:
+                certificates = TlsWatch(self._connection.settings)
                 consumer = self._join()
-                while not self._stops.is_set():
+                while not self._stops.is_set() and not certificates.is_outdated():
                     consumer.poll(POLL_S)
                     self._lead_if_assigned()
+                if not self._stops.is_set():
+                    self._revoked("its certificates were renewed")
             except (KafkaException, MoldauError) as error:
                 logger.warning("cannot join group %s: %s", self.group, _text(error))
                 self._stops.wait(self._backoff.failed())
@@ -203,11 +207,11 @@ class LeaderElection:
         )
         return consumer
 
-    def _revoked(self) -> None:
+    def _revoked(self, why: str = "the partition was reassigned") -> None:
         self._is_assigned = False
         if self._writer is not None:
             with self._writing:
-                self._resign("shutting down" if self._stops.is_set() else "the partition was reassigned")
+                self._resign("shutting down" if self._stops.is_set() else why)
 
     def _lead_if_assigned(self) -> None:
         now_s = time.monotonic()

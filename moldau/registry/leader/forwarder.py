@@ -4,8 +4,14 @@ from __future__ import annotations
 
 import threading
 
+from moldau.client.net.http_client import TrustedCas
 from moldau.registry.errors import forwarding_failed
-from moldau.serialization.registry_client import RegistryClient, RegistryNotListening, RegistryUnreachable
+from moldau.serialization.registry_client import (
+    RegistryClient,
+    RegistryNotListening,
+    RegistryUnreachable,
+    RegistryUntrusted,
+)
 from moldau.worker.rest import RestRequest, RestResponse
 
 FORWARDED = "X-Moldau-Forwarded"  # such a request is not forwarded again
@@ -16,10 +22,10 @@ TIMEOUT_S = 30.0
 
 
 class LeaderForwarder:
-    """Thread-safe. `ca_file`: the CA certificate of registries that use https."""
+    """Thread-safe. `cas`: the CAs of registries that use https."""
 
-    def __init__(self, ca_file: str | None = None) -> None:
-        self._ca_file = ca_file
+    def __init__(self, cas: TrustedCas | None = None) -> None:
+        self._cas = cas or TrustedCas(ca_file=None, ca_pem=None)
         self._address = ""
         self._client: RegistryClient | None = None
         self._lock = threading.Lock()
@@ -33,6 +39,8 @@ class LeaderForwarder:
         headers[FORWARDED] = "true"
         try:
             answer = self._to(address).exchange(request.method, request.target, request.body, headers)
+        except RegistryUntrusted as error:
+            raise forwarding_failed(f"Forwarding to the leader failed: {error}") from None
         except RegistryNotListening:
             return None
         except RegistryUnreachable as error:
@@ -54,6 +62,6 @@ class LeaderForwarder:
             if self._client is None or self._address != address:
                 if self._client is not None:
                     self._client.close()
-                self._client = RegistryClient(address, ca_file=self._ca_file, timeout_s=TIMEOUT_S)
+                self._client = RegistryClient(address, **self._cas, timeout_s=TIMEOUT_S)
                 self._address = address
             return self._client

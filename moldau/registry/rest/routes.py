@@ -17,6 +17,7 @@ from functools import partial
 from typing import Any
 
 from moldau import __version__
+from moldau.client.net.http_client import TrustedCas
 from moldau.core.base.prometheus import CONTENT_TYPE as PROMETHEUS
 from moldau.core.base.prometheus import Gauges, Sample
 from moldau.registry.errors import RegistryError
@@ -47,7 +48,7 @@ class RegistryRestApi:
         access: CallerAuthenticator,
         cluster_id: str = "",
         *,
-        ca_file: str | None = None,
+        cas: TrustedCas | None = None,
         tenants: TenantDirectory | None = None,
         tenant_limits: TenantSchemaLimits | None = None,
     ) -> None:
@@ -56,7 +57,7 @@ class RegistryRestApi:
         self._leadership = leadership
         self._access = access
         self._cluster_id = cluster_id
-        self._changes = WriteHandlers(topic, leadership, ca_file, tenant_limits)
+        self._changes = WriteHandlers(topic, leadership, cas, tenant_limits)
         self._metrics = self._new_metrics()
 
     def routes(self) -> list[RestRoute]:

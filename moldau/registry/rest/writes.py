@@ -11,6 +11,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from moldau.client.net.http_client import TrustedCas
 from moldau.registry import errors
 from moldau.registry.changes import config_changes, schema_changes
 from moldau.registry.changes.schema_changes import RegistryDecision
@@ -35,19 +36,19 @@ CATCH_UP_S = 5.0  # for a follower to read what the leader wrote
 
 
 class WriteHandlers:
-    """Thread-safe. `ca_file`: the CA certificate of other registries that use https."""
+    """Thread-safe. `cas`: the CAs of other registries that use https."""
 
     def __init__(
         self,
         topic: SchemasTopic,
         leadership: LeaderElection,
-        ca_file: str | None = None,
+        cas: TrustedCas | None = None,
         limits: TenantSchemaLimits | None = None,
     ) -> None:
         self._limits = limits or TenantSchemaLimits()
         self._topic = topic
         self._leadership = leadership
-        self._forwarder = LeaderForwarder(ca_file)
+        self._forwarder = LeaderForwarder(cas)
         self._waiting = threading.BoundedSemaphore(WAITING_MAX)
 
     def close(self) -> None:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from moldau.client.config import Connection, split_address
 from moldau.client.groups.group_admin import CLASSIC, describe_group
+from moldau.client.net.http_client import cluster_cas
 from moldau.client.pipeline.reports import ProgramReport
 from moldau.core.base.memory import keep_freed_memory, reduce_gc_frequency
 from moldau.streams.dsl.plan import ExecutionPlan
@@ -123,7 +124,7 @@ def _peers(app: str, worker: StreamWorker, security: ListenerSecurity) -> QueryP
         lambda: describe_group(worker.connection, app, CLASSIC).members,
         lambda: worker.member,
         QueryKey(worker.connection, app) if security.login else None,
-        partial(peer_context, security.certificate, worker.connection.settings.get("ssl.ca.location")),
+        partial(peer_context, security.certificate, **cluster_cas(worker.connection.settings)),
     )
 
 

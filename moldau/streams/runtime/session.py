@@ -19,6 +19,7 @@ from confluent_kafka import KafkaException, TopicPartition
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition, OffsetOutOfRange
 from moldau.client.model import EARLIEST
+from moldau.client.net.tls_renewal import TlsWatch
 from moldau.core.base.errors import ErrorCode
 from moldau.streams.columnar.records import RecordColumns, columns
 from moldau.streams.dsl.topology import calls_functions
@@ -85,6 +86,7 @@ class WorkerSession:
         self._commit_interval_s = options.commit_interval_ms / 1000
         self._snapshots = snapshots
         self._connection = connection
+        self._certificates = TlsWatch(connection.settings)
         self._registry = registry
         self.group = GroupMembership(app, connection, stopping, options, snapshots, identity, self, assignor=assignor)
         self.writer = TransactionalWriter(
@@ -129,7 +131,7 @@ class WorkerSession:
         return place not in self.group.open or self._processed.get(place, -1) > offset
 
     def run(self, engine: StreamEngine, committed: Any) -> None:
-        """Run until a stop is requested or an error is raised. `committed` is called after each commit."""
+        """Run until a stop, an error, or a change of the TLS files. `committed` is called after each commit."""
         self._engine = engine
         self._has_functions = any(calls_functions(root) for roots in engine.plan.sources.values() for root in roots)
         self._barrier = TableBarrier(self._connection, engine, self._reader)
@@ -140,7 +142,7 @@ class WorkerSession:
             self._global_tables.load(self._stopping)
             self.group.subscribe(engine)
             due = quiet_until_s = time.monotonic()
-            while not self._stopping.is_requested:
+            while not self._stopping.is_requested and not self._certificates.is_outdated():
                 self.group.poll()
                 self._global_tables.read()
                 rest_s = 0.0 if self._fed or self.once else quiet_until_s - time.monotonic()

@@ -19,7 +19,7 @@ from moldau.client.diagnostics.authorization_errors import (
     TOPIC,
 )
 from moldau.client.diagnostics.permission_check import RequiredAcl, require_permissions
-from moldau.client.errors import Unreachable
+from moldau.client.errors import TlsFailed, Unreachable
 from moldau.client.pipeline.model import PipelineError
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.streams.dsl.plan import ExecutionPlan
@@ -178,7 +178,9 @@ class StreamWorker:
                 self.engine = engine
                 session.run(engine, committed)
                 self._snapshots.take(self.engine.states, last=True)
-            except (KafkaException, KafkaError, Unreachable, WriteFailed) as error:
+            except (KafkaException, KafkaError, TlsFailed, Unreachable, WriteFailed) as error:
+                if isinstance(error, TlsFailed) and self.session is None:
+                    raise  # wrong settings; later it means that a broker's certificate changed before our files did
                 self._timeout.failed()
                 self._refusals.transaction_failed()
                 if isinstance(error, KafkaException) and error.args[0].code() == ErrorCode.INVALID_TRANSACTION_TIMEOUT:

@@ -22,6 +22,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.diagnostics.authorization_errors import GROUP, authorization_error
 from moldau.client.errors import NotFound
+from moldau.client.net.tls_renewal import TlsWatch
 from moldau.connect.batching import BatchingSink, TargetUnavailable
 from moldau.connect.connector import SinkConnector
 from moldau.connect.records import TopicPartition
@@ -33,7 +34,7 @@ from moldau.connect.runtime.sink.sink_conversion import SinkConversion
 from moldau.connect.runtime.sink.sink_delivery import SinkDelivery
 from moldau.connect.runtime.sink.target_outage import TargetOutage
 from moldau.connect.runtime.sink.topic_ids import SinkTopicIds
-from moldau.connect.runtime.tasks import ConnectorTaskFailed, TaskState, WorkerTask
+from moldau.connect.runtime.tasks import CertificatesRenewed, ConnectorTaskFailed, TaskState, WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.serialization.errors import RegistryUnavailable
 from moldau.worker.tracing import Tracer
@@ -102,6 +103,7 @@ class SinkTask:
             refresh_ms = min(int(client.get("metadata.max.age.ms", _NEW_TOPICS_MS)), _REFRESH_MAX_MS)
             client.setdefault("topic.metadata.refresh.interval.ms", str(refresh_ms))
         self._connection = replace(connection, settings={**connection.settings, **client})
+        self._certificates = TlsWatch(self._connection.settings, {**connection.settings, **config.dead_letter_client})
         self._dead = DeadLetterQueue(config, self._settings, connection, task)
         self._unopened: list[TopicPartition] = []  # assigned, but `open` found the target unavailable
         self._target = TargetOutage(task, _ONCE_SILENCE_S)
@@ -247,6 +249,10 @@ class SinkTask:
                     f"{self._config.name} got no records for {_ONCE_SILENCE_S:.0f} s, although it is not at the end of "
                     "its topics; check them with `moldau cluster health`"
                 )
+            if self._certificates.is_outdated():
+                self._delivery.await_in_flight()
+                self._commit(draining=True)  # what cannot be written now stays in the topic
+                raise CertificatesRenewed
             if (
                 self._is_at_end()
                 and not self._target.is_on

@@ -23,6 +23,7 @@ from msgspec import structs
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.diagnostics.authorization_errors import TRANSACTIONAL_ID, explain_authorization
+from moldau.client.net.tls_renewal import TlsWatch
 from moldau.connect.connector import SourceConnector
 from moldau.connect.records import Partition, Position, SameKeyRecords, SourceBatch, SourceRecord
 from moldau.connect.runtime.acls import require_source_rights
@@ -32,7 +33,7 @@ from moldau.connect.runtime.offsets.offsets_topic import offsets_topic
 from moldau.connect.runtime.registry_outage import RegistryOutage
 from moldau.connect.runtime.source.source_conversion import SourceConversion
 from moldau.connect.runtime.source.topic_creation import TopicCreation
-from moldau.connect.runtime.tasks import ConnectorTaskFailed, TaskFenced, TaskState, WorkerTask
+from moldau.connect.runtime.tasks import CertificatesRenewed, ConnectorTaskFailed, TaskFenced, TaskState, WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.serialization.errors import RegistryUnavailable
 from moldau.worker.failures import caused_by, reported_error
@@ -95,6 +96,7 @@ class SourceTask:
         self._wants_delivery_reports = self._transactional
         self._rejected: list[KafkaError] = []
         self._splits_grown_records = False  # whether the source can send again in pieces what transforms made too large
+        self._certificates = TlsWatch({**connection.settings, **config.client})
         self._producer: Producer
 
     def run(self) -> bool:
@@ -210,6 +212,8 @@ class SourceTask:
             # Only after a commit: otherwise short runs could follow each other forever without progress.
             if not self._new and time.monotonic() - self.began_s >= self._longest_s:
                 return False
+            if not self._new and self._certificates.is_outdated():
+                raise CertificatesRenewed
         self._commit(source)
         return True
 

@@ -134,7 +134,6 @@ class QueryPeers:
                 raise RestError(503, f"the process at {member.host} requires logins: start every process with --login")
             reason = f"HTTP {status}" if status != 200 else "another process listens there"
         except (HttpFailure, msgspec.MsgspecError, InvalidAddress, ConfigError) as error:
-            self._tls = None  # the certificates may have been renewed
             reason = str(error) or type(error).__name__
         raise RestError(
             503,

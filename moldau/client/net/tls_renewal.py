@@ -1,0 +1,132 @@
+"""Replaces librdkafka clients when their certificate files change: librdkafka reads them only when a client is created.
+
+Every client that lives long has one of two owners:
+
+- A client without state, such as an admin client, is held by a `RenewedClient`, which replaces it between calls.
+- A group member or transactional producer cannot be replaced unnoticed. Its loop asks a `TlsWatch`, commits its work,
+  and starts again as it does after an outage.
+
+Our own connections and HTTP clients need neither: see `moldau.security.tls.reloading`.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import logging
+import math
+import os
+import threading
+import time
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Generic, TypeVar
+
+from confluent_kafka import KafkaError, KafkaException, Producer
+
+from moldau.client.net.tls_files import tls_files, with_current_pem
+from moldau.core.base.errors import MoldauError
+from moldau.security.tls.reloading import file_stamps
+
+T = TypeVar("T")
+
+logger = logging.getLogger("moldau.tls")
+
+CHECK_INTERVAL_S = 1.0
+_RETIRED_S = 300.0  # how long a replaced client is kept, so that the requests of other threads can finish
+_REPORT_INTERVAL_S = 60.0
+
+
+class TlsWatch:
+    """Create it before the clients that it stands for. `settings` are theirs; without TLS it costs nothing."""
+
+    def __init__(self, *settings: Mapping[str, str], clock: Callable[[], float] = time.monotonic) -> None:
+        self._settings = [one for one in settings if one.get("security.protocol", "").lower().endswith("ssl")]
+        self._paths = list(dict.fromkeys(path for one in self._settings for path in tls_files(one)))
+        self._clock = clock
+        self._due_s = 0.0
+        self._stamps = file_stamps(self._paths)
+        self._digest = _digest(self._paths)
+        self._is_outdated = False
+
+    def is_outdated(self) -> bool:
+        """Whether the files have other content now, and a new client can use it. Cheap enough for every loop turn."""
+        if self._paths and not self._is_outdated and self._clock() >= self._due_s:
+            self._due_s = self._clock() + CHECK_INTERVAL_S
+            stamps = file_stamps(self._paths)
+            if stamps != self._stamps:
+                self._stamps = stamps
+                self._is_outdated = _digest(self._paths) != self._digest and self._are_usable()
+        return self._is_outdated
+
+    def _are_usable(self) -> bool:
+        """A file may be half written, or a key may be newer than its certificate."""
+        names = ", ".join(self._paths)
+        try:
+            for settings in self._settings:
+                tls = {name: value for name, value in with_current_pem(settings).items() if name.startswith("ssl.")}
+                Producer({**tls, "security.protocol": "ssl", "log_level": 0})  # without servers it connects to nothing
+        except KafkaException as error:
+            logger.error("%s changed: %s; the previous certificates stay in use", names, error.args[0].str())
+            return False
+        logger.info("%s changed: reconnecting with the new certificates", names)
+        return True
+
+
+def _digest(paths: list[str]) -> bytes:
+    """Configuration management writes files again without changing them, which is no reason for a rebalance."""
+    digest = hashlib.sha256()
+    for path in paths:
+        try:
+            for file in sorted(Path(path).iterdir()) if os.path.isdir(path) else [Path(path)]:
+                digest.update(file.read_bytes() if file.is_file() else b"")
+        except OSError:
+            digest.update(b"unreadable")
+    return digest.digest()
+
+
+class RenewedClient(Generic[T]):
+    """The client that `create` returns, created again after its files have changed. Thread-safe."""
+
+    def __init__(
+        self, settings: Mapping[str, str], create: Callable[[], T], clock: Callable[[], float] = time.monotonic
+    ) -> None:
+        self._settings = settings
+        self._create = create
+        self._clock = clock
+        self._lock = threading.Lock()
+        self._retry_s = 0.0
+        self._retired: list[tuple[float, T]] = []  # with the time until which it is kept
+        self._watch = TlsWatch(settings, clock=clock)
+        self._client = create()
+
+    def get(self) -> T:
+        """The current client. The old one stays while a new one cannot be created, as during an outage."""
+        with self._lock:
+            if self._retired and self._retired[0][0] < self._clock():
+                del self._retired[0]
+            if self._watch.is_outdated() and self._clock() >= self._retry_s:
+                self._replace()
+            return self._client
+
+    def _replace(self) -> None:
+        watch = TlsWatch(self._settings, clock=self._clock)
+        try:
+            client = self._create()
+        except (MoldauError, KafkaException) as error:
+            logger.debug("cannot reconnect with the new certificates yet: %s", error)
+            self._retry_s = self._clock() + CHECK_INTERVAL_S
+            return
+        self._retired.append((self._clock() + _RETIRED_S, self._client))
+        self._watch, self._client = watch, client
+
+
+class TlsErrorLog:
+    """An `error_cb` that logs failed handshakes, once a minute. librdkafka's calls only report that they timed out."""
+
+    def __init__(self) -> None:
+        self._due_s = -math.inf
+
+    def __call__(self, error: KafkaError) -> None:
+        if error.code() == KafkaError._SSL and time.monotonic() >= self._due_s:
+            self._due_s = time.monotonic() + _REPORT_INTERVAL_S
+            logger.warning("TLS with the cluster failed: %s", error.str())

@@ -1,0 +1,86 @@
+"""Whatever is built from certificate files follows them: it is built again when they change.
+
+Files are replaced while programs run, and not always atomically. So files that cannot be used are reported, and the
+previous value stays until they change again.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import ssl
+import threading
+from collections.abc import Callable, Iterable
+from typing import Any, Generic, TypeVar
+
+from moldau.core.base.errors import MoldauError
+
+T = TypeVar("T")
+
+logger = logging.getLogger("moldau.tls")
+
+
+def file_stamps(paths: Iterable[str | os.PathLike[str]]) -> list[object]:
+    """A value that changes when one of the files does. A directory stands for the files in it."""
+    stamps: list[object] = []
+    for path in paths:
+        names = [path]
+        try:
+            if os.path.isdir(path):
+                names = [os.path.join(path, name) for name in sorted(os.listdir(path))]
+        except OSError:
+            names = []
+        stamps += map(_stamp, names)
+    return stamps
+
+
+def _stamp(path: str | os.PathLike[str]) -> tuple[int, int, int] | None:
+    try:
+        status = os.stat(path)
+    except OSError:
+        return None
+    return status.st_mtime_ns, status.st_ino, status.st_size
+
+
+class Reloading(Generic[T]):
+    """The result of `load`, which reads `paths`. Thread-safe. Only the errors of the first `load` are raised."""
+
+    def __init__(self, paths: Iterable[str], load: Callable[[], T]) -> None:
+        self._paths = list(dict.fromkeys(paths))
+        self._load = load
+        self._lock = threading.Lock()
+        self._stamps = file_stamps(self._paths)  # before reading, so that a concurrent change is noticed next time
+        self._value = load()
+
+    def get(self) -> T:
+        """The value for the files as they are now, or the last one that could be loaded."""
+        with self._lock:
+            stamps = file_stamps(self._paths)
+            if stamps != self._stamps:
+                self._stamps = stamps
+                try:
+                    self._value = self._load()
+                except (MoldauError, OSError, ValueError) as error:
+                    logger.error("%s changed: %s; the previous certificates stay in use", ", ".join(self._paths), error)
+                else:
+                    logger.info("reloaded %s", ", ".join(self._paths))
+            return self._value
+
+
+class ReloadingContext(ssl.SSLContext):
+    """A client's context for libraries that keep one for ever: each connection uses the current result of `load`.
+
+    Settings and certificates belong in `load`. Those of this object have no effect.
+    """
+
+    def __new__(cls, paths: Iterable[str], load: Callable[[], ssl.SSLContext]) -> ReloadingContext:  # noqa: ARG004
+        return super().__new__(cls, ssl.PROTOCOL_TLS_CLIENT)
+
+    def __init__(self, paths: Iterable[str], load: Callable[[], ssl.SSLContext]) -> None:
+        self._contexts = Reloading(paths, load)
+
+    def wrap_socket(self, *args: Any, **kwargs: Any) -> ssl.SSLSocket:
+        return self._contexts.get().wrap_socket(*args, **kwargs)
+
+    def wrap_bio(self, *args: Any, **kwargs: Any) -> ssl.SSLObject:
+        return self._contexts.get().wrap_bio(*args, **kwargs)
