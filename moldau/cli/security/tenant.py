@@ -20,7 +20,7 @@ from moldau.client.admin.tenants import TenantDescription
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound
 from moldau.core.base.errors import ErrorCode, KafkaError
-from moldau.security.tenants.settings import ADMINS, ID, TOPIC_MAX, TOPIC_MIN
+from moldau.security.tenants.settings import ADMINS, EXTERNAL_LOGINS, ID, TOPIC_MAX, TOPIC_MIN
 
 C = TypeVar("C", bound=Callable[..., Any])
 
@@ -58,6 +58,11 @@ def settings_options(command: C) -> C:
             metavar="NAME",
             multiple=True,
             help="An administrator as the tenant sees it, such as alice or Group:ops; may be repeated.",
+        ),
+        click.option(
+            "--external-logins/--no-external-logins",
+            default=None,
+            help="Accept PLAIN users, OAuth tokens and certificates.  [default: yes, unless the name was used before]",
         ),
         click.option(
             "--save",
@@ -105,6 +110,11 @@ def create(connection: Connection, output: str, name: str, admins: tuple[str, ..
         tenants.create_tenant(connection, name, settings)
     message(f"tenant {name} created" if there is None else f"tenant {name} exists; completing its creation")
     made = tenants.describe_tenant(connection, name)
+    if not made.tenant.external_logins and EXTERNAL_LOGINS not in settings:
+        message(
+            f"warning: an earlier tenant {name} may have left PLAIN users, OAuth tokens or certificates, so all such "
+            f"logins are rejected. Revoke the old ones, then run `moldau tenant alter {name} --external-logins`"
+        )
     if login is not None:
         _save(connection, login, made)
     elif not admins:
@@ -269,6 +279,8 @@ def _settings(flags: Mapping[str, Any]) -> dict[str, str | None]:
     for flag, prefix in (("topic-min", TOPIC_MIN), ("topic-max", TOPIC_MAX)):
         for key, text in flags[flag.replace("-", "_")]:
             found[prefix + key] = _number(f"--{flag} {key}", text, partial(parse_bound, key))
+    if flags["external_logins"] is not None:
+        found[EXTERNAL_LOGINS] = str(flags["external_logins"]).lower()
     return found
 
 
@@ -311,7 +323,8 @@ def _is_unfinished(
     connection: Connection, there: TenantDescription, settings: Mapping[str, str], login: LoginFile | None
 ) -> bool:
     """Whether the tenant is what the same command leaves if it fails before it has created the user."""
-    if login is None or there.settings != {**settings, ID: there.tenant.id}:
+    of_controller = {key: value for key, value in there.settings.items() if key in (ID, EXTERNAL_LOGINS)}
+    if login is None or there.settings != {**of_controller, **settings}:
         return False
     return not has_user(connection, there.tenant.stored_user(login.user))
 
@@ -326,6 +339,7 @@ def _row(each: TenantDescription) -> dict[str, Any]:
         "id": own.id,
         "state": each.state,
         "admins": sorted(own.admins),
+        "external_logins": own.external_logins,
         "limits": {_key(limit): _limit(each, limit) for limit in LIMITS},
         "usage": {_key(limit): _used(each, limit) for limit in LIMITS},
         "topic_bounds": {
@@ -377,6 +391,8 @@ def _readers(connection: Connection, owner: TenantDescription) -> list[dict[str,
 def _description(each: TenantDescription, row: Mapping[str, Any]) -> Iterator[str]:
     yield from (f"{key:<7} {row[key]}" for key in ("tenant", "id", "state"))
     yield f"admins  {'; '.join(row['admins']) or '-'}"
+    if not row["external_logins"]:
+        yield "logins  only SCRAM users and delegation tokens"
     limits = [
         {
             "resource": limit.name,

@@ -23,12 +23,13 @@ from moldau.client.declarative.items import (
     ItemValue,
     TenantState,
 )
-from moldau.security.tenants.settings import ADMINS, SUSPENDED, TOPIC_MAX, TOPIC_MIN
+from moldau.security.tenants.settings import ADMINS, EXTERNAL_LOGINS, SUSPENDED, TOPIC_MAX, TOPIC_MIN
 from moldau.security.tenants.tenant import NAME_SEPARATOR, Tenant, tenant_name_problem
 
 _BOUNDS = {"topic-min": TOPIC_MIN, "topic-max": TOPIC_MAX}
 _NAMES = {limit.setting: limit.name for limit in LIMITS}
-_KEYS = ", ".join([ADMINS, *_NAMES.values(), *_BOUNDS, SUSPENDED, "shares"])
+_SWITCHES = {SUSPENDED: "suspended", EXTERNAL_LOGINS: "external-logins"}  # their names, by setting
+_KEYS = ", ".join([ADMINS, *_NAMES.values(), *_BOUNDS, *_SWITCHES.values(), "shares"])
 
 
 def declare_tenant(name: str, table: DocumentTable, source: str, wanted: DeclaredState) -> None:
@@ -64,10 +65,11 @@ def _settings(tenant: str, table: DocumentTable) -> dict[str, str]:
         bounds = table.table(name)
         for key, text in texts(bounds.left, bounds.where).items():
             found[prefix + key] = _number(text, partial(parse_bound, key), f"{bounds.where}: {key}")
-    if suspended := table.text(SUSPENDED):
-        if suspended not in ("true", "false"):
-            raise InvalidDeclaration(f"{table.where}: {SUSPENDED}: {suspended} is neither true nor false")
-        found[SUSPENDED] = suspended
+    for setting, name in _SWITCHES.items():
+        if text := table.text(name):
+            if text not in ("true", "false"):
+                raise InvalidDeclaration(f"{table.where}: {name}: {text} is neither true nor false")
+            found[setting] = text
     table.take(ADMINS)
     return found
 
@@ -85,7 +87,7 @@ def tenant_items(tenants: Iterable[TenantDescription]) -> dict[ItemKey, ItemValu
         tenant = each.tenant
         found[ItemKey(TENANT, each.name)] = TenantState(tenant.id, tenant.deleting)
         for key, value in each.settings.items():
-            if key in _NAMES or key == SUSPENDED or key.startswith((TOPIC_MIN, TOPIC_MAX)):
+            if key in _NAMES or key in _SWITCHES or key.startswith((TOPIC_MIN, TOPIC_MAX)):
                 found[ItemKey(TENANT_SETTING, each.name, key)] = value
         if ADMINS in each.settings:
             found[ItemKey(TENANT_SETTING, each.name, ADMINS)] = admins_text(list(tenant.admins))
@@ -101,8 +103,8 @@ def tenant_tables(items: Mapping[ItemKey, ItemValue]) -> dict[str, dict[str, Any
         table, value = tables.setdefault(key.name, {}), str(items[key])
         if key.part == ADMINS:
             table[ADMINS] = value.splitlines()
-        elif key.part == SUSPENDED:
-            table[SUSPENDED] = value == "true"
+        elif key.part in _SWITCHES:
+            table[_SWITCHES[key.part]] = value == "true"
         elif key.part in _NAMES:
             table[_NAMES[key.part]] = int(value)
         else:

@@ -35,6 +35,20 @@ def deleted_tenant_problem(tenants: Mapping[str, Tenant], deleted: Collection[st
     return f"the tenant {name} was deleted; to admit its users without a tenant, remove it from {DELETED_TENANTS}"
 
 
+def external_login_problem(tenants: Mapping[str, Tenant], principal: str) -> str:
+    """Why a PLAIN user, OAuth token or certificate of this principal is rejected; empty if it is not.
+
+    Nothing in such a credential tells its tenant from an earlier one of the same name.
+    """
+    tenant = tenant_of_principal(tenants, principal)
+    if tenant is None or tenant.external_logins:
+        return ""
+    return (
+        f"the tenant {tenant.name} accepts only SCRAM users and delegation tokens, because other credentials may be "
+        f"those of a deleted tenant; an operator allows them with `moldau tenant alter {tenant.name} --external-logins`"
+    )
+
+
 def group_principals(tenant: Tenant | None, groups: Collection[str]) -> frozenset[str]:
     """A member's groups are its tenant's, or they would escape the tenant's ACLs. They may be stored names already."""
     if tenant is not None:

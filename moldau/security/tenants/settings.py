@@ -4,6 +4,7 @@ id                    set by the controller
 suspended             true or false
 deleting              true once its deletion has begun; it is then suspended
 admins                principals as the tenant sees them, one per line (a certificate's name contains commas)
+external.logins       false rejects PLAIN users, OAuth tokens and certificates; the default for a reused name
 max.partitions, ...   the limits in `LIMITS`
 topic.min.KEY         bounds on a numeric topic setting; also `topic.max.KEY`
 share.NAME            the stored name of another tenant's topic, which this one reads as NAME
@@ -26,6 +27,7 @@ ID = "id"
 SUSPENDED = "suspended"
 DELETING = "deleting"
 ADMINS = "admins"
+EXTERNAL_LOGINS = "external.logins"
 TOPIC_MIN = "topic.min."
 TOPIC_MAX = "topic.max."
 SHARE = "share."
@@ -55,6 +57,7 @@ def tenant_from(name: str, settings: Mapping[str, str]) -> Tenant:
         id=settings.get(ID, ""),
         suspended=settings.get(SUSPENDED) == "true",
         deleting=settings.get(DELETING) == "true",
+        external_logins=settings.get(EXTERNAL_LOGINS) != "false",
         admins=frozenset(filter(None, settings.get(ADMINS, "").split("\n"))),
         limits=TenantLimits(topic_bounds=bounds, **numbers),
         shares=shares_in(settings),

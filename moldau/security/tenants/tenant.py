@@ -41,12 +41,14 @@ class Tenant:
 
     `id` differs from that of an earlier tenant with the same name, and is its cluster id. `admins` are principals as
     the tenant sees them. `shares` maps its own names for other tenants' topics to their stored names.
+    `external_logins`: whether credentials from outside the metadata, which an earlier tenant may have left, are valid.
     """
 
     name: str
     id: str = ""
     suspended: bool = False
     deleting: bool = False
+    external_logins: bool = True
     admins: frozenset[str] = frozenset()
     limits: TenantLimits = field(default_factory=TenantLimits)
     shares: Mapping[str, str] = field(default_factory=dict)

@@ -318,3 +318,16 @@ def test_apply_of_a_tenants_administrator_works_inside_the_tenant(moldau: Shell,
     moldau(f"apply -f team.toml --prune --yes {login}")
     left = tenant_deletion.tenant_contents(site.root, "blue")
     assert (left.topics, left.users, left.acls, left.quotas) == (["blue._moldau-applied"], ["blue/admin"], [], [])
+
+
+def test_creating_a_tenant_of_a_deleted_name_warns_until_its_logins_are_allowed(moldau: Shell) -> None:
+    assert "warning" not in moldau("tenant create red")
+    moldau("tenant delete red --yes")
+    assert "moldau tenant alter red --external-logins" in moldau("tenant create red")
+    assert "only SCRAM users" in moldau("tenant describe red")
+    assert moldau.json("tenant alter red --external-logins")["external_logins"]
+
+    Path("red.toml").write_text("[tenants.red]\nexternal-logins = false\n")
+    moldau("apply -f red.toml --yes")
+    assert not moldau.json("tenant describe red")["external_logins"]
+    assert "external-logins" in moldau("export tenants")

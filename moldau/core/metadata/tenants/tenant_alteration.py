@@ -30,6 +30,7 @@ from moldau.core.protocol.stored.metadata import ConfigRecord, FeatureLevelRecor
 from moldau.security.tenants.settings import (
     DELETED_TENANTS,
     DELETING,
+    EXTERNAL_LOGINS,
     ID,
     KEEP_DATA,
     SUSPENDED,
@@ -92,6 +93,9 @@ def _alter(image: MetadataImage, alteration: ConfigAlteration, around: Surroundi
         if refused is not None:
             return refused
         after[ID] = uuid_text(random_uuid(around.random(16)))
+        earlier = _deleted_names(image)
+        if name in earlier or len(earlier) >= DELETED_NAMES_MAX:  # a full list may have dropped the name
+            after.setdefault(EXTERNAL_LOGINS, "false")
     elif not before:
         return unknown_tenant(name)
     elif ID not in after:
@@ -174,16 +178,20 @@ def _decide_deletion(image: MetadataImage, name: str, *, keep_data: bool) -> Dec
     if len(records) > OPERATIONS_MAX:
         text = f"Tenant {name} is too large for one request: repeat it."
         return Decision(records[:OPERATIONS_MAX], [Refusal(ErrorCode.THROTTLING_QUOTA_EXCEEDED, text)])
-    records += [_deleted_names(image, name), *_changes(name, settings, {})]
+    records += [_remember_deletion(image, name), *_changes(name, settings, {})]
     if len(image.tenants) == 1:
         records.append(FeatureLevelRecord(name=TENANT_VERSION, feature_level=0))
     return Decision(records, [None])
 
 
-def _deleted_names(image: MetadataImage, name: str) -> ConfigRecord:
-    """Add a name to those whose logins are rejected: credentials outside the metadata outlive their tenant."""
+def _deleted_names(image: MetadataImage) -> list[str]:
     stored = image.config(ResourceType.BROKER, CLUSTER_DEFAULT).get(DELETED_TENANTS, "")
-    earlier = [each for each in map(str.strip, stored.split(",")) if each != name and not tenant_name_problem(each)]
+    return [name for name in map(str.strip, stored.split(",")) if not tenant_name_problem(name)]
+
+
+def _remember_deletion(image: MetadataImage, name: str) -> ConfigRecord:
+    """Add a name to those whose logins are rejected: credentials outside the metadata outlive their tenant."""
+    earlier = [other for other in _deleted_names(image) if other != name]
     value = ",".join([*earlier, name][-DELETED_NAMES_MAX:])
     return ConfigRecord(
         resource_type=ResourceType.BROKER, resource_name=CLUSTER_DEFAULT, name=DELETED_TENANTS, value=value

@@ -9,7 +9,17 @@ from moldau.core.base.options import LONG_MAX
 from moldau.core.metadata.configs.config_records import topic_options
 from moldau.core.metadata.configs.config_view import ConfigEntry, ConfigSource, ConfigType
 from moldau.core.metadata.topics.tenant_policy import REPLICATION_FACTOR
-from moldau.security.tenants.settings import ADMINS, DELETING, ID, LIMITS, SHARE, SUSPENDED, TOPIC_MAX, TOPIC_MIN
+from moldau.security.tenants.settings import (
+    ADMINS,
+    DELETING,
+    EXTERNAL_LOGINS,
+    ID,
+    LIMITS,
+    SHARE,
+    SUSPENDED,
+    TOPIC_MAX,
+    TOPIC_MIN,
+)
 
 _NUMBER = re.compile(r"-?[0-9]{1,19}", re.ASCII)
 _PRINCIPAL = re.compile(r"(User|Group):\S(.*\S)?")
@@ -34,7 +44,7 @@ def settings_problem(settings: Mapping[str, str], before: Mapping[str, str]) -> 
 def _problem(key: str, value: str) -> str | None:
     if key == ID or key.startswith(SHARE):
         return None
-    if key in (SUSPENDED, DELETING):
+    if key in (SUSPENDED, DELETING, EXTERNAL_LOGINS):
         return None if value in ("true", "false") else _invalid(key, value, "true or false")
     if key == ADMINS:
         bad = [each for each in value.split("\n") if value and not _PRINCIPAL.fullmatch(each)]
@@ -49,7 +59,9 @@ def _problem(key: str, value: str) -> str | None:
         if option is None or option.type is not int:
             return f"{key}: {setting} is not a topic config with a whole number as its value."
         return _number_problem(key, value, 0)
-    known = ", ".join([SUSPENDED, ADMINS, *LIMITS, f"{TOPIC_MIN}KEY", f"{TOPIC_MAX}KEY", f"{SHARE}NAME"])
+    known = ", ".join(
+        [SUSPENDED, ADMINS, EXTERNAL_LOGINS, *LIMITS, f"{TOPIC_MIN}KEY", f"{TOPIC_MAX}KEY", f"{SHARE}NAME"]
+    )
     return f"Unknown tenant setting: {key}. The settings are {known}."
 
 

@@ -27,7 +27,7 @@ from moldau.security.sasl.oauthbearer import MECHANISM as OAUTHBEARER
 from moldau.security.sasl.oauthbearer import OAuthBearerSaslServer
 from moldau.security.sasl.plain import PlainSaslServer
 from moldau.security.sasl.scram import ScramLookup, ScramLookupResult, ScramMechanism, ScramSaslServer
-from moldau.security.tenants.logins import group_principals, login_problem
+from moldau.security.tenants.logins import external_login_problem, group_principals, login_problem
 from moldau.security.tenants.tenant import tenant_of_principal
 
 NONCE_BYTES = 24
@@ -106,6 +106,11 @@ class SaslAuthenticator:
     @property
     def by_token(self) -> bool:
         return self.dialogue.by_token
+
+    @property
+    def is_external(self) -> bool:
+        """Whether the credential is stored outside the metadata, so that it outlives its tenant."""
+        return self.dialogue.mechanism not in SCRAM
 
     def step(self, token: bytes) -> SaslOutcome | Pending[SaslOutcome]:
         """Process one SASL token from the client. Raises if none is expected."""
@@ -194,6 +199,8 @@ class SaslAuthenticator:
         if problem := login_problem(image.tenants, principal, self.dialogue.tenant):
             return problem
         if problem := leftover_problem(self._ctx, principal):
+            return problem
+        if self.is_external and (problem := external_login_problem(image.tenants, principal)):
             return problem
         return "" if login_events.login_allowed(self._ctx) else "the broker cannot write its audit log"
 

@@ -32,7 +32,7 @@ from moldau.core.server.quotas.throttling import apply_quotas
 from moldau.core.server.tenant_limits.account import PRODUCE, SMALL_BYTES
 from moldau.core.server.tenant_limits.throttling import apply_tenant_limits, limit_fetch
 from moldau.security.tenants.authorizer import TenantAuthorizer
-from moldau.security.tenants.logins import login_problem
+from moldau.security.tenants.logins import external_login_problem, login_problem
 
 if TYPE_CHECKING:
     from moldau.core.server.network.connections import ConnectionManager
@@ -142,6 +142,8 @@ class ClientSession(asyncio.BufferedProtocol):
     def login_succeeded(self, principal: str, tenant: str | None = None) -> None:
         """A TLS certificate, which may name a tenant, authenticated the client. Raises PermissionError to reject it."""
         problem = login_problem(self._ctx.image.tenants, principal, tenant) or leftover_problem(self._ctx, principal)
+        if not problem and self._ctx.authentication is None:
+            problem = external_login_problem(self._ctx.image.tenants, principal)
         if problem:
             login_events.login_failed(self._ctx, "TLS", problem, principal.partition(":")[2])
             raise PermissionError(problem)
@@ -193,6 +195,9 @@ class ClientSession(asyncio.BufferedProtocol):
             self.close()
         elif tenant is not None and tenant.suspended:
             log.info("closing %s: the tenant %s is suspended", self.peer_host, tenant.name)
+            self.close()
+        elif tenant is not None and not tenant.external_logins and (not authentication or authentication.is_external):
+            log.info("closing %s: the tenant %s no longer accepts external logins", self.peer_host, tenant.name)
             self.close()
 
     def users_deleted(self, principals: frozenset[str]) -> None:

@@ -14,7 +14,7 @@ from moldau.core.metadata.features import NODE_FEATURES
 from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage, ResourceType
 from moldau.core.metadata.loader import dump
 from moldau.core.metadata.tenants import shares
-from moldau.core.metadata.tenants.tenant_alteration import Surroundings, decide_tenants
+from moldau.core.metadata.tenants.tenant_alteration import DELETED_NAMES_MAX, Surroundings, decide_tenants
 from moldau.core.metadata.topics.topic_creation import NewTopic
 from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX, TopicToDelete, decide_deletion
 from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest, Feature
@@ -238,3 +238,18 @@ def test_the_stored_form_opens() -> None:
         shares={"x": "blue.y"},
     )
     assert [record_serde.encode(each) for each in dump(image)] == STORED
+
+
+def test_a_reused_name_starts_without_external_logins() -> None:
+    first = altered(CLUSTER, "red", CREATE)
+    deleted = altered(altered(first, "red", MARK), "red", DELETE)
+    assert first.tenants["red"].external_logins
+    assert altered(deleted, "blue", CREATE).tenants["blue"].external_logins
+    assert not altered(deleted, "red", CREATE).tenants["red"].external_logins
+    assert altered(deleted, "red", {**CREATE, "external.logins": "true"}).tenants["red"].external_logins
+
+
+def test_every_name_counts_as_reused_while_the_list_of_deleted_ones_is_full() -> None:
+    names = ",".join(f"team-{number}" for number in range(DELETED_NAMES_MAX))
+    image = replayed(CLUSTER, [ConfigRecord(ResourceType.BROKER, "", "moldau.deleted.tenants", names)])
+    assert not altered(image, "red", CREATE).tenants["red"].external_logins

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ssl
 import time
 from collections.abc import Iterator
+from contextlib import ExitStack
 from typing import Any
 
 import pytest
@@ -40,7 +41,7 @@ from moldau.core.protocol.stored.principal import DefaultPrincipalData
 from moldau.core.server.config.oauth_config import CALLBACK_HANDLER_KEY, UNSIGNED_HANDLER
 from moldau.security import acl_text
 from moldau.security.tenants.authorizer import TenantAuthorizer
-from moldau.security.tenants.settings import DELETED_TENANTS
+from moldau.security.tenants.settings import DELETED_TENANTS, EXTERNAL_LOGINS
 from moldau.security.tenants.tenant import Tenant
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
@@ -61,12 +62,12 @@ def issuer(tmp_path_factory: pytest.TempPathFactory) -> certificates.Site:
     return certificates.Site(tmp_path_factory.mktemp("certificates"))
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def ports() -> dict[str, int]:
     return {"SSL": free_port(), "CLAIMS": free_port(), "CONTROLLER": free_port()}
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def site(issuer: certificates.Site, ports: dict[str, int], tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     plain = " ".join(f'"user_{user}"="{PASSWORD}"' for user in ("root", "gone/app", "other/app"))
     settings = {
@@ -151,6 +152,41 @@ def test_credentials_of_a_deleted_tenant_do_not_become_ordinary_ones(
         answer = root.call(IncrementalAlterConfigsRequest([forget]), IncrementalAlterConfigsResponse, 1)
     assert answer.responses[0].error_code == 0
     assert login("gone/app").error_code == 0
+
+
+@pytest.mark.parametrize("credential", ["password", "token", "claim", "certificate"])
+def test_credentials_of_a_deleted_tenant_pass_to_a_later_one_only_when_allowed(
+    site: Site, issuer: certificates.Site, ports: dict[str, int], credential: str
+) -> None:
+    def log_in() -> Wire:
+        port = {"claim": ports["CLAIMS"], "certificate": ports["SSL"]}.get(credential, site.listeners[0].port)
+        wire = stack.enter_context(Wire("127.0.0.1", port))
+        if credential == "certificate":
+            context = ssl.create_default_context(cafile=issuer.ca)
+            context.load_cert_chain(issuer.client("app@gone"))
+            wire.socket = context.wrap_socket(wire.socket, server_hostname="localhost")
+        elif credential == "password":
+            by_password(wire, "gone/app", PASSWORD)
+        else:
+            by_bearer(wire, unsigned("gone/app") if credential == "token" else unsigned("app", team="gone"))
+        assert topics(wire) == []
+        return wire
+
+    with ExitStack() as stack:
+        site.add_tenant("gone")
+        log_in()
+        delete_tenant(site.root, "gone")
+        site.add_tenant("gone")
+        with pytest.raises((Closed, OSError)):
+            log_in()
+        by_scram = stack.enter_context(site.wire("gone/admin"))
+
+        tenants.alter_tenant(site.root, "gone", {EXTERNAL_LOGINS: "true"})
+        admitted = log_in()
+        tenants.alter_tenant(site.root, "gone", {EXTERNAL_LOGINS: "false"})
+        with pytest.raises((Closed, OSError)):
+            topics(admitted)
+        assert topics(by_scram) == []
 
 
 def test_a_scram_exchange_does_not_pass_to_a_later_tenant(site: Site) -> None:
