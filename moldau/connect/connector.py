@@ -100,6 +100,7 @@ class SourceConnector(Connector, ABC):
 
     gives_same_keys = False  # all batches are `SameKeyRecords`; this implies `prefers_bulk`
     prefers_bulk = False  # use the bulk producer, which is faster but restarts the source after any error
+    gives_log_keys = False  # a key names only a file or sender, so sinks must not use it as the record's id
     fixed_schemas = False  # set by the worker: a registry checks schemas, so they must not depend on the values
     record_bytes: int | None = None  # set by the worker: room for a key and a value in `split_topic`, if it is small
     node: str | None = None  # set by the worker: the setting `node`, for sources that add it to their records
@@ -154,10 +155,12 @@ class SinkConnector(Connector, ABC):
 
     takes_rows = False  # prefers RowRecords, which the worker passes when it can
     exact_numbers = False  # whether a JSON number comes as a Decimal if a float would change its digits
+    reads_log_keys = False  # whether a log line must stay recognizable after this sink's transforms
     stores_offsets = False  # whether `put` stores offsets with the data, so that a restart repeats no record
 
     # Set by the worker.
     skips_bad_records = True  # False: the first bad record fails the task, so BadRecords need not name the others
+    has_dead_letter_topic = False  # whether the records that it skips are kept
     topic_ids: Mapping[str, str] = {}  # by name, before `open`: a stored offset is valid only for the same id
 
     @abstractmethod

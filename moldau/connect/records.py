@@ -95,9 +95,10 @@ class Texts(Sequence[str]):
 class SameKeyRecords(Sequence[SourceRecord]):
     """Records that differ only in their values. A worker sends them without an object per record."""
 
-    __slots__ = ("key", "topic", "values")
+    __slots__ = ("headers", "key", "topic", "values")
 
     def __init__(self, topic: str, key: Any, values: Sequence[Any]) -> None:
+        self.headers: tuple[tuple[str, bytes], ...] = ()  # set by the worker, after the transforms
         self.topic = topic
         self.key = key
         self.values = values
@@ -113,8 +114,10 @@ class SameKeyRecords(Sequence[SourceRecord]):
 
     def __getitem__(self, index: int | slice) -> SourceRecord | SameKeyRecords:
         if isinstance(index, slice):
-            return SameKeyRecords(self.topic, self.key, self.values[index])
-        return SourceRecord(self.topic, self.values[index], self.key)
+            part = SameKeyRecords(self.topic, self.key, self.values[index])
+            part.headers = self.headers
+            return part
+        return SourceRecord(self.topic, self.values[index], self.key, None, self.headers)
 
 
 class EncodedRecords(list[SourceRecord]):

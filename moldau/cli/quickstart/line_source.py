@@ -20,7 +20,7 @@ class QuickstartSource(FileSource):
     """`counts` has the committed lines of each file. Paths in its settings are percent-encoded: see `path_list`."""
 
     excluded = Setting("excluded", list[str], [], doc="Folders whose files are read only if `file` names them.")
-    gives_same_keys = False
+    gives_same_keys = gives_log_keys = False
     uncommitted_lines = 0
 
     def start(self, positions: Positions) -> None:

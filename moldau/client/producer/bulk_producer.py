@@ -22,7 +22,7 @@ from moldau.client.net.authentication import CONNECTION_SETTINGS, can_log_in
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.net.client_protocol import PendingResponse
 from moldau.client.net.leader_cache import LeaderCache
-from moldau.client.producer.open_batch import OpenBatch, OutgoingRecord
+from moldau.client.producer.open_batch import OpenBatch, OutgoingRecord, encode_headers
 from moldau.client.producer.same_key_encoder import RECORDS_MAX, SameKeyEncoder
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.batch import ProducerSequence, pack_batch
@@ -51,6 +51,8 @@ _TOPIC_CREATION_S = 10.0  # for automatic topic creation
 _FIRST_WAIT_S, _LONGEST_WAIT_S = 0.0005, 0.05
 _METADATA_MAX_AGE_S = 300.0  # then the partitions are looked up again: there may be more
 _IDLE_S = 60.0  # then the connections may have been closed
+_Headers = tuple[tuple[str, bytes], ...]
+
 _CACHED_KEYS_MAX = 1000  # cached keys
 _SEQUENCES = 1 << 31
 _ALL = -1  # acks
@@ -85,7 +87,7 @@ class BulkProducer:
         self._coordinator = -1
         self._producer_id = self._epoch = -1
         self._sequences: dict[PartitionKey, int] = {}
-        self._writers: dict[bytes, SameKeyEncoder] = {}
+        self._writers: dict[tuple[bytes, _Headers], SameKeyEncoder] = {}
         self._partitions: dict[tuple[str, bytes], PartitionKey] = {}
         self._batches: dict[PartitionKey, OpenBatch] = {}
         self._sent: dict[Address, deque[PendingResponse]] = {}
@@ -112,9 +114,9 @@ class BulkProducer:
 
         _with_retries(begin, _RETRIABLE | _COORDINATOR_MOVED)
 
-    def append(self, topic: str, key: bytes, values: Sequence[bytes]) -> None:
-        """Records with one key, in order."""
-        place, writer = self._partition_of(topic, key), self._writer(key)
+    def append(self, topic: str, key: bytes, values: Sequence[bytes], headers: _Headers = ()) -> None:
+        """Records with one key and the same headers, in order."""
+        place, writer = self._partition_of(topic, key), self._writer(key, headers)
         at = 0
         while at < len(values):
             batch = self._batch(place)
@@ -170,12 +172,12 @@ class BulkProducer:
 
     # -- batches
 
-    def _writer(self, key: bytes) -> SameKeyEncoder:
-        writer = self._writers.get(key)
+    def _writer(self, key: bytes, headers: _Headers = ()) -> SameKeyEncoder:
+        writer = self._writers.get((key, headers))
         if writer is None:
             if len(self._writers) >= _CACHED_KEYS_MAX:
                 self._writers.clear()
-            writer = self._writers[key] = SameKeyEncoder(key)
+            writer = self._writers[key, headers] = SameKeyEncoder(key, encode_headers(headers))
         return writer
 
     def _batch(self, place: PartitionKey) -> OpenBatch:

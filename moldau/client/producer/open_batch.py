@@ -80,7 +80,7 @@ class OpenBatch:
                 timed += 1
             if record.headers is not headers:
                 headers = record.headers
-                written_headers = _headers(headers)
+                written_headers = encode_headers(headers)
             body = join(
                 (
                     start,
@@ -106,7 +106,8 @@ class OpenBatch:
         return largest
 
 
-def _headers(headers: Sequence[tuple[str, bytes | None]]) -> bytes:
+def encode_headers(headers: Sequence[tuple[str, bytes | None]]) -> bytes:
+    """Return the end of a record: the number of its headers, then each name and value."""
     parts = [_VARINTS[len(headers)]]
     for name, value in headers:
         written = name.encode()

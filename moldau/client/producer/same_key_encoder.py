@@ -1,6 +1,6 @@
 """Encodes thousands of records that share a key with a few C-level calls.
 
-    length, attributes: 0, timestamp delta: 0 | offset delta | key, value length | value | header count: 0
+    length, attributes: 0, timestamp delta: 0 | offset delta | key, value length | value | headers
 
 Everything except the offset delta and the value depends only on the value's length, and is cached by length.
 """
@@ -28,8 +28,9 @@ class _Pieces(dict[int, bytes]):
     The latter start with the end of the previous record, which saves one piece per record.
     """
 
-    def __init__(self, key: bytes, place_size: int = 0) -> None:
+    def __init__(self, key: bytes, headers: bytes, place_size: int = 0) -> None:
         self._key = key
+        self._headers = headers
         self._place_size = place_size
 
     def __missing__(self, size: int) -> bytes:
@@ -37,19 +38,20 @@ class _Pieces(dict[int, bytes]):
             self.clear()
         piece = self._key + zigzag(size)
         if self._place_size:
-            length = len(_BEFORE_PLACE) + self._place_size + len(piece) + size + len(_NO_HEADERS)
-            piece = _NO_HEADERS + zigzag(length) + _BEFORE_PLACE
+            length = len(_BEFORE_PLACE) + self._place_size + len(piece) + size + len(self._headers)
+            piece = self._headers + zigzag(length) + _BEFORE_PLACE
         self[size] = piece
         return piece
 
 
 class SameKeyEncoder:
-    """Writes records with this key."""
+    """Writes records with this key. `headers` are those of each record with a value, encoded with their count."""
 
-    def __init__(self, key: bytes) -> None:
+    def __init__(self, key: bytes, headers: bytes = _NO_HEADERS) -> None:
+        self._headers = headers
         self._key = written = zigzag(len(key)) + key
-        self._before_value = _Pieces(written).__getitem__
-        self._before_place = [_Pieces(written, size).__getitem__ for size in (1, 2, 3)]
+        self._before_value = _Pieces(written, headers).__getitem__
+        self._before_place = [_Pieces(written, headers, size).__getitem__ for size in (1, 2, 3)]
 
     def write(self, first: int, values: Sequence[bytes]) -> bytes:
         """Encode records whose offset deltas start at `first`. The last delta must be below `RECORDS_MAX`."""
@@ -64,8 +66,8 @@ class SameKeyEncoder:
         pieces = chain.from_iterable(
             zip(before_place, OFFSET_DELTAS[first:last], map(self._before_value, sizes), values, strict=True)
         )
-        start = next(pieces)[len(_NO_HEADERS) :]
-        return b"".join(chain((start,), pieces, (_NO_HEADERS,)))
+        start = next(pieces)[len(self._headers) :]
+        return b"".join(chain((start,), pieces, (self._headers,)))
 
     def write_tombstone(self, place: int) -> bytes:
         """A record without a value."""

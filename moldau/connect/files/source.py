@@ -46,7 +46,7 @@ _CONTAINER_GONE_MS = 600_000  # a pod's path never returns
 class FileSource(FileSettings, SourceConnector):
     """The lines of text files, with the file's path as the key."""
 
-    gives_same_keys = True
+    gives_same_keys = gives_log_keys = True
     has_header_lines = True
     _follower: FileFollower | None = None
 

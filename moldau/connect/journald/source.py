@@ -57,7 +57,7 @@ class JournaldSource(ParserSettings, SourceConnector):
     most_bytes = Setting(
         "record.max.bytes", int, oversized.MAX_VALUE_BYTES, least=8192, doc="The fields of a larger value are cut."
     )
-    prefers_bulk = True
+    gives_log_keys = prefers_bulk = True
     _child: Journalctl | None = None
     _lookup: Journalctl | None = None
 

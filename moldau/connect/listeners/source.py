@@ -76,7 +76,7 @@ class ListenerSource(ParserSettings, SourceConnector):
     )
     client_ca = Setting("ssl.truststore.location", str, None, doc="A PEM file with the CAs of senders' certificates.")
 
-    gives_same_keys = prefers_bulk = True
+    gives_same_keys = gives_log_keys = prefers_bulk = True
     _own_server: Server | None = None  # without a worker, as in a preview
 
     @abstractmethod

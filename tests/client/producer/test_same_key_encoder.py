@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from moldau.client.producer.open_batch import encode_headers
 from moldau.client.producer.same_key_encoder import RECORDS_MAX, SameKeyEncoder
 from moldau.core.protocol.batch import Record, RecordBatch, build_batch, pack_batch
 
@@ -36,6 +37,13 @@ def test_a_whole_batch(size: int) -> None:
     values = [bytes([number % 256]) * (size if number % 5000 == 0 else number % 3) for number in range(RECORDS_MAX)]
     found = read(SameKeyEncoder(b"k").write(0, values), RECORDS_MAX)
     assert found == [(place, 77, b"k", value, 0) for place, value in enumerate(values)]
+
+
+def test_each_record_has_the_shared_headers() -> None:
+    values, headers = [b"x" * number for number in range(200)], (("name", b"value"),)
+    writer = SameKeyEncoder(b"k", encode_headers(headers))
+    batch = RecordBatch(pack_batch(writer.write(0, values[:3]) + writer.write(3, values[3:]), count=200, timestamp=77))
+    assert [(each.value, tuple(each.headers)) for each in batch.records()] == [(value, headers) for value in values]
 
 
 def test_many_lengths() -> None:

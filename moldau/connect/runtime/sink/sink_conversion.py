@@ -10,6 +10,7 @@ from confluent_kafka import Message
 
 from moldau.client.consumer.headers import all_headers, headers_of
 from moldau.connect.converters import ConversionFailed, Converter
+from moldau.connect.log_keys import has_log_fields, log_header
 from moldau.connect.records import Offsets, RowRecords, SinkRecord
 from moldau.connect.runtime.config import ConnectorConfig
 from moldau.connect.runtime.sink.dead_letter_queue import Failure, FailureStage
@@ -50,6 +51,7 @@ class SinkConversion:
         self._chain = chain
         self._takes_rows = takes_rows and not chain
         self._tolerates = tolerates
+        self._marks_log_keys = getattr(config.kind, "reads_log_keys", False)
 
     def convert(self, messages: Sequence[Message], after: Offsets) -> SinkBatch:
         """Raises RegistryUnavailable before any transform has seen the batch, which then comes again."""
@@ -74,7 +76,12 @@ class SinkConversion:
     def _transformed(
         self, given: Sequence[SinkRecord], places: Sequence[int], failures: dict[int, Failure]
     ) -> tuple[list[SinkRecord], list[int]]:
-        result = self._chain.apply(list(map(to_record, given)))
+        inputs = list(map(to_record, given))
+        if self._marks_log_keys:  # the transforms may rename or drop the fields that show what the key is
+            for record in inputs:
+                if has_log_fields(record.key, record.value):
+                    record.headers = (*record.headers, log_header(record.key))
+        result = self._chain.apply(inputs)
         for index, rejection in result.rejected.items():
             stage = FailureStage.TRANSFORMATION
             failures[places[index]] = Failure(stage, rejection.error, rejection.why, rejection.step.type)

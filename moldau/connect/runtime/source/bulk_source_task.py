@@ -111,7 +111,7 @@ class BulkSourceTask(SourceTask):
             values = records.values
             if all(values) or None not in values:  # `all` is several times faster
                 with self._producing():
-                    self._bulk.append(records.topic, records.key, values)
+                    self._bulk.append(records.topic, records.key, values, records.headers)
                 self._count(records.topic, len(values))
                 return
         for topic, own in _by_topic(records).items():

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from itertools import groupby
 from operator import attrgetter
 from typing import Any, NamedTuple
 
+import msgspec
+
 from moldau.connect.converters import ConversionFailed, Converter
 from moldau.connect.encoded_records import EncodedSameKeyRecords, JsonValues
+from moldau.connect.log_keys import has_log_fields, log_header
 from moldau.connect.records import TOPIC_NAME, EncodedRecords, SameKeyRecords, SourceRecord
 from moldau.connect.runtime.config import ConnectorConfig
 from moldau.connect.runtime.tasks import WorkerTask
@@ -17,6 +20,8 @@ from moldau.connect.transforms.base import Record
 
 _FIELDS = attrgetter(*SourceRecord.__struct_fields__)  # a Record begins with the same
 _ONLY_VALUE = attrgetter("topic", "timestamp", "headers", "value_schema", "key_schema", "partition")
+
+_HeadersByKey = Mapping[str, tuple[tuple[str, bytes], ...]]
 
 
 class FailedRecord(NamedTuple):
@@ -59,15 +64,29 @@ class SourceConversion:
         if isinstance(records, EncodedRecords):
             assert not self._chain or not records, "a source must not encode its records while `converters` is None"
             return records, []
+        log_headers = self._log_headers(records)
         if isinstance(records, EncodedSameKeyRecords) and not self._chain:
+            records.headers = log_headers.get(records.plain_key, ())
             return records, []
         if not self._chain or not records:
-            return self._encoded(_Transformed(records, range(len(records)), ()))
+            return self._encoded(_Transformed(records, range(len(records)), ()), log_headers)
         if self._pending is None or self._pending[0] is not records:
             self._pending = records, self._transformed(records)
-        result = self._encoded(self._pending[1])
+        result = self._encoded(self._pending[1], log_headers)
         self._pending = None
         return result
+
+    def _log_headers(self, records: Sequence[SourceRecord]) -> _HeadersByKey:
+        """The header for each of a log source's keys, unless sinks will recognize the lines by their fields."""
+        if not records or not getattr(self._config.kind, "gives_log_keys", False):
+            return {}
+        is_encoded = isinstance(records, EncodedSameKeyRecords)
+        first = records[0]  # a source parses all of its lines or none
+        key = records.plain_key if isinstance(records, EncodedSameKeyRecords) else first.key
+        if not self._chain and has_log_fields(key, _fields(first.value) if is_encoded else first.value):
+            return {}
+        keys = {key} if isinstance(records, SameKeyRecords) else {record.key for record in records}
+        return {key: (log_header(key),) for key in keys if type(key) is str}
 
     def _transformed(self, given: Sequence[SourceRecord]) -> _Transformed:
         if isinstance(given, EncodedSameKeyRecords):
@@ -85,14 +104,19 @@ class SourceConversion:
         same_key = _as_same_key(result.records) if isinstance(given, SameKeyRecords) else None
         return _Transformed(same_key or result.records, result.origins, failed)
 
-    def _encoded(self, batch: _Transformed) -> tuple[Sequence[SourceRecord], list[FailedRecord]]:
+    def _encoded(
+        self, batch: _Transformed, log_headers: _HeadersByKey
+    ) -> tuple[Sequence[SourceRecord], list[FailedRecord]]:
         records: Sequence[Any] = batch.records
         if isinstance(records, SameKeyRecords):
             with suppress(ConversionFailed):  # retry record by record
                 key_converter, value_converter = self._converters(records.topic)
                 key, given = key_converter.encode(records.key, None), records.values
                 values = given.utf8 if isinstance(given, JsonValues) else value_converter.encode_all(given)
-                return SameKeyRecords(records.topic, key, values), list(batch.failed)
+                encoded = SameKeyRecords(records.topic, key, values)
+                if type(records.key) is str:
+                    encoded.headers = log_headers.get(records.key, ())
+                return encoded, list(batch.failed)
         converted: list[Any] = []
         failed: dict[int, FailedRecord] = {}  # by origin
 
@@ -114,8 +138,11 @@ class SourceConversion:
                 except ConversionFailed as error:
                     fail(each, error)
                 else:
+                    headers = each.headers
+                    if log_headers and type(each.key) is str and (added := log_headers.get(each.key)):
+                        headers = (*headers, *added) if headers else added
                     converted.append(
-                        SourceRecord(topic, value, key, each.timestamp, each.headers, None, None, each.partition)
+                        SourceRecord(topic, value, key, each.timestamp, headers, None, None, each.partition)
                     )
         if failed:
             converted = [each for each, origin in zip(converted, batch.origins, strict=True) if origin not in failed]
@@ -127,6 +154,14 @@ class SourceConversion:
         if self._chain and topic in self.worker_topics:
             raise ConversionFailed("the worker keeps its own state in this topic")
         return self._config.key_converter.for_topic(topic), self._config.value_converter.for_topic(topic)
+
+
+def _fields(value: bytes) -> Any:
+    """None for JSON that Python cannot hold."""
+    try:
+        return msgspec.json.decode(value)
+    except (ValueError, RecursionError):
+        return None
 
 
 def _as_same_key(records: Sequence[Record]) -> SameKeyRecords | None:

@@ -13,6 +13,7 @@ import math
 import time
 from collections import deque
 from collections.abc import Iterable, Sequence
+from functools import partial
 from itertools import repeat
 from operator import length_hint
 from typing import Any
@@ -331,7 +332,7 @@ class SourceTask:
     def _produce(self, records: Sequence[SourceRecord]) -> None:
         """Send converted records."""
         if isinstance(records, SameKeyRecords):
-            self._send_all(records.topic, records.key, records.values)
+            self._send_all(records)
             return
         for record in records:
             more: dict[str, Any] = {}
@@ -343,23 +344,26 @@ class SourceTask:
                 more["headers"] = list(record.headers)
             self._send(record.topic, record.key, record.value, **more)
 
-    def _send_all(self, topic: str, key: bytes | None, values: Sequence[bytes | None]) -> None:
+    def _send_all(self, records: SameKeyRecords) -> None:
         """Produce many values with one key, without a Python loop."""
+        topic, key, values = records.topic, records.key, records.values
+        more: dict[str, Any] = {"headers": list(records.headers)} if records.headers else {}
         if self._wants_delivery_reports:
             for value in values:
-                self._send(topic, key, value)
+                self._send(topic, key, value, **more)
             return
+        produce = partial(self._producer.produce, **more) if more else self._producer.produce
         sent = 0
         while sent < len(values):
             left = iter(values[sent:])
             try:
-                deque(map(self._producer.produce, repeat(topic), left, repeat(key)), maxlen=0)
+                deque(map(produce, repeat(topic), left, repeat(key)), maxlen=0)
                 self._count(topic, len(values) - sent)
                 return
             except (BufferError, KafkaException):
                 refused = len(values) - length_hint(left) - 1
                 self._count(topic, refused - sent)
-                self._send(topic, key, values[refused])
+                self._send(topic, key, values[refused], **more)
                 sent = refused + 1
 
     def _send(self, topic: str, key: bytes | None, value: bytes | None, **more: Any) -> None:

@@ -9,6 +9,7 @@ from typing import Any
 
 import msgspec
 
+from moldau.connect.log_keys import is_log_line
 from moldau.connect.records import Schema, SinkRecord
 from moldau.connect.transforms.java.values import ISO_TIMESTAMP, millis_of
 from moldau.connect.web.base import Invalid, json_line
@@ -97,8 +98,10 @@ class Documents:
         if self._ignores_keys is False:
             return True
         # A data stream keeps only the first document of an id, and the key of a log record is only its file or host.
-        is_log = isinstance(record.value, dict) and record.value.keys() >= _LOG_FIELDS
-        return record.key is not None and not self._is_stream and not is_log
+        key, value = record.key, record.value
+        if key is None or self._is_stream or (isinstance(value, dict) and value.keys() >= _LOG_FIELDS):
+            return False
+        return not is_log_line(key, value, record.headers)
 
     def _offset_id(self, record: SinkRecord, part: int) -> str:
         topic = record.original_topic or record.topic

@@ -84,6 +84,8 @@ def _verdict(kind: str, result: _Result) -> _Verdict:
 class ElasticsearchSink(ElasticsearchSettings, WebSink):
     """Indexes records in Elasticsearch or OpenSearch, each of them once."""
 
+    reads_log_keys = True
+
     def connect(self) -> tuple[Endpoint, Limits]:
         endpoint = Endpoint(
             self.servers,

@@ -1,0 +1,41 @@
+"""Tells the key of a log line, which names only its file or sender, from the key of a row, which identifies it.
+
+A parsed line shows this by its fields. Where those may be missing, the worker adds a header with a checksum of the
+key. The header therefore has no effect once a transform or a stream program has given the record another key.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Sequence
+from functools import lru_cache
+from typing import Any
+
+from moldau.connect.parsing.severity import SEVERITIES
+
+HEADER = "moldau.log"
+
+_ORIGIN_FIELDS = ("file", "sender", "host")
+
+
+@lru_cache(4096)
+def log_header(key: str) -> tuple[str, bytes]:
+    """Return the header that marks `key` as the origin of a log line."""
+    return HEADER, b"%08x" % zlib.crc32(key.encode(errors="surrogatepass"))
+
+
+def has_log_fields(key: Any, value: Any) -> bool:
+    """Return whether `value` is a parsed log line that names `key` as its origin."""
+    return (
+        type(key) is str
+        and isinstance(value, dict)
+        and value.get("severity") in SEVERITIES
+        and "message" in value
+        and ("timestamp" in value or "@timestamp" in value)
+        and key in map(value.get, _ORIGIN_FIELDS)
+    )
+
+
+def is_log_line(key: Any, value: Any, headers: Sequence[tuple[str, bytes | None]]) -> bool:
+    """Return whether the key names only where the record was read, so that it must not serve as an id."""
+    return (bool(headers) and type(key) is str and log_header(key) in headers) or has_log_fields(key, value)
