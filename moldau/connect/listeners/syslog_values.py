@@ -18,7 +18,7 @@ import msgspec
 
 from moldau.connect.parsing.parsed_line import ParsedLine
 from moldau.connect.parsing.severity import severity_of_priority
-from moldau.connect.parsing.syslog import SyslogParser
+from moldau.connect.parsing.syslog import TAG, SyslogParser
 from moldau.connect.parsing.timestamps import TimestampParser
 from moldau.connect.parsing.values import ValueParser
 
@@ -33,7 +33,7 @@ _NIL: dict[str, Any] = {"-": None}
 
 # Groups: priority, time to the second, milliseconds and zone if it is ISO, the header's fields, message.
 _ISO = r"(2[0-9-]{9}T[0-9:]{8})(?:\.([0-9]{1,3}+)[0-9]*+)?(Z|[+-][0-9:]{5})"
-_TAG = r" ([!-~]++) ([!-9;-Z\\-~]++)(?:\[([0-9]++)\])?: ?+(.*+)"
+_TAG = rf" ([!-~]++) {TAG}(?:\[([0-9]++)\])?: ?+(.*+)"
 _RFC_3164 = re.compile(rf"\n<([0-9]++)>([A-Z][a-z][a-z] [ 0-9][0-9] [0-9:]{{8}}){_TAG}")
 _RFC_3164_ISO = re.compile(rf"\n<([0-9]++)>{_ISO}{_TAG}")
 _RFC_5424 = re.compile(rf"\n<([0-9]++)>1 {_ISO} ([!-~]++) ([!-~]++) ([!-~]++) ([!-~]++) - \ufeff?+(.*+)")

@@ -1,4 +1,7 @@
-"""Finds the time, the severity and the message among fields with free-form names, and gives text a type."""
+"""Finds the time, the severity and the message among fields with free-form names, and gives text a type.
+
+A field leaves the record only if a common field holds its value. A severity does not hold a level: it has fewer grades.
+"""
 
 from __future__ import annotations
 
@@ -8,72 +11,111 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from moldau.connect.parsing.parsed_line import ParsedLine
-from moldau.connect.parsing.severity import CRITICAL, DEBUG, ERROR, INFO, WARNING, severity_of_level
+from moldau.connect.parsing.severity import CRITICAL, DEBUG, ERROR, INFO, PLAIN, WARNING, severity_of_level
 from moldau.connect.parsing.time_formats import TimeReader
 from moldau.connect.parsing.timestamps import TimestampParser
 
-# A field with one of these names becomes a common field.
+# A field with one of these names gives the record its time, severity or message.
 _TIMES = ("timestamp", "@timestamp", "time", "ts", "t", "datetime", "date", "asctime")
 _LEVELS = ("severity", "level", "lvl", "levelname", "loglevel", "log.level", "log_level", "priority")
 _MESSAGES = ("message", "msg", "event", "text")
-# Those of journald, MongoDB, Serilog, Log4j, PostgreSQL, nginx, .NET and CSV exports. They also stay in the record.
+# The names of single programs and libraries, and those of CSV exports. These fields always stay in the record.
 _OTHER_TIMES = (
     *("_SOURCE_REALTIME_TIMESTAMP", "__REALTIME_TIMESTAMP", "t.$date", "@t"),
     *("timeMillis", "instant.epochSecond", "time_iso8601", "time_local"),
     *("Timestamp", "TIMESTAMP", "Time", "TIME"),
 )
-_OTHER_LEVELS = ("PRIORITY", "@l", "error_severity", "LogLevel", "Level", "LEVEL", "Severity", "SEVERITY")
-_OTHER_MESSAGES = ("MESSAGE", "@m", "Message", "RenderedMessage")
+_OTHER_LEVELS = (
+    *("level_name", "@level", "levelName", "logLevel", "level.name", "record.level.name", "_meta.logLevelName"),
+    *("severityText", "severity_text", "SeverityText", "error_severity", "@l"),
+    *("LogLevel", "Level", "LEVEL", "Severity", "SEVERITY", "PRIORITY"),
+)
+_OTHER_MESSAGES = ("MESSAGE", "@m", "@message", "Message", "RenderedMessage")
 _MONGODB_LEVELS = {"F": CRITICAL, "E": ERROR, "W": WARNING, "I": INFO} | {
     f"D{number}": DEBUG for number in ("", *"12345")
 }
+
+_ALL_LEVELS = (*_LEVELS, *_OTHER_LEVELS)
+_LEVEL_NAMES = frozenset(_ALL_LEVELS)
+_LEVEL_RANKS = {name: rank for rank, name in enumerate(_ALL_LEVELS)}
+_DOUBTFUL_TIMES = ("t", "date")  # in data, these often mean something else than the time of the line
+_YEAR_2001_MS = 10**12  # before it, a number is more likely a duration or an id
+_FINER_THAN_MS = re.compile(r"[.,]\d{4}|^\d{12,13}[.,]|^\d{15}")
 
 _INTEGER = re.compile(r"[+-]?[0-9]{1,19}")
 
 
 class CommonFields:
-    """`time_field` replaces the usual names of the time, and `read_time` its usual formats."""
+    """`time_field` and `level_field` replace the usual names, and `read_time` the usual formats of a time."""
 
     def __init__(
-        self, times: TimestampParser, time_field: str | None = None, read_time: TimeReader | None = None
+        self,
+        times: TimestampParser,
+        time_field: str | None = None,
+        read_time: TimeReader | None = None,
+        level_field: str | None = None,
     ) -> None:
         self._read = read_time or times.read
+        self._doubtful_times = _DOUBTFUL_TIMES if time_field is None else ()
         self._times = _TIMES if time_field is None else (time_field,)
         self._other_times = _OTHER_TIMES if time_field is None else ()
+        self._level_field = level_field
 
-    def extract(self, fields: dict[str, Any], line: str) -> ParsedLine:
-        """Takes over `fields`. Without a message field, the message is the line."""
-        timestamp = severity = None
-        for name in self._times:
-            if name in fields and (timestamp := self._read(str(fields[name]))) is not None:
-                del fields[name]
-                break
-        else:
-            timestamp = self._other_time(fields)
-        for name in _LEVELS:
-            if name in fields and (severity := severity_of_level(fields[name])) is not None:
-                del fields[name]
-                break
-        else:
-            severity = _other_severity(fields)
+    def extract(self, fields: dict[str, Any], line: str, *, are_columns: bool = False) -> ParsedLine:
+        """Takes over `fields`. Without a message field, the message is the line.
+
+        With `are_columns`, the fields are those of a table's row, which all stay.
+        """
+        timestamp = self._time(fields, are_columns)
+        severity = self._severity(fields, are_columns)
         for name in _MESSAGES:
             if isinstance(fields.get(name), str):
-                return ParsedLine(timestamp, severity, fields.pop(name), fields)
+                message = fields[name] if are_columns and name != "message" else fields.pop(name)
+                return ParsedLine(timestamp, severity, message, fields)
         message = next((fields[name] for name in _OTHER_MESSAGES if isinstance(fields.get(name), str)), line)
         return ParsedLine(timestamp, severity, message, fields)
 
-    def _other_time(self, fields: dict[str, Any]) -> int | None:
+    def _time(self, fields: dict[str, Any], are_columns: bool) -> int | None:
+        for name in self._times:
+            if name in fields and (timestamp := self._read(text := str(fields[name]).strip())) is not None:
+                if not (are_columns or name in self._doubtful_times or timestamp < _YEAR_2001_MS):
+                    if _FINER_THAN_MS.search(text):
+                        fields[name] = text  # a search index needs one type, and loggers write numbers or text
+                    else:
+                        del fields[name]
+                return timestamp
         for name in self._other_times:
-            if name in fields and (timestamp := self._read(str(fields[name]))) is not None:
+            if name in fields and (timestamp := self._read(str(fields[name]).strip())) is not None:
                 nanoseconds = fields.get("instant.nanoOfSecond") if name == "instant.epochSecond" else None
                 return timestamp + (nanoseconds // 1_000_000 % 1000 if type(nanoseconds) is int else 0)
         return None
 
+    def _severity(self, fields: dict[str, Any], are_columns: bool) -> str | None:
+        name = self._level_field or _level_field(fields)
+        if name is None:
+            return _MONGODB_LEVELS.get(str(fields.get("s"))) if "t.$date" in fields else None
+        level = fields.get(name)
+        severity = severity_of_level(level)
+        if self._level_field is not None and severity is None:
+            return _MONGODB_LEVELS.get(str(level), PLAIN)  # no other field or word may decide
+        if name == "severity" and not are_columns and str(level).lower() == severity:
+            del fields[name]
+        elif type(level) is int and name in _LEVELS and name != "priority" and has_message(fields):
+            fields[name] = str(level)  # a search index needs one type, and loggers write numbers or names
+        return severity
 
-def _other_severity(fields: dict[str, Any]) -> str | None:
-    if "t.$date" in fields:
-        return _MONGODB_LEVELS.get(str(fields.get("s")))
-    return next((severity_of_level(fields[name]) for name in _OTHER_LEVELS if name in fields), None)
+
+def has_message(fields: Mapping[str, Any]) -> bool:
+    """Whether one of the fields is the text of a log line."""
+    return any(isinstance(fields.get(name), str) for name in (*_MESSAGES, *_OTHER_MESSAGES))
+
+
+def _level_field(fields: Mapping[str, Any]) -> str | None:
+    """The first field with a level. Names come before numbers, whose meaning differs between loggers."""
+    names = [name for name in _LEVEL_NAMES.intersection(fields) if severity_of_level(fields[name]) is not None]
+    if len(names) > 1:
+        names.sort(key=lambda name: (str(fields[name]).isdigit(), _LEVEL_RANKS[name]))
+    return names[0] if names else None
 
 
 def _integer(text: str) -> int:

@@ -42,7 +42,7 @@ class CsvFormat:
                 fields.update((name, typed(fields[name], kind)) for name, kind in with_type)
             except ValueError:
                 return None
-            return self._common.extract(fields, line)
+            return self._common.extract(fields, line, are_columns=True)
 
         return parse
 

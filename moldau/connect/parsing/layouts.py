@@ -78,6 +78,8 @@ _PREFIXES = _compiled(
     rf"\[?{_LEVEL} *+\]? *+(?:{_THREAD} )?\[?{_ISO}\]? ++(?:- )?",
     # Tomcat
     rf"(?P<day>\d\d)-(?P<month>[A-Z][a-z]{{2}})-(?P<year>\d{{4}}) {_CLOCK} {_LEVEL} {_THREAD} {_LOGGER} ",
+    # PHP and PHP-FPM
+    rf"\[(?P<day>\d\d)-(?P<month>[A-Z][a-z]{{2}})-(?P<year>\d{{4}}) {_CLOCK}(?: (?P<zone>[A-Z][\w/+-]{{1,60}}+))?\] ",
     # OpenStack, after the name of its file
     rf"(?P<source>[\w.:/-]{{1,255}}+) {_ISO} {_OPENSTACK}",
     # Huawei's health app, whose milliseconds have no leading zeros
@@ -122,10 +124,11 @@ class LayoutParser:
         year, month, day, second = pop("year", None), pop("month", None), pop("day", None), pop("second", None)
         clock = pop("clock", None) or f"{pop('hour', '')}:{pop('minute', ''):0>2}"
         fraction = pop("fraction", None) or pop("milliseconds", "").zfill(3)
+        zone = pop("zone", None)
         if month is None:
             return None
         number = int(month) if month.isdigit() else MONTHS.get(month, 0)
-        return self._times.of_parts(year, number, day, clock, second, fraction)
+        return self._times.of_parts(year, number, day, clock, second, fraction, zone)
 
 
 def _present(fields: dict[str, Any]) -> dict[str, Any]:

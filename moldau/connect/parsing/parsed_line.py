@@ -33,6 +33,14 @@ def renamed(fields: dict[str, Any], taken: Container[str]) -> dict[str, Any]:
     return found
 
 
+def set_aside(fields: dict[str, Any], name: str) -> None:
+    """Copy a field to a free name with an underscore, before another value takes its name."""
+    free = f"{name}_"
+    while free in fields:  # with more underscores, many such fields would take cubic time
+        free += str(len(fields))
+    fields[free] = fields[name]
+
+
 def value_of(
     parsed: ParsedLine, own: Mapping[str, Any], read_ms: int, time_ms: int | None = None, severity: str | None = None
 ) -> dict[str, Any]:

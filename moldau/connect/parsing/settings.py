@@ -25,7 +25,7 @@ NAMES = (*parsers.NAMES, "regex", "grok", "csv")
 # The parsers that the settings with each prefix apply to. The first prefix that fits counts.
 _APPLIES_TO = {
     "parser.regex.timeout.ms": ("regex", "grok"),
-    "parser.timestamp.": ("auto", "json", "logfmt", "regex", "grok", "csv"),
+    **dict.fromkeys(("parser.timestamp.", "parser.level."), ("auto", "json", "logfmt", "regex", "grok", "csv")),
     **{f"parser.{name}": (name,) for name in ("regex", "grok", "csv", "nginx")},
 }
 
@@ -62,6 +62,9 @@ class ParserSettings:
     )
     parser_time_format = Setting(
         "parser.timestamp.format", str, None, doc="A strftime or Java pattern, or UNIX, UNIX_MS, UNIX_US or UNIX_NS."
+    )
+    parser_level_field = Setting(
+        "parser.level.field", str, None, doc="The field with the log level. By default one with a usual name."
     )
     timezone = Setting(
         "timezone", str, None, doc="For times without a zone, such as Europe/Prague. By default local time."
@@ -105,7 +108,7 @@ class ParserSettings:
             return ValueParser(own.parse, counts)
         formats = self.parser_time_format
         read_time = None if formats is None else _checked("parser.timestamp.format", time_reader, formats, times)
-        common = CommonFields(times, self.parser_time_field, read_time)
+        common = CommonFields(times, self.parser_time_field, read_time, self.parser_level_field)
         if self.parser == "csv":
             return self._csv_parser(common, counts)
         if self.parser in ("regex", "grok"):

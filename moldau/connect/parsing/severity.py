@@ -56,6 +56,39 @@ _PROSE = {
     b"deprecated": WARNING,
     b"denied": WARNING,
 }
+# Abbreviations, which are levels only in capitals or as the value of a level's field.
+_SHORT_LEVELS = {
+    word: severity
+    for severity, words in {
+        CRITICAL: b"ftl fata pnc pani crt dpanic",
+        ERROR: b"erro eror",
+        WARNING: b"wrn",
+        INFO: b"inf",
+        DEBUG: b"dbg debu dbug trc trac trce vrb",
+    }.items()
+    for word in words.split()
+}
+# What single programs write first, or after their time: .NET's console, PHP, Telegraf and npm.
+_OWN_MARK = re.compile(
+    rb"(?:\[?[0-9][^\s\]]{4,34}+(?: [0-9][^\s\]]{4,20}+(?: [\w/+:-]{1,40}+(?=\]))?)?\]? )?"
+    rb"(?:(fail|crit|dbug|trce): [\w.+`-]{1,200}+\[-?[0-9]|PHP ([A-Z][a-z]++(?: fatal)?(?: error)?): "
+    rb"|([EWID]!) |npm (ERR!))"
+)
+_OWN_MARKS = {
+    mark: severity
+    for severity, marks in {
+        CRITICAL: (b"crit", b"Fatal error", b"Parse error"),
+        ERROR: (b"fail", b"Recoverable fatal error", b"Catchable fatal error", b"E!", b"ERR!"),
+        WARNING: (b"Warning", b"Deprecated", b"W!"),
+        INFO: (b"Notice", b"I!"),
+        DEBUG: (b"dbug", b"trce", b"D!"),
+    }.items()
+    for mark in marks
+}
+# The level of Monolog follows its channel: production.ERROR:
+_AFTER_CHANNEL = re.compile(rb"[\w-]++(?:\.[a-z][\w-]*+)*\.([A-Z]++):")
+_BETWEEN_PARTS = re.compile(rb"\||\]\[|(?<=[A-Z]{4})[/\[]")  # a|ERROR|b, [17][error], ERROR/MainProcess, ERRO[0001]
+_PROCESS_FIELDS = (b"pid=", b"tid=", b"class=", b"jid=")  # Sidekiq writes them before the level
 _AROUND = b"[](){}<>|:,;.\"'=*"
 _BRACKETS = b"[](){}<>:*"
 _UNMISTAKABLE = frozenset(b"critical fatal error warn warning info notice debug".split())
@@ -64,8 +97,10 @@ _NOUNS = frozenset(b"error errors failure exception fatal warning warnings".spli
 _NEVER_PROSE = frozenset((b"info", b"warn"))
 _CONNECTIVES = frozenset(b"and as at by for from in is level of on or to was were with".split())
 _NONE = frozenset(b"0 no not zero without".split())
-_ANY = frozenset(spelled for word in (*_LEVELS, *_PROSE) for spelled in (word, word.capitalize(), word.upper()))
-_SEPARATED = bytes.maketrans(_AROUND, b" " * len(_AROUND))
+_ANY = frozenset(
+    spelled for word in (*_LEVELS, *_PROSE) for spelled in (word, word.capitalize(), word.upper())
+) | frozenset(map(bytes.upper, _SHORT_LEVELS))
+_SEPARATED = bytes.maketrans(_AROUND + b"/", b" " * (len(_AROUND) + 1))
 
 
 def stated_severity(line: bytes) -> str:
@@ -86,13 +121,15 @@ def _severity(line: bytes, *, guess: bool) -> str:
     head = line[:_LEVEL_WITHIN]
     if head[:1] in _GLOG and head[1:5].isdigit() and head[5:6] == b" ":
         return _GLOG[head[:1]]
+    if (mark := _OWN_MARK.match(head)) is not None and (level := _OWN_MARKS.get(mark[mark.lastindex or 0])):
+        return level
     # Most lines hold none of the words, and this finds out at a fifth of the cost.
     tokens = [] if _ANY.isdisjoint(head.translate(_SEPARATED).split()) else head.split()
     if tokens and (level := _leading_level(tokens, head, guess=guess)) is not None:
         return level
     if b"evel" in head or b"EVEL" in head:
         field = _FIELD.search(head) if guess else _OWN_FIELD.match(head)
-        if field is not None and (level := _LEVELS.get(field[1].lower())) is not None:
+        if field is not None and (level := _NAMES.get(field[1].lower().decode())) is not None:
             return level
     if (status := (_STATUS if guess else _OWN_STATUS).search(line)) is not None:
         return _BY_STATUS.get(status[1], INFO)
@@ -110,15 +147,19 @@ def _leading_level(tokens: list[bytes], head: bytes, *, guess: bool) -> str | No
     for number, token in enumerate(tokens):
         if token in (b"-", b"|") and in_a_row <= 2:  # between fields: my app - INFO - text
             in_a_row = 0
-        if b'"' in token or b"=" in token or in_a_row == 2:
+        if b'"' in token or (b"=" in token and not token.startswith(_PROCESS_FIELDS)) or in_a_row == 2:
             return None
-        for part in token.split(b"|") if b"|" in token else (token,):
+        if (channel := _AFTER_CHANNEL.fullmatch(token)) is not None and channel[1].lower() in _LEVELS:
+            return _LEVELS[channel[1].lower()]
+        for part in _BETWEEN_PARTS.split(token):
             word = part.strip(_BRACKETS + b",")
             is_marked = word.isupper() or part.strip(_BRACKETS) != part or part != token
             if b":" in word:  # WARNING:root:text, [core:error]
                 first, _, last = word.partition(b":")
                 word = first if first.lower() in _LEVELS else last
             lowered = word.lower()
+            if lowered in _SHORT_LEVELS and word.isupper() and not words:
+                return _SHORT_LEVELS[lowered]
             if lowered in _LEVELS and (is_marked or (not words and lowered in _UNMISTAKABLE)):
                 is_doubtful = not guess and _is_in_sentence(tokens, number, head, after_word=in_a_row > 0)
                 return None if is_doubtful else _LEVELS[lowered]
@@ -157,13 +198,17 @@ _NUMBERS = {str(number): severity for number, severity in enumerate(_BY_PRIORITY
     "50": ERROR,
     "60": CRITICAL,
 }
-_NAMES = {word.decode(): severity for word, severity in _LEVELS.items()} | {"information": INFO, "dpanic": CRITICAL}
+_NAMES = {word.decode(): severity for word, severity in (_LEVELS | _SHORT_LEVELS).items()} | {
+    "information": INFO,
+    "informational": INFO,
+    "fail": ERROR,
+}
 
 
 def severity_of_level(level: object) -> str | None:
     """The severity of a level such as "WARN", "Error" or 30; None if it is not a level."""
     text = str(level)
-    return _NAMES.get(text) or _NAMES.get(text.lower()) or _NUMBERS.get(text)
+    return _NAMES.get(text) or _NUMBERS.get(text := text.strip().lower()) or _NAMES.get(text)
 
 
 def severity_of_priority(priority: int) -> str:

@@ -15,11 +15,14 @@ _RFC_5424 = re.compile(
 )
 # An element's id is repeated in the name of each field, so it is bounded. The last choice skips a word only once.
 _PARAMETER = re.compile(r'\[(\S[^\s\]]{0,127}+)[^\s\]]*+|([^\s="\]]++)="((?:[^"\\]++|\\.)*)"|[^\s="\]]++')
+# The tag is optional, so the text up to a colon is one only if it looks like a program's name. It is not the start of
+# JSON, XML, a pair, a URL, an address or a time.
+TAG = r"""(?![0-9.]++:[0-9]|\w++://)([^\s\[:"'{}<>=,;|]++)"""
 _RFC_3164 = re.compile(
-    r"(?:<(\d{1,3})>)?(\w{3} [ \d]\d \d\d:\d\d:\d\d|\d{4}-\d\d-\d\dT\S+) "
+    r"(?:<(\d{1,3})>)?(\w{3} [ \d]?\d \d\d:\d\d:\d\d(?:[.,]\d{1,9})?|\d{4}-\d\d-\d\dT\S+) "
     r"(?!std(?:out|err) [FP](?: |$)|(?:[AP]M|(?:19|20)\d\d) )"
     r"(?:([\w.:%@/-]*[\w-]|\(none\)) )?"
-    r"(?:([^\s\[:]+)(?:\[([^\]]*)\])?: ?)?(.*)",
+    rf"(?:{TAG}(?:\[([^\]]*)\])?: ?)?(.*)",
     re.DOTALL,
 )
 _ESCAPED = re.compile(r'\\(["\\\]])')
@@ -36,7 +39,11 @@ class SyslogParser:
             return self._rfc_5424(line)
         priority, time, host, app, pid, text = found.groups()
         timestamp = self._time(time)
-        if timestamp is None or (host is None and app is None) or host in NAMED_ZONES:
+        if (
+            timestamp is None
+            or (host is None and app is None and priority is None and text[:1] != "{")
+            or host in NAMED_ZONES
+        ):
             return None
         fields: dict[str, Any] = {"host": host, "app": app, "pid": pid}
         return ParsedLine(timestamp, _severity(priority, fields), text, fields)
@@ -50,16 +57,20 @@ class SyslogParser:
             name: None if value == "-" else value
             for name, value in (("host", host), ("app", app), ("pid", pid), ("msgid", message_id))
         }
-        element, repeated = "", dict[str, list[str]]()
+        element, repeated, empty_elements = "", dict[str, list[str]](), dict[str, None]()
         for started, name, value in _PARAMETER.findall(data):
             if started:
                 element = started
+                empty_elements[element] = None
             elif name:
+                empty_elements.pop(element, None)
                 field, unescaped = f"{element}.{name}", _ESCAPED.sub(r"\1", value)
                 if field in fields:
                     repeated.setdefault(f"{field}_all", [fields[field]]).append(unescaped)
                 fields[field] = unescaped
         fields |= repeated
+        if empty_elements:
+            fields["empty_elements"] = " ".join(empty_elements)
         return ParsedLine(self._time(time), _severity(priority, fields), text or "", fields)
 
 

@@ -11,13 +11,11 @@ from collections.abc import Callable, Iterator
 from datetime import date, timedelta
 from functools import partial
 
-from moldau.connect.parsing.timestamps import MONTHS, NAMED_ZONES, TimestampParser
+from moldau.connect.parsing.timestamps import MONTHS, NAMED_ZONES, TimestampParser, since_1970
 
 TimeReader = Callable[[str], int | None]
 
 _NANOSECONDS = {"UNIX": 10**9, "%s": 10**9, "UNIX_MS": 10**6, "UNIX_US": 10**3, "UNIX_NS": 1}
-_NUMBER = re.compile(r"([0-9]{1,21})(?:\.([0-9]{1,9})[0-9]*+)?")
-_YEAR_10000_MS = 253_402_300_800_000
 
 _ZONE = rf"(?P<zone>(?:UTC|GMT)?[+-]\d\d(?::?[0-5]\d)?|[A-Z][a-z]{{1,15}}/[\w/+-]{{1,60}}|{'|'.join(NAMED_ZONES)})"
 # By strftime's letter. A number has one digit only if no digit can follow it.
@@ -54,7 +52,7 @@ def time_reader(formats: str, times: TimestampParser) -> TimeReader:
 
 def _reader(form: str, times: TimestampParser) -> TimeReader:
     if form in _NANOSECONDS:
-        return partial(_since_1970, _NANOSECONDS[form])
+        return partial(since_1970, unit_ns=_NANOSECONDS[form])
     if form == "ISO8601":
         return lambda text: times.read(text) if text[4:5] == "-" else None
     parts = list(_strftime_parts(form) if "%" in form else _java_parts(form))
@@ -113,11 +111,3 @@ def _read(pattern: re.Pattern[str], times: TimestampParser, text: str) -> int | 
     number = int(month) if month.isdigit() else MONTHS.get(month[:3].title(), 0)
     clock = f"{part('hour', '0')}:{part('minute', '0'):0>2}"
     return times.of_parts(year, number, day, clock, part("second"), part("fraction"), part("zone"), None, part("half"))
-
-
-def _since_1970(unit_ns: int, text: str) -> int | None:
-    found = _NUMBER.fullmatch(text)
-    if found is None:
-        return None
-    milliseconds = int(found[1] + (found[2] or "").ljust(9, "0")) * unit_ns // 10**15
-    return milliseconds if milliseconds < _YEAR_10000_MS else None

@@ -2,7 +2,7 @@
 
     2026-11-24T14:49:01.123Z      2026-11-24 14:49:01,123      2026/11/24 14:49:01      2026-11-24 14:49:01 +0100
     24/Nov/2026:14:49:01 +0000    Tue Nov 24 14:49:01.123456 2026                       Nov 24 14:49:01
-    1795531741   1795531741.123   1795531741123               seconds, milliseconds, micro- and nanoseconds
+    1795531741   1795531741.123   1795531741123.5   1.7955e+18   seconds, milli-, micro- and nanoseconds
 
 A time without a zone is in `zone`. One without a year gets the latest year that does not put it in the future.
 """
@@ -48,7 +48,12 @@ ACCESS = rf"(?P<day>\d\d/[A-Z][a-z]{{2}}/\d{{4}}):{_CLOCK}{_ZONE}"
 _YEAR = r"(?: (?P<year>(?:19|20)\d\d)(?!\w))?"
 CTIME = rf"(?:[A-Z][a-z]{{2}} )?(?P<day>[A-Z][a-z]{{2}} [ \d]?\d) {_CLOCK}{_ZONE}{_YEAR}"
 _FORMATS = tuple(map(re.compile, (ISO, ACCESS, CTIME)))
-_EPOCH = re.compile(r"(\d{9,10})(?:\.(\d{1,9}))?|(\d{12,13})|(\d{15,16})|(\d{18,19})")
+_NUMBER = re.compile(r"([0-9]{1,21})(?:[.,]([0-9]*+))?(?:[eE]\+?([0-9]{1,2}))?")
+# The nanoseconds in a unit, by the digits of a number since 1970. That covers the years from 1973 to 2286.
+_UNITS_NS = {
+    digits: unit for most, unit in ((10, 10**9), (13, 10**6), (16, 10**3), (19, 1)) for digits in (most - 1, most)
+}
+_YEAR_10000_MS = 253_402_300_800_000
 _LEADING_EPOCH = re.compile(r"(?:type=\w+ msg=audit\()?(1\d{9}\.\d{3})")  # audit and squid
 
 
@@ -72,7 +77,7 @@ class TimestampParser:
                     self._last = form
                     break
             else:
-                return _epoch(text)
+                return since_1970(text)
         return self.of(**found.groupdict())
 
     def find(self, line: str) -> int | None:
@@ -80,7 +85,7 @@ class TimestampParser:
         found = _FORMATS[0].match(line)
         if found is None and ":" in line:
             if (epoch := _LEADING_EPOCH.match(line)) is not None:
-                return _epoch(epoch[1])
+                return since_1970(epoch[1])
             found = min(filter(None, (form.search(line) for form in _FORMATS)), key=re.Match.start, default=None)
         return None if found is None else self.of(**found.groupdict())
 
@@ -155,11 +160,15 @@ def _in_zone(moment: datetime, zone: str) -> datetime:
     return moment.replace(tzinfo=timezone(timedelta(minutes=minutes)))
 
 
-def _epoch(text: str) -> int | None:
-    found = _EPOCH.fullmatch(text)
-    if found is None:
+def since_1970(text: str, unit_ns: int | None = None) -> int | None:
+    """Milliseconds from a number with an optional fraction and exponent. By default its size tells the unit."""
+    number = _NUMBER.fullmatch(text)
+    if number is None:
         return None
-    seconds, fraction, milliseconds, microseconds, nanoseconds = found.groups()
-    if seconds:
-        return int(seconds) * 1000 + int((fraction or "")[:3].ljust(3, "0"))
-    return int(milliseconds or (microseconds or nanoseconds)[: -3 if microseconds else -6])
+    whole, fraction, exponent = number[1], number[2] or "", int(number[3] or 0)
+    if exponent:
+        whole, fraction = whole + fraction[:exponent].ljust(exponent, "0"), fraction[exponent:]
+    if (unit_ns := unit_ns or _UNITS_NS.get(len(whole))) is None:
+        return None
+    milliseconds = int(whole + fraction[:9].ljust(9, "0")) * unit_ns // 10**15
+    return milliseconds if milliseconds < _YEAR_10000_MS else None

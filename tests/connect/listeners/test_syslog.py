@@ -93,10 +93,13 @@ def test_the_fast_path_gives_what_the_parser_gives() -> None:
                 "ERROR x",
                 "\x1b[31mred",
                 "a: b",
+                "//a",
+                "30 a",
             ]
         )
         if rng.random() < 0.5:
-            line = f"{start}{time} {host} {rng.choice(['su', 'a/b[12]', 'F', 'x[]', 'x[y]', 'a b'])}:{text}"
+            tag = rng.choice(["su", "su", "a/b[12]", "F", "x[]", "x[y]", "a b", "a=b", "12", "http"])
+            line = f"{start}{time} {host} {tag}:{text}"
         else:
             line = f"{start}1 {time} {host} app {rng.choice(['-', '7'])} ID {rng.choice(['-', '[a]'])} {text}"
         message = line.encode() + rng.choice([b"", b"", b"\xff"])

@@ -16,6 +16,7 @@ TYPED = {"parser": "csv", "parser.csv.columns": "time,level,message,took:float,n
 
 def test_columns_with_types() -> None:
     expected = {"timestamp": AT, "severity": "warning", "message": 'a, "b"', "took": 0.5, "n": None}
+    expected |= {"time": "2026-11-24 14:49:01", "level": "WARN"}
     assert value_of_line(TYPED, '2026-11-24 14:49:01,WARN,"a, ""b""",0.5,') == expected
 
 

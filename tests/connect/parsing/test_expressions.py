@@ -26,7 +26,7 @@ def test_a_regular_expression_and_its_alternatives() -> None:
         "parser.regex": r"(?P<time>\S+) (?<level>\w+) \[(?<thread>[^]]*)\] (?P<message>.*)",
         "parser.regex.alternatives": "(?<n>[0-9]+)$\n(?<word>[a-z]+)$",
     }
-    value = {"timestamp": AT, "severity": "error", "message": "no\n  more", "thread": "main"}
+    value = {"timestamp": AT, "severity": "error", "message": "no\n  more", "level": "SEVERE", "thread": "main"}
     assert value_of_line(settings, "2026-11-24T14:49:01 SEVERE [main] no\n  more") == value
     assert value_of_line(settings, "up")["word"] == "up"
     assert value_of_line(settings, "something else") is None

@@ -31,17 +31,24 @@ COMMON = {"timestamp": AT, "file": "/log"}
         (
             "json",
             '{"ts":"2026-11-24T14:49:01Z","level":"WARN","msg":"slow","http":{"status":200,"tags":[1]},"ok":true}',
-            {"severity": "warning", "message": "slow", "http.status": 200, "http.tags": [1], "ok": True},
+            {
+                "severity": "warning",
+                "message": "slow",
+                "level": "WARN",
+                "http.status": 200,
+                "http.tags": [1],
+                "ok": True,
+            },
         ),
         (
             "json",
             '{"time":1795531741000,"level":50,"msg":"käse","file":"app.py","pid":7}',
-            {"severity": "error", "message": "käse", "file_": "app.py", "pid": 7},
+            {"severity": "error", "message": "käse", "level": "50", "file_": "app.py", "pid": 7},
         ),
         (
             "logfmt",
             r'time=2026-11-24T14:49:01Z level=info msg="said \"hi\"" user=42 dry',
-            {"severity": "info", "message": 'said "hi"', "user": "42", "dry": ""},
+            {"severity": "info", "message": 'said "hi"', "level": "info", "user": "42", "rest": "dry"},
         ),
     ],
 )

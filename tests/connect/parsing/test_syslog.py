@@ -4,8 +4,14 @@ from __future__ import annotations
 
 from datetime import UTC
 
+import pytest
+
 from moldau.connect.parsing.syslog import SyslogParser
 from moldau.connect.parsing.timestamps import TimestampParser
+from tests.support.line_parsers import AT, value_of_line
+
+SYSLOG = {"parser": "syslog"}
+DAY_MS = 86_400_000
 
 
 def test_a_line_without_a_program() -> None:
@@ -20,3 +26,32 @@ def test_a_line_without_data_or_text() -> None:
     found = SyslogParser(TimestampParser(UTC, lambda: 0)).parse("<13>1 - - - - - -")
     assert found is not None
     assert (found.timestamp, found.severity, found.message) == (None, "info", "")
+
+
+@pytest.mark.parametrize("host", ["gate ", ""])
+@pytest.mark.parametrize(
+    "text", ['{"event":"login"}', "<a:b>1</a:b>", "url=http://a", "https://a/b", "10.0.0.1:443", "1,a,14:49", "a|b:c"]
+)
+def test_text_before_a_colon_is_not_always_a_tag(host: str, text: str) -> None:
+    for parser in ("syslog", "auto"):
+        value = value_of_line({"parser": parser}, f"<134>Nov 24 14:49:01 {host}{text}")
+        assert (value["timestamp"], value["app"], value["message"]) == (AT, None, text)
+
+
+@pytest.mark.parametrize("tag", ["(sd-pam)", "/usr/sbin/cron", "-bash", "user@7.service", "7zip"])
+def test_unusual_tags(tag: str) -> None:
+    assert value_of_line(SYSLOG, f"<134>Nov 24 14:49:01 gate {tag}[7]: up")["app"] == tag
+
+
+@pytest.mark.parametrize(
+    ("time", "timestamp"),
+    [("Nov 24 14:49:01.250", AT + 250), ("Nov 4 14:49:01", AT - 20 * DAY_MS), ("Nov 24 14:49:01.250999", AT + 250)],
+)
+def test_times_with_a_fraction_or_a_day_without_padding(time: str, timestamp: int) -> None:
+    value = value_of_line(SYSLOG, f"<134>{time} gate su: up")
+    assert (value["timestamp"], value["host"], value["app"], value["message"]) == (timestamp, "gate", "su", "up")
+
+
+def test_elements_without_parameters_are_kept() -> None:
+    value = value_of_line(SYSLOG, '<13>1 - - - - - [audit@1][origin ip="::1"][urgent] up')
+    assert (value["empty_elements"], value["origin.ip"]) == ("audit@1 urgent", "::1")

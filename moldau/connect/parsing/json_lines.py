@@ -1,0 +1,82 @@
+"""Reads a line of JSON: as the flat fields of a log line, or unchanged as plain data."""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+
+from moldau.connect.json_numbers import exact_number
+from moldau.connect.parsing.common_fields import CommonFields
+from moldau.connect.parsing.parsed_line import ParsedLine, set_aside
+
+_ESCAPED = re.compile(r"\\.", re.DOTALL)
+_LONGEST_PREFIX = 256
+_DEPTH_MAX = 128  # transforms and converters recurse, and Python's limit would fail their task at each restart
+_DECODE_EXACTLY = msgspec.json.Decoder(float_hook=exact_number).decode
+
+
+def parse_json(common: CommonFields, line: str) -> ParsedLine | None:
+    """Parse an object, and flatten it."""
+    try:
+        fields = decoded(line)
+        if not isinstance(fields, dict):
+            return None
+        if dict in map(type, fields.values()):
+            fields = _flatten(fields, "", {})
+        return None if is_deeper(fields, line, _DEPTH_MAX) else common.extract(fields, line)
+    except (ValueError, RecursionError, msgspec.DecodeError):
+        return None
+
+
+def json_object(text: str) -> dict[str, Any] | None:
+    """The object with its nesting. A number whose digits a float would change is a Decimal. None for other text."""
+    try:
+        fields = decoded(text, _DECODE_EXACTLY)
+    except (ValueError, RecursionError, msgspec.DecodeError):
+        return None
+    return fields if isinstance(fields, dict) and not is_deeper(fields, text, _DEPTH_MAX) else None
+
+
+def is_deeper(fields: dict[str, Any], line: str, most: int) -> bool:
+    """Whether the fields that were read from a line of JSON are nested more than `most` levels deep."""
+    if len(line) <= 2 * most or line.count("[") + line.count("{") <= most:
+        return False
+    level: list[Any] = [fields]
+    for _ in range(most + 1):
+        containers = [item.values() if type(item) is dict else item for item in level if type(item) in (dict, list)]
+        if not containers:
+            return False
+        level = [item for container in containers for item in container]
+    return True
+
+
+def decoded(text: str, decode: Callable[[str], Any] = msgspec.json.decode) -> Any:
+    r"""Decode JSON, keeping `\xe4` literally: an undecodable byte in the file, or nginx's escape."""
+    try:
+        return decode(text)
+    except msgspec.DecodeError:
+        if r"\x" not in text and "NaN" not in text and "Infinity" not in text:
+            raise
+    text = _ESCAPED.sub(lambda escape: r"\\x" if escape[0] == r"\x" else escape[0], text)
+    # JSON has no numbers for NaN and Infinity, so they stay text instead of becoming null.
+    value = json.loads(text, parse_constant=str, parse_float=lambda n: decode(n) if math.isfinite(float(n)) else n)
+    msgspec.json.encode(value)  # raises ValueError for half a surrogate pair, which no record could carry
+    return value
+
+
+def _flatten(fields: dict[str, Any], before: str, flat: dict[str, Any]) -> dict[str, Any]:
+    """Add to `flat`: {"http": {"status": 200}} -> {"http.status": 200}, as Kafka Connect's Flatten does it."""
+    for own, value in fields.items():
+        name = before + own
+        if isinstance(value, dict) and len(name) < _LONGEST_PREFIX:  # it is repeated in the name of each field
+            _flatten(value, f"{name}.", flat)
+            continue
+        if name in flat:
+            set_aside(flat, name)
+        flat[name] = value
+    return flat
