@@ -58,7 +58,7 @@ class TaskControl:
                     SinkTask(config, settings, connection, task, self._tracer).run()
 
         backoff = Backoff(settings.restart_ms / 1000, settings.restart_max_ms / 1000)
-        task = WorkerTask(f"{name}-{index}", run, backoff, once=self._once)
+        task = WorkerTask(f"{name}-{index}", run, backoff, once=self._once, stable_s=settings.restart_reset_ms / 1000)
         task.index = index
         return task
 

@@ -19,6 +19,8 @@ from enum import StrEnum
 from moldau.client.diagnostics.permission_check import is_authorization_error
 from moldau.client.pipeline.model import PipelineError
 from moldau.connect.connector import Connector, TaskResource
+from moldau.connect.records import Offsets
+from moldau.connect.runtime.failure_streak import STABLE_S, FailureStreak
 from moldau.connect.settings import BadSettings
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.security.redaction import Redactor
@@ -58,7 +60,15 @@ class CertificatesRenewed(MoldauError):
 class WorkerTask:
     """`run` receives this task: it checks `stopping` and `is_paused`, and reports its progress here."""
 
-    def __init__(self, name: str, run: Callable[[WorkerTask], None], backoff: Backoff, *, once: bool = False) -> None:
+    def __init__(
+        self,
+        name: str,
+        run: Callable[[WorkerTask], None],
+        backoff: Backoff,
+        *,
+        once: bool = False,
+        stable_s: float = STABLE_S,
+    ) -> None:
         self.name = name
         self.once = once  # stop at the end of the input, or after repeated failures
         self.index = 0  # among its connector's tasks
@@ -67,7 +77,7 @@ class WorkerTask:
         self.is_paused = False
         self.is_draining = False  # a stop is near: a sink holds no records back for a fuller batch
         self.state = TaskState.UNASSIGNED
-        self.trace = ""
+        self._trace = ""
         self.failure: BaseException | None = None
         self.restarts = 0
         self.records = 0  # stored in topics, or in the target
@@ -83,6 +93,7 @@ class WorkerTask:
         self.is_still_assigned: Callable[[], bool] | None = None  # in a cluster: asks the config topic
         self._run = run
         self._backoff = backoff
+        self._streak = FailureStreak(backoff, stable_s)
         self._woken = threading.Event()
         self._thread = threading.Thread(target=self._work, name=name, daemon=True)
 
@@ -92,6 +103,11 @@ class WorkerTask:
     @property
     def alive(self) -> bool:
         return self._thread.is_alive()
+
+    @property
+    def trace(self) -> str:
+        """Why the task has failed or waits, or else the failure that it has not yet got past."""
+        return self._trace or self._streak.note
 
     def pause(self) -> None:
         self.is_paused = True
@@ -154,21 +170,21 @@ class WorkerTask:
         """
         if state is TaskState.RUNNING and not self._keeps_running():
             return
-        self.state, self.trace = state, ""
+        self._streak.working()
+        self.state, self._trace = state, ""
         if self.fatal_error is not None and not (self.fatal_error.record or self.fatal_error.origin):
             self.fatal_error = None
 
     def waiting(self, why: str) -> None:
         """No records move, for a reason that passes by itself. `working` ends it."""
-        if why != self.trace:
-            self.trace, self.fatal_error = why, reported_error(why)
+        if why != self._trace:
+            self._trace, self.fatal_error = why, reported_error(why)
 
-    def stored(self, records: int) -> None:
-        """Count committed records, and reset the backoff."""
+    def stored(self, records: int, offsets: Offsets | None = None) -> None:
+        """Count committed records. A sink also gives its committed offsets."""
         self.records += records
-        if records:
+        if self._streak.committed(records, offsets or {}) and (records or not self._trace):
             self.fatal_error = None
-        self._backoff.succeeded()
 
     def _keeps_running(self) -> bool:
         if self.is_still_assigned is not None and not self.is_still_assigned():
@@ -195,10 +211,11 @@ class WorkerTask:
                 continue
             except (Exception, SystemExit) as error:  # noqa: BLE001 - a connector may raise anything
                 self.fatal_error = fatal_error(error, self.redacted(error, summary))
-                self.failure, self.trace, self.state = error, self.redacted(error, trace_of), TaskState.FAILED
+                is_final = isinstance(error, ConnectorTaskFailed | ConfigError) or is_authorization_error(error)
+                self._streak.failed(self.fatal_error.message, self.fatal_error.record, is_permanent=is_final)
+                self.failure, self._trace, self.state = error, self.redacted(error, trace_of), TaskState.FAILED
                 may_duel = isinstance(error, TaskFenced) and self.is_still_assigned is None
                 wait_s = self._backoff.longest_s if may_duel else self._backoff.failed()
-                is_final = isinstance(error, ConnectorTaskFailed | ConfigError) or is_authorization_error(error)
                 if self.once and (self._backoff.tries == _ONCE_TRIES or is_final):
                     return
                 if self.stopping.is_requested:

@@ -116,6 +116,9 @@ class WorkerSettings:
     restart_max_ms = Setting(
         "moldau.restart.delay.max.ms", int, 60_000, least=1, doc="The longest wait between restarts."
     )
+    restart_reset_ms = Setting(
+        "moldau.restart.reset.ms", int, 30_000, least=1, doc="A task that runs this long has recovered from a failure."
+    )
 
     def __init__(self, given: Mapping[str, str]) -> None:
         """Raises BadSettings."""

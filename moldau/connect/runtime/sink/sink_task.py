@@ -387,7 +387,7 @@ class SinkTask:
         if offsets:
             commit(self._consumer, offsets)
         self._committed.update(durable)
-        self._task.stored(self._delivery.count_committed(self._committed))
+        self._task.stored(self._delivery.count_committed(self._committed), self._committed)
         return True
 
     def _pause_or_resume(self) -> None:
