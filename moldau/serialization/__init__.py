@@ -8,7 +8,7 @@ Import from the modules. None of them imports Protobuf or jsonschema before a sc
     settings.SerializerSettings.parse(given, client_settings), is_serializer_setting(key)
                                            Confluent's serializer settings
     schema_cache.SchemaCache(settings)     cached registry access that blocks only briefly; close it
-        .schema(id or GUID), .latest(subject), .schema_to_write(topic, kind, text, is_key=...) -> CachedSchema
+        .schema(id or GUID, topic), .latest(subject), .schema_to_write(topic, kind, text, is_key=...) -> CachedSchema
         .problem                           why the registry is unavailable, or ""
     schema_cache.wait_for_registry(call, stop)
                                            repeats a call until the registry responds

@@ -162,9 +162,9 @@ class RegistryClient:
         path = f"/schemas/guids/{_quoted(guid)}"
         return _registered({"id": -1, **self.request("GET", path, query=_query(topic=topic))})
 
-    def uses(self, schema_id: int, *, deleted: bool = False) -> list[tuple[str, int]]:
+    def uses(self, schema_id: int, *, deleted: bool = False, topic: str = "") -> list[tuple[str, int]]:
         """Subject and version of each place where the schema of an id is registered."""
-        found = self.request("GET", f"/schemas/ids/{schema_id}/versions", query=_query(deleted=deleted))
+        found = self.request("GET", f"/schemas/ids/{schema_id}/versions", query=_query(deleted=deleted, topic=topic))
         return [(each["subject"], each["version"]) for each in found]
 
     def find(

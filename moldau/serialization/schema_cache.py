@@ -74,11 +74,17 @@ class SchemaCache:
         """Why the registry is unavailable; empty unless the last request failed."""
         return self._lookups.problem
 
-    def schema(self, schema_id: int | str) -> CachedSchema:
-        """The schema of an id or GUID. Raises InvalidData if the registry still does not know it after a delay."""
+    def schema(self, schema_id: int | str, topic: str = "") -> CachedSchema:
+        """The schema of an id or GUID. Raises InvalidData if the registry still does not know it after a delay.
+
+        Pass the record's `topic`: the same id may mean another schema in another tenant's topic.
+        """
 
         def fetch(client: RegistryClient) -> CachedSchema:
-            found = client.schema(schema_id) if isinstance(schema_id, int) else client.schema_by_guid(schema_id)
+            if isinstance(schema_id, int):
+                found = client.schema(schema_id, topic=topic)
+            else:
+                found = client.schema_by_guid(schema_id, topic=topic)
             if not found.text:
                 raise RegistryUnreachable(f"{client.url} is not a schema registry: its response has no schema")
             return CachedSchema(schema_id, found, fetch_references(client, found))
@@ -86,7 +92,7 @@ class SchemaCache:
         if isinstance(schema_id, int) and schema_id > INT_MAX:
             raise InvalidData(f"{schema_id} is not a schema id: the data was written in another format")
         try:
-            return self._lookups.get(schema_id, fetch)
+            return self._lookups.get((schema_id, topic), fetch)
         except SchemaNotFound as error:
             if not error.is_id:
                 raise ConfigError(f"schema {schema_id} references one that the registry lacks: {error}") from None
@@ -94,15 +100,16 @@ class SchemaCache:
         except (RegistryRejected, SchemaError) as error:
             raise ConfigError(f"cannot use schema {schema_id}: {error}") from None
 
-    def latest(self, subject: str) -> CachedSchema:
+    def latest(self, subject: str, topic: str = "") -> CachedSchema:
         """The latest version, cached for `latest.cache.ttl.sec`. Raises SchemaRejected if there is none."""
         ttl_s = self.settings.latest_ttl_s if self.settings.latest_ttl_s >= 0 else math.inf
         try:
-            return self._existing(self._lookups.get(("latest", subject), lambda each: each.version(subject).id, ttl_s))
+            schema_id = self._lookups.get(("latest", subject), lambda client: client.version(subject).id, ttl_s)
+            return self._existing(schema_id, topic)
         except (SchemaNotFound, RegistryRejected) as error:
             raise SchemaRejected(f"subject {subject} has no schema to use: {error}") from None
 
-    def latest_if_any(self, subject: str, *, fresh: bool = False) -> CachedSchema | None:
+    def latest_if_any(self, subject: str, topic: str = "", *, fresh: bool = False) -> CachedSchema | None:
         """The latest version at the first call, or now if `fresh`. It does not wait for a subject to appear."""
 
         def request(client: RegistryClient) -> int | None:
@@ -117,7 +124,7 @@ class SchemaCache:
             found = self._lookups.get(("latest if any", subject, self._fresh_reads if fresh else -1), request)
         except (SchemaNotFound, RegistryRejected) as error:
             raise SchemaRejected(f"cannot read subject {subject}: {error}") from None
-        schema = None if found is None else self._existing(found)
+        schema = None if found is None else self._existing(found, topic)
         self._fresh_reads += fresh
         return schema
 
@@ -139,10 +146,10 @@ class SchemaCache:
         settings, references = self.settings, tuple(references)
         own = None if text is None else self.parsed(kind, text, references)
         if settings.schema_id >= 0:
-            return self._check(self._existing(settings.schema_id), kind, own, "id", settings.id_strict)
+            return self._check(self._existing(settings.schema_id, topic), kind, own, "id", settings.id_strict)
         subject = settings.subject(topic, record_name or (own.name if own else ""), is_key=is_key)
         if settings.use_latest:
-            return self._check(self.latest(subject), kind, own, "latest", settings.latest_strict)
+            return self._check(self.latest(subject, topic), kind, own, "latest", settings.latest_strict)
         if text is None:
             raise ConfigError(
                 f"no schema to write to {topic} with: give one, or set auto.register.schemas=false and "
@@ -152,7 +159,7 @@ class SchemaCache:
         if kind == "AVRO" and not references:
             # Registering cannot change Avro's encoding, and a writer need not have the right to read schemas.
             return CachedSchema(schema_id, RegisteredSchema(schema_id, kind, text), ())
-        return self._existing(schema_id)
+        return self._existing(schema_id, topic)
 
     def parsed(self, kind: str, text: str, references: Sequence[SchemaReference] = ()) -> ParsedSchema:
         """A schema that need not be registered, with registered references. Raises SchemaRejected."""
@@ -193,10 +200,10 @@ class SchemaCache:
                 raise SchemaRejected(f"the registry rejected the schema for {subject}: {error}") from None
             raise SchemaRejected(f"the schema is incompatible with subject {subject}: {error}") from None
 
-    def _existing(self, schema_id: int) -> CachedSchema:
+    def _existing(self, schema_id: int, topic: str) -> CachedSchema:
         """The registry's text is the one to write with: normalization may reorder Protobuf messages."""
         try:
-            return self.schema(schema_id)
+            return self.schema(schema_id, topic)
         except InvalidData as error:
             raise SchemaRejected(str(error)) from None
 

@@ -86,7 +86,7 @@ class RegistryDeserializer:
         return ("the key" if self._is_key else "the value") + (f" in {self._topic}" if self._topic else "")
 
     def _load(self, schema_id: int | str) -> tuple[TypedReader, CachedSchema]:
-        schema, options = self._cache.schema(schema_id), self._options
+        schema, options = self._cache.schema(schema_id, self._topic), self._options
         if schema.kind != self._kind:
             raise InvalidData(f"{self._what} has schema {schema_id}, which is of type {schema.kind}, not {self._kind}")
         if self._reader_schema is not None:

@@ -28,7 +28,7 @@ from moldau.streams.dsl.windows import milliseconds
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.engine.error_handling import Headers, OffsetCallback
 from moldau.streams.engine.stream_time import ClockMode, EngineClock
-from moldau.streams.engine.topic_formats import TopicFormats, ValueEncoder
+from moldau.streams.engine.topic_formats import SchemaIds, TopicFormats, ValueEncoder
 from moldau.streams.engine.user_loop import UserLoop
 from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.memory_budget import MEMORY_BYTES, MemoryBudget
@@ -69,9 +69,9 @@ class FormattedRecord(DriverRecord):
     def decode(self, kind: Any) -> Any:
         if self.value is None:
             return None
-        decoder = self.formats.decoder(self.format, value_type(kind))
+        decoder = self.formats.decoder("", self.format, value_type(kind))
         if self.format in REGISTRY_FORMATS and (found := schema_id(self.value)) is not None:
-            _fetch(self.formats, {found})
+            _fetch(self.formats, {("", found)})
         return decoder.decode([self.value])[0]
 
 
@@ -329,6 +329,6 @@ def _columns(records: list[DriverRecord], position: int) -> RecordColumns:
     )
 
 
-def _fetch(formats: TopicFormats, schema_ids: set[int]) -> None:
+def _fetch(formats: TopicFormats, schema_ids: SchemaIds) -> None:
     if schema_ids:
-        wait_for_registry(lambda: formats.registry.fetch(schema_ids))
+        wait_for_registry(lambda: formats.fetch(schema_ids))

@@ -116,11 +116,11 @@ class OutputDecoder:
         if found is None:
             raise InvalidData(f"not valid as {form.name}: it has no schema id")
         try:
-            schema = self._cache.schema(found.schema)
+            schema = self._cache.schema(found.schema, record.topic())
         except RegistryUnavailable as first:
             # The re-check of an unknown id must not be mistaken for an outage, however short the timeout is.
             timeout_s = self._timeout_s + first.retry_after_s
-            lookup = partial(self._cache.schema, found.schema)
+            lookup = partial(self._cache.schema, found.schema, record.topic())
             try:
                 schema = wait_for_registry(lookup, timeout_s=timeout_s, on_wait=lambda _: self._check())
             except RegistryUnavailable as error:
@@ -157,7 +157,7 @@ def input_encoder(
         return None
     with closing(registry_of(url)) as client:
         try:
-            schema = _schema(client, f"{topic}-{part}", which or LATEST, form.schema_type if form else None)
+            schema = _schema(client, topic, f"{topic}-{part}", which or LATEST, form.schema_type if form else None)
             if form is not None and schema.kind != form.schema_type:
                 raise CliError(f"schema {schema.id} is of type {schema.kind}, not {form.name}", code=Exit.USAGE)
             parsed = parse(schema.kind, schema.text, fetch_references(client, schema), strict=False)
@@ -171,11 +171,11 @@ def input_encoder(
     return InputEncoder(encode, takes_json=True, has_schema=True, transcodes=True)
 
 
-def _schema(client: RegistryClient, subject: str, which: str, kind: str | None) -> RegisteredSchema:
+def _schema(client: RegistryClient, topic: str, subject: str, which: str, kind: str | None) -> RegisteredSchema:
     if which == LATEST:
         return client.version(subject)
     if which.isdecimal():
-        return client.schema(int(which))
+        return client.schema(int(which), topic=topic)
     if not Path(which).is_file():
         raise CliError(f"{which} is not a file, a schema id or `{LATEST}`", code=Exit.USAGE)
     text = decode_text(Path(which).read_bytes(), which)
@@ -185,7 +185,7 @@ def _schema(client: RegistryClient, subject: str, which: str, kind: str | None) 
         error.hint = "--value-format or --key-format gives the type: avro, protobuf or json-schema"
         raise
     try:
-        return client.schema(client.register(subject, text, kind))
+        return client.schema(client.register(subject, text, kind), topic=topic)
     except RegistryRejected as error:
         if error.status != INCOMPATIBLE:
             raise

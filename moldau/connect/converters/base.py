@@ -32,6 +32,7 @@ class Converter(Protocol):
     is_key: bool = False
     fixed_schemas: bool = False  # whether the schemas of a topic's records must be compatible with each other
     reads_headers: bool = False  # whether contents must go through `with_schema_id` before they are decoded
+    reads_by_topic: bool = False  # whether the same content may mean different values in different topics
 
     def open(self, client_settings: Mapping[str, str]) -> None:
         """Called before a task uses it, with the worker's Kafka settings."""
@@ -58,6 +59,11 @@ class Converter(Protocol):
         return [self.encode(value, None) for value in values]
 
     def decode(self, content: bytes | None) -> Converted: ...
+
+    def decode_from(self, topic: str, content: bytes | None) -> Converted:
+        """Decode a record of `topic`. It replaces `decode` and `decode_all` if `reads_by_topic` is set."""
+        del topic
+        return self.decode(content)
 
     def decode_all(self, contents: Sequence[bytes | None]) -> tuple[Sequence[Any], Iterable[Schema | None]]:
         """The values of many contents, and their schemas."""

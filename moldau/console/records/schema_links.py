@@ -30,7 +30,7 @@ def versions_of(
         with suppress(MoldauError, PageError), registry(context) as client:
             for schema_id in ids:
                 with suppress(RegistryRejected):
-                    uses = client.uses(int(schema_id))
+                    uses = client.uses(int(schema_id), topic=topic)
                     own = [use for use in uses if (named := topic_of(use[0])) and named.topic == topic]
                     found[schema_id] = (own or uses)[:USES_MAX]
     return found

@@ -112,7 +112,9 @@ class RegistryRestApi:
         every = [*reads, *writes, *others]
         every += [(method, "/contexts/{context}" + path, answer) for method, path, answer in in_context]
         if self._tenants is not None:
-            every += [(method, "/tenants/{tenant}" + path, answer) for method, path, answer in every if path != "/"]
+            prefixes = ("/tenants/{tenant}", "/topics/{topic}")
+            prefixable = [(method, path, answer) for method, path, answer in every if path != "/"]
+            every += [(method, prefix + path, answer) for prefix in prefixes for method, path, answer in prefixable]
         return [
             route("GET", "/health", self._health),
             route("GET", "/metrics", lambda _: RestResponse(self._metrics.text().encode(), content_type=PROMETHEUS)),

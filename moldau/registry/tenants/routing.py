@@ -3,27 +3,31 @@
 a tenant's caller        its own schemas, or those of a topic that is shared with it
 any other caller         the schemas outside tenants, or those of a tenant's topic under its full name
 /tenants/NAME/...        that tenant's schemas, for a caller without a tenant and with rights on the full names
+/topics/NAME/...         as without this prefix, but every id is one in the records of that topic
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import chain, islice
+from urllib.parse import urlsplit
 
 from moldau.registry import subjects
 from moldau.registry.errors import AMBIGUOUS_ID, RegistryError
 from moldau.registry.rest.request_context import RegistryRequest
 from moldau.registry.rest.schema_ids import parse_guid, versions_in_path
 from moldau.registry.store.state import RegistryState, SchemaVersion
-from moldau.registry.store.tenant_records import TenantKey
+from moldau.registry.store.tenant_records import IDS_FROM, TenantKey
 from moldau.registry.store.topic import RegistryView
 from moldau.registry.tenants.decisions import tenant_view
 from moldau.registry.tenants.directory import TenantDirectory
-from moldau.registry.tenants.shared_topics import content_of, shared_state, topic_named_by
+from moldau.registry.tenants.shared_topics import SchemaContent, content_of, shared_state, topic_named_by
 from moldau.security.acl import AclOperation
 from moldau.security.tenants.tenant import NAME_SEPARATOR, Tenant, some_of, tenant_name_problem
 
 ID_DIGITS_MAX = 10
 FORBIDDEN, NOT_FOUND = 403, 404
+_NO_SCHEMAS = RegistryState.of([])
 
 
 def key_of(tenant: Tenant) -> TenantKey:
@@ -72,71 +76,119 @@ class _Reader:
         own = self._own
         path = own.request.path
         subject = own.qualified(path.get("subject") or own.text("subject") or "")
-        is_own = bool(own.state.versions(subject, deleted=True))
         if "id" in path or "guid" in path:
-            topic = own.text("topic") or topic_named_by(subject) or ""
-            return self._by_id(subject, topic, None if is_own else self._shared(topic))
-        named = None if is_own else self._shared(topic_named_by(subject) or "")
+            return self._by_id(own.text("topic") or topic_named_by(subject) or path.get("topic", ""))
+        named = None if own.state.versions(subject, deleted=True) else self._shared(topic_named_by(subject) or "")
         return named or own._replace(shared_subjects=self._subjects)
 
-    def _by_id(self, subject: str, topic: str, named: RegistryRequest | None) -> RegistryRequest:
-        """An id or a GUID may mean different schemas in different tenants. `named`: the shared `topic`."""
-        if named is not None and self._wanted(named.state):
-            return named
-        chosen = self._only_meaning(subject, topic)
-        if named is not None and (owner := self._owner(topic)) is not None:
-            # The topic's records may use a schema of the owner that is not shared.
-            meant = {content_of(owner, each) for each in self._wanted(owner)}
-            if meant and meant.isdisjoint(content_of(chosen.state, each) for each in _resolved(chosen)):
-                return named
-        return chosen
+    def _by_id(self, topic: str) -> RegistryRequest:
+        """An id or a GUID may mean different schemas in different tenants: the owner of the record's topic decides."""
+        own, owner = self._own, self._owner(topic)
+        if owner is not None:
+            return self._in_foreign_topic(topic, owner)
+        lists_uses = urlsplit(own.request.target).path.endswith(("/versions", "/subjects", "/ids"))
+        if (topic or lists_uses) and _resolved(own):
+            return own
+        if topic and not self._is_unique():
+            return own
+        return self._only_meaning()
 
-    def _only_meaning(self, subject: str, topic: str) -> RegistryRequest:
-        """Raises RegistryError if the caller may read different schemas with the id."""
-        own = self._own
+    def _in_foreign_topic(self, topic: str, owner: RegistryState) -> RegistryRequest:
+        """A request with the owner's schema, or one that does not find it."""
+        own, named = self._own, self._as_shared(topic, owner)
         mine = _resolved(own)
-        # What a tenant imports must not break the clients outside tenants.
-        if mine and self._tenant is None:
+        meant = {content_of(owner, version) for version in self._wanted(owner)}
+        # A user without a tenant may have written to the topic, with a subject of its full name outside tenants.
+        if self._tenant is None and any(topic_named_by(version.subject) == topic for version in mine):
+            if meant - {content_of(own.state, mine[0])}:
+                raise self._ambiguous([f"{topic} inside its tenant", f"{topic} outside tenants"])
             return own
-        if any(each.subject == subject or topic_named_by(each.subject) == topic for each in mine):
-            return own
-        found = [(own, mine[0])] if mine else []
-        found += [(each, versions[0]) for each in self._having_wanted() if (versions := _resolved(each))]
-        if len(found) > 1 and len({content_of(asked.state, version) for asked, version in found}) > 1:
-            path = own.request.path
-            raise RegistryError(
-                AMBIGUOUS_ID,
-                f"Schema {path.get('id') or path['guid']} is ambiguous: the subjects "
-                f"{some_of([version.subject for _, version in found])} of different tenants have different schemas "
-                "with this id. Use a login that may read only one of these topics, or a client that sends the subject",
-            )
-        return found[0][0] if found else own
+        if self._wanted(named.state):
+            return named
+        if not meant:
+            return self._only_meaning() if self._is_unique() else named
+        # The owner's subject is not shared, but the caller may read the same schema elsewhere.
+        others = chain([own], self._having_wanted())
+        return next((other for other in others if _content(other) in meant), named)
+
+    def _is_unique(self) -> bool:
+        """Whether it is a GUID, or an id from the random ranges of tenants. Records with those can be copied between
+        tenants' topics, as into a dead letter queue. Lower ids are imported, and begin at 1 in every tenant.
+        """
+        return "guid" in self._own.request.path or self._id() >= IDS_FROM
+
+    def _only_meaning(self) -> RegistryRequest:
+        """For a record of any topic that the caller may read. Raises RegistryError if that leaves different schemas."""
+        readable = [
+            (asked, versions[0]) for asked in (self._own, *self._having_wanted()) if (versions := _resolved(asked))
+        ]
+        if not readable:
+            return self._own
+        meanings = {content_of(asked.state, version): version.subject for asked, version in readable}
+        for topic, content in self._named_after_records():
+            meanings.setdefault(content, topic)
+        if len(meanings) > 1:
+            raise self._ambiguous(list(meanings.values()))
+        return readable[0][0]
+
+    def _named_after_records(self) -> Iterator[tuple[str, SchemaContent]]:
+        """Other tenants' schemas with the id that are not shared, but that a readable topic's records may use."""
+        for name, version in self._wanted_of_others():
+            if topic_named_by(version.subject) is not None:
+                continue
+            if self._tenant is None:
+                topics = [name + NAME_SEPARATOR + subjects.parse(version.subject).topic]
+            else:
+                topics = self._aliases({name})
+            for topic in islice(self._own.caller.with_topics(str).allowed(AclOperation.READ, topics), 1):
+                owner = self._owner(topic)
+                if owner is not None and owner.version(*version.place) is version:  # not a deleted tenant's
+                    yield topic, content_of(owner, version)
+
+    def _ambiguous(self, places: list[str]) -> RegistryError:
+        path = self._own.request.path
+        return RegistryError(
+            AMBIGUOUS_ID,
+            f"Schema {path.get('id') or path['guid']} is ambiguous: tenants have different schemas with this id, for "
+            f"{some_of(places)}. Add /topics/TOPIC to the registry's URL, or use a login that may read only one",
+        )
+
+    def _id(self) -> int:
+        """The id in the path; -1 if it is not one."""
+        text = self._own.request.path["id"]
+        return int(text) if text.isascii() and text.isdecimal() and len(text) <= ID_DIGITS_MAX else -1
 
     def _wanted(self, state: RegistryState) -> list[SchemaVersion]:
         """The versions with the id or GUID in the path."""
         path = self._own.request.path
         if "guid" in path:
             return state.with_guid(parse_guid(path["guid"]))
-        text = path["id"]
-        if not (text.isascii() and text.isdecimal() and len(text) <= ID_DIGITS_MAX):
-            return []
-        return [each for context in state.contexts() for each in state.with_id(int(text), context)]
+        return [version for context in state.contexts() for version in state.with_id(self._id(), context)]
+
+    def _wanted_of_others(self) -> list[tuple[str, SchemaVersion]]:
+        """The versions with the id in the tenants whose topics the caller may have, each with its tenant's name."""
+        shares = {} if self._tenant is None else self._tenant.shares
+        owners = {stored.partition(NAME_SEPARATOR)[0] for stored in shares.values()}
+        return [
+            (key.name, version)
+            for key, state in list(self._whole.state.tenants.items())
+            if self._tenant is None or key.name in owners
+            for version in self._wanted(state)
+        ]
+
+    def _aliases(self, owners: set[str]) -> list[str]:
+        """The caller's names for the topics that these tenants share with it."""
+        shares = {} if self._tenant is None else self._tenant.shares
+        return sorted(alias for alias, stored in shares.items() if stored.partition(NAME_SEPARATOR)[0] in owners)
 
     def _having_wanted(self) -> Iterator[RegistryRequest]:
         """The other tenants' topics that may have the id. Only these cost a request to the cluster."""
-        shares = {} if self._tenant is None else self._tenant.shares
-        owners = {each.partition(NAME_SEPARATOR)[0] for each in shares.values()}
-        having = [
-            (key.name, each)
-            for key, state in list(self._whole.state.tenants.items())
-            if self._tenant is None or key.name in owners
-            for each in self._wanted(state)
-        ]
-        if self._tenant is None:
-            names = {name + NAME_SEPARATOR + topic for name, each in having if (topic := topic_named_by(each.subject))}
-        else:
-            owners = {name for name, _ in having}
-            names = {alias for alias, stored in shares.items() if stored.partition(NAME_SEPARATOR)[0] in owners}
+        having = self._wanted_of_others()
+        if self._tenant is not None:
+            return self._readable(self._aliases({name for name, _ in having}))
+        names = {
+            name + NAME_SEPARATOR + topic for name, version in having if (topic := topic_named_by(version.subject))
+        }
         return self._readable(sorted(names))
 
     def _subjects(self) -> list[str]:
@@ -154,21 +206,29 @@ class _Reader:
         return name, topic
 
     def _owner(self, alias: str) -> RegistryState | None:
-        """All schemas of that topic's tenant."""
+        """All schemas of that topic's tenant: none if it was deleted. None if it is not another tenant's topic."""
         name, topic = self._stored(alias)
-        if not topic or all(key.name != name for key in list(self._whole.state.tenants)):
+        if not topic:
             return None
+        if all(key.name != name for key in list(self._whole.state.tenants)):
+            return None if self._tenant is None else _NO_SCHEMAS
         owner = self._directory.named(name)
-        return None if owner is None else self._whole.state.of_tenant(key_of(owner))
+        return _NO_SCHEMAS if owner is None else self._whole.state.of_tenant(key_of(owner))
 
     def _shared(self, alias: str) -> RegistryRequest | None:
         """The request with only the schemas of the other tenant's topic that the caller names `alias`."""
         owner = self._owner(alias)
-        if owner is None:
-            return None
+        return None if owner is None or owner is _NO_SCHEMAS else self._as_shared(alias, owner)
+
+    def _as_shared(self, alias: str, owner: RegistryState) -> RegistryRequest:
         state = shared_state(owner, self._stored(alias)[1], alias)
         view = RegistryView(state, self._whole.parser.for_state(state))
         return self._own._replace(view=view, caller=self._own.caller.with_topics(lambda _: alias), is_shared=True)
+
+
+def _content(asked: RegistryRequest) -> SchemaContent | None:
+    versions = _resolved(asked)
+    return content_of(asked.state, versions[0]) if versions else None
 
 
 def _resolved(asked: RegistryRequest) -> list[SchemaVersion]:

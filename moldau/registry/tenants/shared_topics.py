@@ -16,6 +16,8 @@ from moldau.registry.subjects import DEFAULT_CONTEXT, QualifiedSubject
 SHARED_CONTEXT = ".shared."
 PARTS = ("-key", "-value")
 
+SchemaContent = frozenset[tuple[str, str]]
+
 
 def topic_named_by(subject: str) -> str | None:
     """The shared topic that a subject would belong to."""
@@ -25,7 +27,7 @@ def topic_named_by(subject: str) -> str | None:
     return found.topic if found.context == DEFAULT_CONTEXT and found.name.endswith(PARTS) else None
 
 
-def content_of(state: RegistryState, version: SchemaVersion) -> frozenset[tuple[str, str]]:
+def content_of(state: RegistryState, version: SchemaVersion) -> SchemaContent:
     """Its text and all texts that it refers to. Equal ids, GUIDs and references say nothing across tenants."""
     found = {("", version.text)}
     seen: set[tuple[str, int]] = set()

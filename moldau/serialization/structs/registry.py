@@ -35,15 +35,26 @@ _UNKNOWN_S = 10.0  # how long an id that the registry does not know is not asked
 
 
 class StructRegistry:
-    """Not thread-safe. `schema_type` is AVRO, PROTOBUF or JSON in all methods."""
+    """Not thread-safe. `schema_type` is AVRO, PROTOBUF or JSON in all methods.
 
-    def __init__(self, cache: SchemaCache, now_s: Callable[[], float] = time.monotonic) -> None:
+    It reads the values of `topic`, because an id may mean another schema in another tenant's topic.
+    """
+
+    def __init__(self, cache: SchemaCache, now_s: Callable[[], float] = time.monotonic, topic: str = "") -> None:
         self.cache = cache
+        self._topic = topic
+        self._by_topic: dict[str, StructRegistry] = {}
         self._now_s = now_s
         self._schemas: dict[int, CachedSchema] = {}
         self._unknown: dict[int, tuple[str, float]] = {}  # why, and since when
         self._read_types: set[str] = set()
         self._is_fetching = False  # the last `fetch` has to be repeated
+
+    def of_topic(self, topic: str) -> StructRegistry:
+        """The one that fetches and reads the schemas of a topic."""
+        if topic not in self._by_topic:
+            self._by_topic[topic] = StructRegistry(self.cache, self._now_s, topic)
+        return self._by_topic[topic]
 
     def fetch(self, ids: Set[int]) -> None:
         """Make these schemas available to readers until the next call. Repeat it after RegistryUnavailable."""
@@ -70,7 +81,7 @@ class StructRegistry:
 
     def _fetch(self, schema_id: int) -> None:
         try:
-            schema = self.cache.schema(schema_id)
+            schema = self.cache.schema(schema_id, self._topic)
         except InvalidData as error:
             self._unknown[schema_id] = str(error), self._now_s()
             return
@@ -132,7 +143,7 @@ class StructRegistry:
         name = shapes.type_name(kind.__name__)
         try:
             if is_derived:
-                latest = self.cache.latest_if_any(settings.subject(topic, name, is_key=False))
+                latest = self.cache.latest_if_any(settings.subject(topic, name, is_key=False), topic)
                 latest = latest if latest is not None and latest.kind == schema_type else None
                 # An Avro schema is derived with all its types inline; the others keep parts of the latest version.
                 references = latest.registered.references if latest is not None and schema_type != "AVRO" else ()

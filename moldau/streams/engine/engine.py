@@ -39,7 +39,7 @@ from moldau.streams.engine.tasks import (
     StreamTask,
     Subtopology,
 )
-from moldau.streams.engine.topic_formats import TopicFormats
+from moldau.streams.engine.topic_formats import SchemaIds, TopicFormats
 from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.snapshot_manager import Stateful
@@ -178,7 +178,7 @@ class StreamEngine:
             ):
                 table.state.close()
 
-    def schema_ids(self, topic: str, partition: int, records: RecordColumns) -> set[int]:
+    def schema_ids(self, topic: str, partition: int, records: RecordColumns) -> SchemaIds:
         """The schemas that `formats` must have fetched before `records` are fed: `feed` never asks the registry."""
         return self.formats.schema_ids(topic, records) | self.join_tables.schema_ids(topic, partition, records)
 

@@ -17,7 +17,7 @@ from moldau.streams.dsl.topology import REGISTRY_FORMATS, TableSource
 from moldau.streams.dsl.values.timestamps import event_times
 from moldau.streams.engine.error_handling import NULL_KEY, RecordWriter
 from moldau.streams.engine.stream_time import UNKNOWN
-from moldau.streams.engine.topic_formats import TopicFormats
+from moldau.streams.engine.topic_formats import SchemaIds, TopicFormats, in_topic
 from moldau.streams.errors import TaskFailed, Unwritable
 from moldau.streams.state.changelog import Changelog, Pair
 from moldau.streams.state.formats import table_copy_format as copy_format
@@ -41,7 +41,7 @@ class RowTimes:
     """The time of a table's records. One whose `timestamp` cannot be read has its record timestamp, like a deletion."""
 
     def __init__(self, table: TableSource, formats: TopicFormats) -> None:
-        self._decode = formats.decoder(table.format, table.value).decode
+        self._decode = formats.decoder(table.topic, table.format, table.value).decode
         self._read = None if table.timestamp is None else event_times(table.timestamp, table.value)
 
     def of(self, values: Sequence[bytes | None], timestamps: Sequence[int]) -> Sequence[int]:
@@ -284,16 +284,16 @@ class JoinTables:
             for join in self._waiting.get(topic, ())
         )
 
-    def schema_ids(self, topic: str, partition: int, records: RecordColumns) -> set[int]:
+    def schema_ids(self, topic: str, partition: int, records: RecordColumns) -> SchemaIds:
         """The schemas that are needed to join the records of a stream, or to read the times of a table's records."""
         found = self.row_schema_ids(topic, records)
         for join in self._waiting.get(topic, ()):
             if table := self.of(join, partition):
-                found |= table.schema_ids
+                found |= in_topic(join.what.table.topic, table.schema_ids)
         return found
 
-    def row_schema_ids(self, topic: str, records: RecordColumns) -> set[int]:
-        return schema_ids(records) if topic in self._decoded else set()
+    def row_schema_ids(self, topic: str, records: RecordColumns) -> SchemaIds:
+        return in_topic(topic, schema_ids(records)) if topic in self._decoded else set()
 
     def feed_global(self, topic: str, records: RecordColumns) -> None:
         for table in self._global_tables(topic):

@@ -30,7 +30,7 @@ class StreamTableJoin:
         self._table = table
         self._marker = RetractionMarker(plan.step)
         self._row = plan.step.value
-        self._format = formats.decoder(plan.what.table.format, plan.what.table.value)
+        self._format = formats.decoder(plan.what.table.topic, plan.what.table.format, plan.what.table.value)
         self._is_nested = plan.what.table.value.is_nested
         self._decoded: dict[bytes, Any] = {}
         self._decoded_bytes = 0

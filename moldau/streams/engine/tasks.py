@@ -172,7 +172,7 @@ class StreamReader:
         self._place = place
         self._field = flow.policy.source.timestamp
         self._times = None if self._field is None else event_times(self._field, flow.root.value)
-        self._format = flow.formats.decoder(flow.policy.source.format, flow.root.value)
+        self._format = flow.formats.decoder(flow.policy.source.topic, flow.policy.source.format, flow.root.value)
         self._projection = flow.formats.projection(flow.root)
         self._passes_json = passes_json(flow.root)
         ends = (step.what for _, step in steps([flow.root]))

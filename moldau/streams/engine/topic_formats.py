@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from moldau.streams.columnar.avro_projection import AvroProjection
 
 ValueEncoder = Callable[[Any], bytes]
+SchemaIds = set[tuple[str, int]]  # each with its topic: in another tenant's topic, an id may mean another schema
 Projection = Callable[[RecordColumns], dict[str, pl.Series] | None]
 
 
@@ -56,9 +57,14 @@ class TopicFormats:
         for sink in self._sinks:
             self.encoder(sink)
 
-    def schema_ids(self, topic: str, records: RecordColumns) -> set[int]:
+    def schema_ids(self, topic: str, records: RecordColumns) -> SchemaIds:
         """The schemas that the streams of a topic need for its records."""
-        return schema_ids(records) if topic in self._with_schemas else set()
+        return in_topic(topic, schema_ids(records)) if topic in self._with_schemas else set()
+
+    def fetch(self, ids: SchemaIds) -> None:
+        """Make these schemas available to the decoders of their topics. Raises what `StructRegistry.fetch` does."""
+        for topic in sorted({topic for topic, _ in ids}):
+            self.registry.of_topic(topic).fetch({schema_id for name, schema_id in ids if name == topic})
 
     def encoder(self, sink: SinkNode) -> ValueEncoder:
         if sink not in self._encoders:
@@ -75,11 +81,11 @@ class TopicFormats:
             else msgspec.msgpack.Encoder(enc_hook=write_typed).encode
         )
 
-    def decoder(self, form: str, value: ValueType) -> ValueDecoder:
+    def decoder(self, topic: str, form: str, value: ValueType) -> ValueDecoder:
         if form in REGISTRY_FORMATS:
             mirror = StructMirror(value.type, is_read=True)
-            read = mirror.reader(self.registry.reader(REGISTRY_FORMATS[form], mirror.struct))
-            return RecordDecoder(read, self._avro(value, None) if form == "avro" else None)
+            read = mirror.reader(self.registry.of_topic(topic).reader(REGISTRY_FORMATS[form], mirror.struct))
+            return RecordDecoder(read, self._avro(topic, value, None) if form == "avro" else None)
         if form == JSON:
             return ValueSerde(value, is_external=True)
         return RecordDecoder(partial(_from_msgpack, msgspec.msgpack.Decoder(value.type, dec_hook=read_typed).decode))
@@ -90,14 +96,22 @@ class TopicFormats:
         if root.what.format == JSON and (json := projection_of(root)):
             return lambda records: None if (spans := records.spans) is None else json.read(spans)
         needed = needed_fields(root)
-        if root.what.format == "avro" and needed is not None and (avro := self._avro(root.value, needed)):
+        if (
+            root.what.format == "avro"
+            and needed is not None
+            and (avro := self._avro(root.what.topic, root.value, needed))
+        ):
             return lambda records: None if len(records) < KERNEL_RECORDS else avro.read(records)
         return lambda _: None
 
-    def _avro(self, value: ValueType, needed: list[str] | None) -> AvroProjection | None:
+    def _avro(self, topic: str, value: ValueType, needed: list[str] | None) -> AvroProjection | None:
         from moldau.streams.columnar.avro_projection import avro_projection
 
-        return avro_projection(value.type, needed, self.registry.avro_type) if value.is_struct else None
+        return avro_projection(value.type, needed, self.registry.of_topic(topic).avro_type) if value.is_struct else None
+
+
+def in_topic(topic: str, ids: set[int]) -> SchemaIds:
+    return {(topic, schema_id) for schema_id in ids}
 
 
 def _from_msgpack(decode: Callable[[bytes], Any], value: bytes) -> Any:

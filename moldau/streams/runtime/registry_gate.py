@@ -14,7 +14,7 @@ from moldau.client.config import Connection
 from moldau.serialization.errors import RegistryUnavailable
 from moldau.serialization.settings import SerializerSettings, is_serializer_setting
 from moldau.streams.dsl.plan import ExecutionPlan
-from moldau.streams.engine.topic_formats import TopicFormats
+from moldau.streams.engine.topic_formats import SchemaIds, TopicFormats
 from moldau.streams.errors import RegistryTimeout
 from moldau.worker.shutdown import ShutdownFlag
 
@@ -50,9 +50,9 @@ class RegistryGate:
         while not self._stopping.is_requested and not self._attempt(self.formats.register):
             pass
 
-    def admits(self, schema_ids: set[int]) -> bool:
+    def admits(self, schema_ids: SchemaIds) -> bool:
         """Whether these schemas are fetched. If not, ask again later."""
-        return not schema_ids or self._attempt(lambda: self.formats.registry.fetch(schema_ids))
+        return not schema_ids or self._attempt(lambda: self.formats.fetch(schema_ids))
 
     def stop_waiting(self) -> None:
         """The schemas were fetched, or their records were assigned to another process."""

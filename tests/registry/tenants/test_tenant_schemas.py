@@ -22,8 +22,12 @@ from moldau.registry.rest.request_context import ACCEPT_UNKNOWN_HEADER
 from moldau.registry.server import RegistryServer, RegistrySettings
 from moldau.registry.tenants.decisions import TenantSchemaLimits
 from moldau.security import acl_text
+from moldau.serialization.errors import InvalidData
 from moldau.serialization.registry_client import RegistryClient, RegistryRejected, SchemaReference
+from moldau.serialization.schema_cache import SchemaCache, wait_for_registry
 from moldau.serialization.schema_decoder import SchemaDecoder
+from moldau.serialization.serdes import RegistryDeserializer, RegistrySerializer
+from moldau.serialization.settings import SerializerSettings
 from moldau.worker.authentication import BrokerAuthenticator
 from moldau.worker.rest import RestError
 from tests.registry.rest.test_auth import basic
@@ -213,7 +217,7 @@ def test_an_id_that_means_two_schemas_needs_a_topic(served: Served) -> None:
         assert "theirs-" in str(ambiguous)
     assert "Same" in buyer.schema(2).text
     assert refusal(partial(buyer.schema, 3, topic="theirs")).status == 404
-    assert "Root" in root.schema(1).text
+    assert "Root" in root.schema(1, topic="outside").text
 
     data = b"\0\0\0\0\1\x0a"
     decoder = SchemaDecoder(buyer)
@@ -272,3 +276,85 @@ def test_a_listener_accepts_only_users_of_its_own_tenant(served: Served, server:
         for attempt in [partial(log_in, basic(other, PASSWORD))] * 2:  # the second is cached
             with pytest.raises(RestError, match="does not run in your tenant"):
                 attempt()
+
+
+PAYMENT = b"\0\0\0\0\1\xce\x0f\x0e"  # schema 1, with the numbers 999 and 7
+OF_RED, OF_BLUE = {"cents": 999, "customer": 7}, {"customer": 999, "cents": 7}
+
+
+def import_payment(client: RegistryClient, subject: str, fields: dict[str, int]) -> None:
+    client.set_mode("IMPORT", subject)
+    text = record("Pay", **dict.fromkeys(fields, "long"))
+    client.request("POST", f"/subjects/{subject}/versions", {"schema": text, "id": 1, "version": 1})
+
+
+def share_payments(served: Served) -> None:
+    for name in ("red", "blue"):
+        served.topic(name, "pay")
+    tenants.share_topic(served.site.root, "red", "pay", "blue", "red-pay")
+
+
+def cache_of(served: Served, user: str) -> SchemaCache:
+    return SchemaCache(SerializerSettings(recheck_ms=0), [served.client(user)])
+
+
+def read_payment(cache: SchemaCache, topic: str) -> Any:
+    return wait_for_registry(partial(RegistryDeserializer(cache, "AVRO", topic), PAYMENT), timeout_s=60)
+
+
+def test_a_schema_that_was_cached_before_a_share_is_used_only_for_its_topic(served: Served) -> None:
+    import_payment(served.client("red/admin"), "pay-value", OF_RED)
+    import_payment(served.client("blue/admin"), "pay-value", OF_BLUE)
+    cache = cache_of(served, "blue/admin")
+    assert read_payment(cache, "pay") == OF_BLUE
+    share_payments(served)
+    assert read_payment(cache, "red-pay") == OF_RED
+
+
+@pytest.mark.parametrize("subject", ["pay-value", "pay-Pay", "Pay", "red-pay-value"])
+def test_a_share_stops_neither_reading_nor_writing_own_topics(served: Served, subject: str) -> None:
+    import_payment(served.client("red/admin"), "pay-value", OF_RED)
+    import_payment(served.client("blue/admin"), subject, OF_BLUE)
+    share_payments(served)
+    cache = cache_of(served, "blue/admin")
+    assert (read_payment(cache, "pay"), read_payment(cache, "red-pay")) == (OF_BLUE, OF_RED)
+    writing = SchemaCache(SerializerSettings(schema_id=1), [served.client("blue/admin")])
+    assert wait_for_registry(partial(RegistrySerializer(writing, "AVRO", "pay", None), OF_BLUE)) == PAYMENT
+    for topic, value in (("pay", OF_BLUE), ("red-pay", OF_RED)):  # a client that names no topic itself
+        assert SchemaDecoder(served.client("blue/admin", f"/topics/{topic}")).decode(PAYMENT) == (value, 1, "AVRO", "")
+
+
+@pytest.mark.parametrize("subject", ["pay-Pay", "Pay", None])
+def test_a_shared_record_without_a_shared_schema_is_not_read_with_the_readers(served: Served, subject: str) -> None:
+    blue = served.client("blue/admin")
+    if subject is not None:
+        import_payment(served.client("red/admin"), subject, OF_RED)
+    import_payment(blue, "pay-value", OF_BLUE)
+    share_payments(served)
+    with pytest.raises(InvalidData, match="does not have schema 1"):
+        read_payment(cache_of(served, "blue/admin"), "red-pay")
+    assert refusal(partial(blue.schema, 1, subject="red-pay-value")).status == 404
+    if subject is not None:
+        assert refusal(blue.schema, 1).code == 40990
+
+
+def test_an_own_record_is_not_read_with_a_shared_schema_unless_its_id_is_unique(served: Served) -> None:
+    red, blue = served.client("red/admin"), served.client("blue/admin")
+    unique = register(red, "pay-key", '"string"')
+    import_payment(red, "pay-value", OF_RED)
+    share_payments(served)
+    assert refusal(partial(blue.schema, 1, topic="pay")).status == 404
+    assert blue.schema(unique, topic="dead-letters").text == '"string"'
+
+
+def test_a_reader_without_a_tenant_gets_the_schema_of_the_topics_tenant(served: Served) -> None:
+    root = served.client("root")
+    import_payment(served.client("red/admin"), "pay-value", OF_RED)
+    import_payment(root, "pay-value", OF_BLUE)
+    cache = cache_of(served, "root")
+    assert (read_payment(cache, "pay"), read_payment(cache, "red.pay")) == (OF_BLUE, OF_RED)
+    assert refusal(root.schema, 1).code == 40990
+    assert root.uses(1) == [("pay-value", 1)]
+    delete_tenant(served.site.root, "red", keep_data=True)
+    assert refusal(partial(root.schema, 1, topic="red.pay")).status == 404
+    assert root.schema(1).id == 1

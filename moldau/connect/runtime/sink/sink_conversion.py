@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from operator import itemgetter
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from confluent_kafka import Message
 
 from moldau.client.consumer.headers import all_headers, headers_of
 from moldau.connect.converters import ConversionFailed, Converter
 from moldau.connect.log_keys import has_log_fields, log_header
-from moldau.connect.records import Offsets, RowRecords, SinkRecord
+from moldau.connect.records import Offsets, RowRecords, Schema, SinkRecord
 from moldau.connect.runtime.config import ConnectorConfig
 from moldau.connect.runtime.sink.dead_letter_queue import Failure, FailureStage
 from moldau.connect.transforms.base import Record
@@ -110,7 +110,7 @@ class SinkConversion:
         rows = self._config.value_converter.decode_rows(list(map(Message.value, messages)))
         if rows is None:
             return None
-        self._config.key_converter.decode_all(self._keys(messages))  # a bad key is an error here too
+        _decode_all(self._config.key_converter, self._keys(messages), messages)  # a bad key is an error here too
 
         def record(index: int) -> SinkRecord:
             (found,) = self._decoded(messages[index : index + 1])
@@ -126,8 +126,8 @@ class SinkConversion:
 
     def _decoded(self, messages: Sequence[Message]) -> list[SinkRecord]:
         """Convert a batch without a Python loop. Raises ConversionFailed."""
-        keys, key_schemas = self._config.key_converter.decode_all(self._keys(messages))
-        values, value_schemas = self._config.value_converter.decode_all(self._values(messages))
+        keys, key_schemas = _decode_all(self._config.key_converter, self._keys(messages), messages)
+        values, value_schemas = _decode_all(self._config.value_converter, self._values(messages), messages)
         return list(
             map(
                 SinkRecord,
@@ -160,15 +160,15 @@ class SinkConversion:
 
     def decoded_alone(self, message: Message) -> SinkRecord | Failure:
         """One message after the converters. Raises RegistryUnavailable."""
-        stage = FailureStage.KEY_CONVERTER
+        stage, topic = FailureStage.KEY_CONVERTER, message.topic() or ""
         try:
-            key, key_schema = self._config.key_converter.decode(*self._keys([message]))
+            key, key_schema = self._config.key_converter.decode_from(topic, *self._keys([message]))
             stage = FailureStage.VALUE_CONVERTER
-            value, value_schema = self._config.value_converter.decode(*self._values([message]))
+            value, value_schema = self._config.value_converter.decode_from(topic, *self._values([message]))
         except ConversionFailed as error:
             return Failure(stage, error, f"its {stage.value} cannot be read: {error}")
         return SinkRecord(
-            message.topic() or "",
+            topic,
             message.partition() or 0,
             message.offset() or 0,
             key,
@@ -178,6 +178,15 @@ class SinkConversion:
             value_schema,
             key_schema,
         )
+
+
+def _decode_all(
+    converter: Converter, contents: list[bytes | None], messages: Sequence[Message]
+) -> tuple[Sequence[Any], Iterable[Schema | None]]:
+    if not converter.reads_by_topic:
+        return converter.decode_all(contents)
+    decoded = list(map(converter.decode_from, map(Message.topic, messages), contents))
+    return list(map(itemgetter(0), decoded)), map(itemgetter(1), decoded)
 
 
 def _contents(converter: Converter, contents: list[bytes | None], messages: Sequence[Message]) -> list[bytes | None]:

@@ -171,7 +171,7 @@ def _data(context: PageContext, name: str, field: RecordField) -> bytes | None:
     if field.form != produce_form.SCHEMA:
         return produce_form.from_field(name, field.form, field.text)
     with registry(context) as client:
-        return encode(client, field.schema, field.text)
+        return encode(client, field.schema, field.text, context.params["topic"])
 
 
 def _headers(text: str, key: RecordField, value: RecordField) -> produce_form.Headers:
