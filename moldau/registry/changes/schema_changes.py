@@ -114,7 +114,9 @@ def _is_same(parser: SchemaParser, version: SchemaVersion, kind: str, wanted: Ca
     try:
         if is_resolved:
             return parser.of(version).formatted("resolved") == wanted.text
-        return version.text == wanted.text or parser.of(version).text == wanted.text
+        if version.text == wanted.text:
+            return True
+        return parser.of(version).formatted("comparable") == wanted.schema.formatted("comparable")
     except (errors.RegistryError, SchemaError):
         return False  # it cannot be read
 

@@ -51,7 +51,10 @@ class ParsedSchema(Protocol):
         ...
 
     def formatted(self, form: str) -> str:
-        """The text in the form that a client asks for with `format=`; `text` for unknown forms."""
+        """The text in the form that a client asks for with `format=`; `text` for unknown forms.
+
+        The form `comparable` is the same for texts of one schema that differ only in how a writer sent it.
+        """
         ...
 
     def incompatibilities(self, writer: Any, *, lenient: bool = False) -> list[str]:

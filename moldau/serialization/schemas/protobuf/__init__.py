@@ -16,9 +16,16 @@ from moldau.serialization.schemas.differences import SchemaDifference
 from moldau.serialization.schemas.errors import SchemaError, limit_recursion
 from moldau.serialization.schemas.protobuf import codec, comparison, examples, parser, printer, typed
 from moldau.serialization.schemas.protobuf.linker import NAME, LinkedFile
+from moldau.serialization.schemas.protobuf.message_paths import (
+    TEXT_MARK,
+    Counting,
+    chosen_counting,
+    has_message_after_map,
+)
 from moldau.serialization.schemas.values import ReadOptions, TypedReader
 
 _BASE64: Final = re.compile(r"[A-Za-z0-9+/\s]+={0,2}\s*")
+_MAP_FIELD: Final = re.compile(r"\bmap\s*<")
 
 
 class ProtobufSchema:
@@ -29,16 +36,33 @@ class ProtobufSchema:
     @limit_recursion
     def __init__(self, text_: str, references: Sequence[tuple[str, str]] = ()) -> None:
         self._written = _read(text_, NAME)
-        self.linked = LinkedFile(self._written, [(name, _referred(name, referred)) for name, referred in references])
-        self.text = printer.print_file(self._written)
+        self._plain = printer.print_file(self._written)
+        # Only where the two ways of counting messages differ does the stored text say which one applies.
+        is_affected = has_message_after_map(self._written.message_type)
+        self._has_entries = is_affected and not _MAP_FIELD.search(text_)
+        chosen = chosen_counting() if is_affected and not self._has_entries else None
+        is_marked = is_affected and not self._has_entries and text_.startswith(TEXT_MARK)
+        self.linked = LinkedFile(
+            self._written,
+            [(name, _referred(name, referred)) for name, referred in references],
+            chosen or (Counting.TEXT if is_marked else Counting.DESCRIPTOR),
+            is_certain=self._has_entries or chosen is not None,
+        )
+        # A text that a registry has stored without the mark has records already. Copying it must not change them.
+        is_source = is_affected and not self._has_entries and not self._is_printed(text_)
+        self._mark = TEXT_MARK if is_source else ""
+        self.text = self._printed() if is_affected else self._plain
+
+    def _is_printed(self, text_: str) -> bool:
+        return text_.strip() in (self._plain.strip(), printer.print_file(self.linked.file, sort=True).strip())
 
     @property
     def name(self) -> str:
-        return str(codec.descriptor_at(self.linked, [0]).full_name) if self.linked.file.message_type else ""
+        return str(self.linked.paths.candidates([0])[0].full_name) if self.linked.file.message_type else ""
 
     def name_in(self, payload: bytes) -> str:
         """The full name of the message that a payload holds."""
-        return str(codec.descriptor_at(self.linked, codec.read_indexes(payload)[0]).full_name)
+        return str(codec.descriptor_of(self.linked, payload)[0].full_name)
 
     @property
     def fields(self) -> list[str]:
@@ -46,13 +70,18 @@ class ProtobufSchema:
 
     @limit_recursion
     def normalized(self) -> str:
-        return printer.print_file(self.linked.file, sort=True)
+        return self._mark + printer.print_file(self.linked.file, sort=True)
 
     @limit_recursion
     def formatted(self, form: str) -> str:
         if form == "serialized":
             return base64.b64encode(self.linked.file.SerializeToString()).decode()
-        return printer.print_file(self._written, extensions=False) if form == "ignore_extensions" else self.text
+        if form == "comparable":
+            return self._plain
+        return self._printed(extensions=False) if form == "ignore_extensions" else self.text
+
+    def _printed(self, *, extensions: bool = True) -> str:
+        return self._mark + printer.print_file(self._written, extensions=extensions, entries=self._has_entries)
 
     @limit_recursion
     def incompatibilities(self, writer: ProtobufSchema, *, lenient: bool = False) -> list[str]:  # noqa: ARG002

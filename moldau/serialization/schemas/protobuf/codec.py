@@ -27,11 +27,10 @@ _LONG = (FieldDescriptor.CPPTYPE_INT64, FieldDescriptor.CPPTYPE_UINT64)
 
 
 def decode(linked: LinkedFile, payload: bytes) -> Any:
-    indexes, position = read_indexes(payload)
-    descriptor = descriptor_at(linked, indexes)
+    descriptor, indexes, data = descriptor_of(linked, payload)
     message = message_factory.GetMessageClass(descriptor)()
     try:
-        message.ParseFromString(payload[position:])
+        message.ParseFromString(data)
         value = _as_json(message, linked.pool)
     except (DecodeError, json_format.Error, TypeError, ValueError) as error:
         raise SchemaError(f"the data is not a valid {descriptor.full_name}: {excerpt(str(error), 200)}") from None
@@ -110,7 +109,7 @@ def encode(linked: LinkedFile, value: Any) -> bytes:
     indexes, value = _chosen(linked, value)
     if not isinstance(value, dict):
         raise SchemaError(f"a message is an object, not {excerpt(value)}")
-    descriptor = descriptor_at(linked, indexes)
+    descriptor = linked.paths.candidates(indexes)[0]
     message = message_factory.GetMessageClass(descriptor)()
     try:
         json_format.ParseDict(value, message, descriptor_pool=linked.pool)
@@ -158,17 +157,11 @@ def _read(payload: bytes, position: int) -> tuple[int, int]:
     raise SchemaError("the data ends before the message: it was written in another format")
 
 
-def descriptor_at(linked: LinkedFile, indexes: list[int]) -> Any:
-    """The descriptor at a path. Maps count as messages, though not for Java: a path to a map came from there."""
-    holder, space = linked.file.message_type, linked.file.package
-    for index in indexes:
-        if 0 <= index < len(holder) and holder[index].options.map_entry:
-            holder = [message for message in holder if not message.options.map_entry]
-        if not 0 <= index < len(holder):
-            raise SchemaError(f"the data names message {index}, and the schema has {len(holder)} there")
-        space = f"{space}.{holder[index].name}" if space else holder[index].name
-        holder = holder[index].nested_type
-    return linked.pool.FindMessageTypeByName(space)
+def descriptor_of(linked: LinkedFile, payload: bytes) -> tuple[Any, list[int], bytes]:
+    """The descriptor of the message in a payload, its path, and its bytes."""
+    indexes, position = read_indexes(payload)
+    data = payload[position:]
+    return linked.paths.choose(linked.paths.candidates(indexes), data), indexes, data
 
 
 def _chosen(linked: LinkedFile, value: Any) -> tuple[list[int], Any]:
@@ -176,22 +169,10 @@ def _chosen(linked: LinkedFile, value: Any) -> tuple[list[int], Any]:
     if isinstance(value, dict) and len(value) == 1:
         name = next(iter(value))
         first = {field.name for message in linked.file.message_type[:1] for field in message.field}
-        indexes = None if name in first else indexes_of(linked, name)
+        indexes = None if name in first else linked.paths.path_of(name)
         if indexes is not None:
             return indexes, value[name]
     return [0], value
-
-
-def indexes_of(linked: LinkedFile, name: str) -> list[int] | None:
-    """The path to the message with this full name."""
-    waiting = [([index], message, linked.file.package) for index, message in enumerate(linked.file.message_type)]
-    while waiting:
-        indexes, message, space = waiting.pop()
-        full = f"{space}.{message.name}" if space else message.name
-        if full == name:
-            return indexes
-        waiting += [([*indexes, index], inner, full) for index, inner in enumerate(message.nested_type)]
-    return None
 
 
 def _with_numbers(descriptor: Any, value: Any) -> None:

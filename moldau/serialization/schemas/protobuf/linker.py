@@ -10,8 +10,10 @@ from typing import Any, Final
 from google.protobuf import descriptor_pb2 as pb
 from google.protobuf.descriptor_pool import DescriptorPool
 
+from moldau.core.base.extras import install_command
 from moldau.serialization.schemas.errors import SchemaError, excerpt
 from moldau.serialization.schemas.protobuf import parser
+from moldau.serialization.schemas.protobuf.message_paths import Counting, MessagePaths
 
 # The name of the schema itself, which has none in a registry.
 NAME: Final = "default"
@@ -51,12 +53,20 @@ _COMMON: Final = {
 class LinkedFile:
     """A file with everything it needs, in a pool of its own. `files` has the resolved descriptors by name."""
 
-    def __init__(self, file: Any, references: Sequence[tuple[str, Any]]) -> None:
+    def __init__(
+        self,
+        file: Any,
+        references: Sequence[tuple[str, Any]],
+        counting: Counting = Counting.DESCRIPTOR,
+        *,
+        is_certain: bool = True,
+    ) -> None:
         self.pool = DescriptorPool()
         self.files: dict[str, Any] = {}
         self._references = dict(references)
         self._add(file, ())
         self.descriptor = self.pool.FindFileByName(file.name)
+        self.paths = MessagePaths(self.file, self.pool, counting, is_certain=is_certain)
 
     @property
     def file(self) -> Any:
@@ -82,12 +92,21 @@ class LinkedFile:
     def _imported(self, name: str, importer: str) -> Any:
         found = self._references.get(name) or well_known(name)
         if found is None:
+            if name.startswith(("google/type/", "google/api/")) and not _has_common_types():
+                raise SchemaError(
+                    f'import "{excerpt(name, 200)}" needs the package googleapis-common-protos: '
+                    f"{install_command('schema')}"
+                )
             where = "" if importer == NAME else f" (in {excerpt(importer)})"
             raise SchemaError(
                 f'import "{excerpt(name, 200)}"{where}: no such file; name the subject that has it in the references, '
                 "with this path as name"
             )
         return found
+
+
+def _has_common_types() -> bool:
+    return well_known("google/type/money.proto") is not None
 
 
 def well_known(name: str) -> Any | None:

@@ -15,15 +15,17 @@ _LABEL_NAMES = {number: name for name, number in LABELS.items()}
 _MAX_FIELD, _MAX_ENUM = 536_870_911, 2_147_483_647
 
 
-def print_file(file: Any, *, sort: bool = False, extensions: bool = True) -> str:
+def print_file(file: Any, *, sort: bool = False, extensions: bool = True, entries: bool = False) -> str:
     """The text. `sort` puts imports, options, fields and values of enums into one order, but no messages: records name
-    them by index. Without `extensions`, custom options are left out.
+    them by index. Without `extensions`, custom options are left out. With `entries`, a map is a repeated field of
+    its entry message, as in a descriptor.
     """
-    return "\n".join(_ProtoPrinter(file, sort, extensions).lines()) + "\n"
+    return "\n".join(_ProtoPrinter(file, sort, extensions, entries).lines()) + "\n"
 
 
 class _ProtoPrinter:
-    def __init__(self, file: Any, sort: bool, extensions: bool) -> None:
+    def __init__(self, file: Any, sort: bool, extensions: bool, entries: bool) -> None:
+        self._with_entries = entries
         self._file = file
         self._with_custom = extensions
         self._sort = sort
@@ -64,7 +66,7 @@ class _ProtoPrinter:
         yield "}"
 
     def _message(self, message: Any, head: str | None = None) -> Iterator[str]:
-        nested = {inner.name: inner for inner in message.nested_type}
+        nested = {inner.name: inner for inner in message.nested_type if not self._is_spelled_out(inner)}
         groups = {
             field.type_name.rpartition(".")[2]
             for field in message.field
@@ -119,7 +121,13 @@ class _ProtoPrinter:
                 left.discard(entry.name)
             lines[field.number] = [*self._field(field, nested)]
         yield _fields(lines, in_order)
-        yield [line for inner in waiting if not inner.options.map_entry for line in self._message(inner)]
+        yield [line for inner in waiting if not self._is_implied(inner) for line in self._message(inner)]
+
+    def _is_spelled_out(self, message: Any) -> bool:
+        return self._with_entries and bool(message.options.map_entry)
+
+    def _is_implied(self, message: Any) -> bool:
+        return not self._with_entries and bool(message.options.map_entry)
 
     def _field(self, field: Any, nested: dict[str, Any], *, in_oneof: bool = False) -> Iterator[str]:
         entry = nested.get(field.type_name.rpartition(".")[2])
@@ -198,7 +206,7 @@ class _ProtoPrinter:
         for field, value in options.ListFields():
             if field.name == "uninterpreted_option":
                 found += map(self._custom, value) if self._with_custom else ()
-            elif field.is_extension or field.name == "map_entry":
+            elif field.is_extension or (field.name == "map_entry" and not self._with_entries):
                 continue
             elif field.message_type is not None:
                 found += [] if is_repeated(field) else self._options(value, f"{prefix}{field.name}.")

@@ -59,6 +59,7 @@ class TypedMessageReader:
         self._linked = linked
         self._loaders: dict[str, Conversion] = dict(_LOADERS)
         self._messages: dict[tuple[int, ...], tuple[Any, Conversion]] = {}
+        self._ambiguous: dict[tuple[int, ...], list[Any]] = {}  # paths whose message depends on the record
 
     def __call__(self, data: bytes, start: int) -> Any:
         if data[start : start + 1] == b"\0":
@@ -67,11 +68,7 @@ class TypedMessageReader:
             data = data[start:]
             indexes, start = codec.read_indexes(data)
             path = tuple(indexes)  # type: ignore[assignment]
-        found = self._messages.get(path)
-        if found is None:
-            descriptor = codec.descriptor_at(self._linked, list(path))
-            found = self._messages[path] = message_factory.GetMessageClass(descriptor), self._loader(descriptor)
-        message_class, load = found
+        message_class, load = self._messages.get(path) or self._message_at(path, data[start:])
         try:
             message = message_class.FromString(data[start:])
             if not message.IsInitialized():
@@ -80,6 +77,17 @@ class TypedMessageReader:
         except (DecodeError, json_format.Error, ValueError, OverflowError, RecursionError) as error:
             name = message_class.DESCRIPTOR.full_name
             raise SchemaError(f"the data is not a valid {name}: {excerpt(str(error), 200)}") from None
+
+    def _message_at(self, path: tuple[int, ...], data: bytes) -> tuple[Any, Conversion]:
+        candidates = self._ambiguous.get(path) or self._linked.paths.candidates(path)
+        descriptor = self._linked.paths.choose(candidates, data)
+        load = self._loaders.get(descriptor.full_name) or self._loader(descriptor)
+        reader = message_factory.GetMessageClass(descriptor), load
+        if len(candidates) == 1:
+            self._messages[path] = reader
+        else:
+            self._ambiguous[path] = candidates
+        return reader
 
     def _loader(self, descriptor: Any) -> Conversion:
         """The fields are examined on first use, so a message may contain itself."""
@@ -134,10 +142,10 @@ class _FieldMismatch(Exception):
 
 def typed_writer(linked: LinkedFile, name: str) -> Callable[[Any], bytes]:
     """A writer of the message `name`, or of the first one."""
-    indexes = codec.indexes_of(linked, name) if name else [0]
+    indexes = linked.paths.path_of(name) if name else [0]
     if indexes is None:
         raise SchemaError(f"it has no message {excerpt(name)}")
-    descriptor = codec.descriptor_at(linked, indexes)
+    descriptor = linked.paths.candidates(indexes)[0]
     return partial(_write, message_factory.GetMessageClass(descriptor), codec.write_indexes(indexes))
 
 

@@ -3,6 +3,7 @@
 import pytest
 
 from moldau.serialization.schemas import ReferencedText, parse
+from moldau.serialization.schemas.protobuf.message_paths import TEXT_MARK
 from moldau.serialization.schemas.protobuf.printer import json_name
 
 OTHER = ReferencedText("other.proto", 'syntax = "proto3"; package shop; message Thing { int32 a = 1; }')
@@ -88,7 +89,8 @@ message A {
 def test_a_text_comes_out_as_it_went_in(text: str) -> None:
     schema = parse("PROTOBUF", text, [OTHER])
     assert schema.text == text
-    assert parse("PROTOBUF", "/* { */ " + " ".join(text.split()) + "// }", [OTHER]).text == text
+    source = parse("PROTOBUF", "/* { */ " + " ".join(text.split()) + "// }", [OTHER])
+    assert source.text.removeprefix(TEXT_MARK) == text
 
 
 def test_messages_keep_their_places_among_maps() -> None:
