@@ -7,15 +7,16 @@ import sys
 from typing import Any
 
 import click
+import msgspec
 
 from moldau.cli.common.errors import Exit
 from moldau.cli.common.options import output_option
 from moldau.cli.common.output import confirm, emit_pages, emit_rows, message
-from moldau.cli.records.formatters import JsonSink
+from moldau.cli.records.formatters import as_json
 from moldau.core.base.files import OsFiles
 from moldau.core.offline import verify_repair
 from moldau.core.offline.dump import dump_file
-from moldau.core.offline.topic_reader import topic_records
+from moldau.core.offline.topic_reader import stored_layout, topic_records
 
 
 @click.group()
@@ -43,19 +44,26 @@ def dump(output: str, paths: tuple[str, ...], records: bool) -> None:
 @log.command()
 @click.argument("topic")
 @click.argument("paths", metavar="DIRECTORY...", nargs=-1, required=True, type=click.Path(exists=True, file_okay=False))
-def records(topic: str, paths: tuple[str, ...]) -> None:
+@click.option("--as-new", is_flag=True, help="Let `produce` choose partitions by key, and set new timestamps.")
+def records(topic: str, paths: tuple[str, ...], as_new: bool) -> None:
     """Print a topic's records from data directories or backups.
 
-    Prints the committed records as `consume --output ndjson` does. For a cluster, give the directories of all nodes:
-    the newest copy of each partition is used.
+    Prints the committed records as `consume --output ndjson` does, with a field `restore` that makes `produce` keep
+    their partitions and timestamps. For a cluster, give the directories of all nodes: the newest copy of each
+    partition is used.
 
     \b
     Example: recover a deleted topic
       moldau log records orders /backup/monday | moldau produce orders -i ndjson
     """
-    sink = JsonSink(sys.stdout.buffer, as_list=False)
+    restore = None if as_new else stored_layout(topic, paths)._asdict()
     for batch in topic_records(topic, paths, message):
-        sink.write(batch)
+        lines = []
+        for record in map(as_json, batch):
+            lines.append(msgspec.json.encode(record if restore is None else {**record, "restore": restore}) + b"\n")
+            restore = restore and {"partitions": restore["partitions"]}  # the settings are needed only once
+        sys.stdout.buffer.writelines(lines)
+        sys.stdout.buffer.flush()
 
 
 @log.command()

@@ -14,6 +14,7 @@ from confluent_kafka import KafkaError, KafkaException
 from moldau.cli.common.ack_monitor import AckMonitor
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.output import ClientErrorPrinter, message
+from moldau.cli.records.restore_target import ANY_PARTITION, RecordOrigin, RestoreTarget, origin_of
 from moldau.client.config import Connection
 from moldau.client.diagnostics.connectivity import FailureWatch
 from moldau.client.errors import NotFound
@@ -21,7 +22,6 @@ from moldau.serialization.schemas import exact_json
 from moldau.serialization.wire_format import header_name
 
 _UNKNOWN_TOPIC = frozenset({3, 5, 100})
-_ANY_PARTITION = -1
 # How long to wait for automatic topic creation.
 _CREATION_S = 5.0
 _WAIT_S = 0.1
@@ -31,8 +31,8 @@ _OTHER_FIELDS = frozenset({"topic", "partition", "offset", "timestamp", "key", "
 _ESCAPED = "--key-separator does not interpret escapes; for a tab, use -K $'\\t'"
 _RECODE = "save the input as UTF-8, or convert it with iconv -f WINDOWS-1252 -t UTF-8"
 
-# key, value, headers
-ParsedRecord = tuple[bytes | None, bytes | None, Any]
+# key, value, headers, and the origin of a record that is restored
+ParsedRecord = tuple[bytes | None, bytes | None, Any, RecordOrigin | None]
 
 
 class InputEncoder(NamedTuple):
@@ -114,10 +114,10 @@ class InputLineParser:
         self.records(lines)
 
     def _from_formatted_line(self, line: bytes) -> ParsedRecord:
-        key, value, headers = self._from_line(line)
+        key, value, headers, _ = self._from_line(line)
         if value is not None and not line.strip():
             raise InvalidLine("is empty")
-        return _encoded(key, "key", self._encode_key), _encoded(value, "value", self._encode_value), headers
+        return _encoded(key, "key", self._encode_key), _encoded(value, "value", self._encode_value), headers, None
 
     def _from_line(self, line: bytes) -> ParsedRecord:
         key, value = self._key, line
@@ -126,7 +126,7 @@ class InputLineParser:
             if not found:
                 hint = _ESCAPED if self._separator.startswith(b"\\") else None  # kcat does interpret escapes
                 raise InvalidLine(f"has no {self._separator.decode()!r} in it", hint)
-        return key, value if value or not self._tombstones else None, self._headers
+        return key, value if value or not self._tombstones else None, self._headers, None
 
     def _from_json(self, line: bytes) -> ParsedRecord:
         try:
@@ -140,7 +140,7 @@ class InputLineParser:
             key, value = _content(item, "key", self._encode_key), _content(item, "value", self._encode_value)
             if key is None:
                 key = _encoded(self._key, "key", self._encode_key)
-            return key, value, headers + (self._headers or []) or None
+            return key, value, headers + (self._headers or []) or None, origin_of(item)
         except InvalidLine:
             raise
         except msgspec.DecodeError as error:
@@ -163,8 +163,11 @@ class CliProducer:
         self._trouble = FailureWatch(connection)
         self._acknowledgements = AckMonitor(self._trouble, connection.timeout_s)
         self._parser = InputLineParser(shape)
+        self._connection = connection
         self._topic = topic
-        self._partition = shape.partition if shape.partition is not None else _ANY_PARTITION
+        self._is_new_topic = False
+        self._restore: RestoreTarget | None = None
+        self._partition = shape.partition if shape.partition is not None else ANY_PARTITION
         self._producer = connection.producer(
             {
                 "acks": shape.acks,
@@ -187,10 +190,14 @@ class CliProducer:
         """
         records = self._parser.records(lines, self.records)
         produce = self._producer.produce
-        for key, value, headers in records:
+        for key, value, headers, origin in records:
             while True:
                 try:
-                    produce(self._topic, value, key, self._partition, headers=headers)
+                    if origin is None:
+                        produce(self._topic, value, key, self._partition, headers=headers)
+                    else:
+                        partition, timestamp = self._place(origin)
+                        produce(self._topic, value, key, partition, timestamp=timestamp, headers=headers)
                     break
                 except BufferError:
                     self._producer.poll(_WAIT_S)
@@ -222,6 +229,23 @@ class CliProducer:
         left = len(self._producer)
         return f"warning: {left} records were not acknowledged; they may or may not be written" if left else ""
 
+    def _place(self, origin: RecordOrigin) -> tuple[int, int]:
+        """The partition and timestamp of a restored record. `--partition` takes precedence."""
+        if self._restore is None:
+            self._restore = RestoreTarget(self._connection, self._topic, origin, is_new=self._is_new_topic)
+            self._await_partitions(self._restore.partitions)
+        partition, timestamp = self._restore.place(origin)
+        return partition if self._partition == ANY_PARTITION else self._partition, timestamp
+
+    def _await_partitions(self, count: int) -> None:
+        """The producer rejects a partition that is not in its own metadata yet."""
+        timeout_s = self._connection.timeout_s
+        deadline = time.monotonic() + timeout_s
+        while len(self._producer.list_topics(self._topic, timeout=timeout_s).topics[self._topic].partitions) < count:
+            if time.monotonic() > deadline:
+                raise KafkaException(KafkaError(KafkaError._TIMED_OUT, f"topic {self._topic} lacks new partitions"))
+            self._producer.poll(_WAIT_S)
+
     def _check_topic(self, timeout_s: float, partition: int | None) -> None:
         # A metadata request for one topic may auto-create it; a request for all topics does not.
         was_there = self._topic in self._producer.list_topics(timeout=timeout_s).topics
@@ -238,6 +262,7 @@ class CliProducer:
                     f"`moldau topic create {self._topic}` creates it or says why it cannot"
                 )
             self._producer.poll(0.05)
+        self._is_new_topic = not was_there
         if not was_there:
             message(f"Topic {self._topic} did not exist: created it with {_partitions(len(known.partitions))}.")
         if partition is not None and partition not in known.partitions:

@@ -25,6 +25,7 @@ from moldau.core.log.segments.batch_scan import (
     BatchHeader,
     BatchScan,
 )
+from moldau.core.offline.topic_layout import TopicLayout, topic_layout
 from moldau.core.offline.verify_repair import segments_of
 from moldau.core.protocol.batch import CONTROL, HEADER_SIZE, TRANSACTIONAL, Headers, Record, RecordBatch
 
@@ -74,6 +75,20 @@ class _LazyBatch(NamedTuple):
 def topic_records(topic: str, directories: Sequence[str], complain: ProblemCallback) -> Iterator[list[OfflineMessage]]:
     """The records, batch by batch and partition by partition. Raises StorageError if the topic is not found."""
     files = OsFiles()
+    for partition, found in sorted(_copies(files, topic, directories).items()):
+        copy = found[0] if len(found) == 1 else max(found, key=lambda each: _end(files, each))
+        for records in _committed(files, copy, complain):
+            yield [OfflineMessage(topic, partition, record) for record in records]
+
+
+def stored_layout(topic: str, directories: Sequence[str]) -> TopicLayout:
+    """Without metadata in the directories, the partitions that have records count. Raises StorageError as above."""
+    with_records = max(_copies(OsFiles(), topic, directories)) + 1
+    layout = topic_layout(topic, _roots(directories)) or TopicLayout(0, {})
+    return layout._replace(partitions=max(layout.partitions, with_records))
+
+
+def _copies(files: Files, topic: str, directories: Sequence[str]) -> dict[int, list[_ReplicaFiles]]:
     copies: dict[int, list[_ReplicaFiles]] = {}
     for root in _roots(directories):
         starts = read_offsets(files, root, START_OFFSETS_FILE)
@@ -83,10 +98,7 @@ def topic_records(topic: str, directories: Sequence[str], complain: ProblemCallb
                 copies.setdefault(key[1], []).append(_ReplicaFiles(f"{root}/{name}", starts.get(key, 0), segments))
     if not copies:
         raise StorageError(f"{', '.join(directories)}: there are no records of the topic {topic}")
-    for partition, found in sorted(copies.items()):
-        copy = found[0] if len(found) == 1 else max(found, key=lambda each: _end(files, each))
-        for records in _committed(files, copy, complain):
-            yield [OfflineMessage(topic, partition, record) for record in records]
+    return copies
 
 
 def _roots(directories: Sequence[str]) -> Iterator[str]:

@@ -58,8 +58,11 @@ def test_records_of_a_topic_as_produce_takes_them(partition: Path, capfdbinary: 
         "key": "k",
         "value": "v1",
         "headers": [{"key": "h", "value": "1"}],
+        "restore": {"partitions": 1},
     }
     assert len(lines) == 3
+    assert run(["log", "records", "orders", str(partition.parent), "--as-new"]) == Exit.OK
+    assert b"restore" not in capfdbinary.readouterr().out
     assert run(["log", "records", "others", str(partition.parent)]) == Exit.ERROR
 
 

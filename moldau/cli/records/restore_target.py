@@ -1,0 +1,117 @@
+"""Puts the records that `moldau log records` prints back into their partitions, with their timestamps.
+
+Such a line has the field `restore`, with the partition count of the backed-up topic. The first also has its settings.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from confluent_kafka import KafkaException
+
+from moldau.cli.common.errors import CliError
+from moldau.cli.common.output import message
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.core.base.errors import MoldauError
+
+ANY_PARTITION = -1
+_NOW = 0  # librdkafka's timestamp for the current time
+_PARTITIONS_POLL_S = 0.05
+# They name brokers, or a number of them, of the cluster as it was.
+_NOT_RESTORED = ("leader.replication.throttled.", "follower.replication.throttled.", "min.insync.replicas")
+
+
+class RecordOrigin(NamedTuple):
+    """Where a record was. `partitions` and `configs` are its topic's."""
+
+    partition: int
+    timestamp: int
+    partitions: int
+    configs: Mapping[str, str]
+
+
+def origin_of(item: Mapping[str, Any]) -> RecordOrigin | None:
+    """The origin in a line's object; None for an ordinary record. Raises ValueError, KeyError, TypeError."""
+    restore = item.get("restore")
+    if not isinstance(restore, dict) or "partitions" not in restore:
+        return None
+    origin = RecordOrigin(item["partition"], item["timestamp"], restore["partitions"], dict(restore.get("configs", {})))
+    if any(type(number) is not int for number in origin[:3]) or not 0 <= origin.partition < origin.partitions:
+        raise ValueError("not a partition and a timestamp")
+    return origin
+
+
+class RestoreTarget:
+    """The topic that is restored into, as of the first record. `is_new`: this command has created it."""
+
+    def __init__(self, connection: Connection, topic: str, first: RecordOrigin, *, is_new: bool) -> None:
+        self._topic = topic
+        self._timeout_s = connection.timeout_s
+        self._cluster = Admin(connection)
+        if is_new:
+            self._recreate(first)
+        self.partitions = self._partition_count()
+        self._keeps_partitions = self.partitions >= first.partitions
+        if self.partitions != first.partitions:
+            effect = (
+                "records keep their partitions, but new records of a key may go to another one"
+                if self._keeps_partitions
+                else "records are partitioned by key, not as they were"
+            )
+            message(
+                f"warning: topic {topic} has {self.partitions} partitions, and the backed-up one had "
+                f"{first.partitions}: {effect}. To avoid that, create it with -p {first.partitions}"
+            )
+        configs = self._configs()
+        self._has_append_time = configs.get("message.timestamp.type") == "LogAppendTime"
+        if self._has_append_time:
+            message(f"warning: topic {topic} has message.timestamp.type=LogAppendTime, so the timestamps are new")
+        retention_ms = int(configs.get("retention.ms") or -1)
+        expires = retention_ms >= 0 and "delete" in (configs.get("cleanup.policy") or "") and not self._has_append_time
+        self._expired_before_ms = time.time_ns() // 1_000_000 - retention_ms if expires else -1
+        self._has_warned_of_zero = False
+
+    def place(self, origin: RecordOrigin) -> tuple[int, int]:
+        """The partition and timestamp to produce with. Warns of the first record that retention will delete."""
+        if 0 < origin.timestamp < self._expired_before_ms:
+            self._expired_before_ms = -1
+            message(
+                f"warning: records are older than retention.ms of topic {self._topic}, and will be deleted within "
+                f"minutes. To keep them: moldau topic alter {self._topic} -X retention.ms=-1"
+            )
+        if origin.timestamp == _NOW and not self._has_warned_of_zero:
+            self._has_warned_of_zero = True
+            message("warning: the timestamp 0 cannot be produced; such records get the current time")
+        return origin.partition if self._keeps_partitions else ANY_PARTITION, origin.timestamp
+
+    def _recreate(self, first: RecordOrigin) -> None:
+        """An automatically created topic has the broker's defaults, whose retention could delete what is restored."""
+        configs = {name: value for name, value in first.configs.items() if not name.startswith(_NOT_RESTORED)}
+        try:
+            if self._partition_count() < first.partitions:
+                self._cluster.add_partitions(self._topic, first.partitions, validate_only=False)
+            if configs:
+                self._cluster.alter_topic(self._topic, configs, (), validate_only=False)
+        except (KafkaException, MoldauError) as error:
+            reason = error.args[0].str() if isinstance(error, KafkaException) else error
+            message(f"warning: topic {self._topic} cannot get the partitions and settings of the backup: {reason}")
+            return
+        deadline = time.monotonic() + self._timeout_s
+        while self._partition_count() < first.partitions:
+            if time.monotonic() > deadline:
+                raise CliError(f"the new partitions of topic {self._topic} did not appear in time; nothing was written")
+            time.sleep(_PARTITIONS_POLL_S)
+        message(f"Gave topic {self._topic} the {first.partitions} partitions and the settings of the backup.")
+
+    def _partition_count(self) -> int:
+        return len(self._cluster.new_topics([self._topic])[0].partitions)
+
+    def _configs(self) -> dict[str, str | None]:
+        try:
+            return {entry.name: entry.value for entry in self._cluster.topic_configs(self._topic)}
+        except (KafkaException, MoldauError):
+            message(f"warning: cannot read the settings of topic {self._topic}: its retention may delete old records")
+            return {}

@@ -1,0 +1,84 @@
+"""`moldau log records | moldau produce -i ndjson`: restoring one topic."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from confluent_kafka import Producer
+
+from moldau.cli.common.errors import Exit
+from moldau.cli.main import run
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.cli.commands import Commands
+
+FIELDS = ("partition", "timestamp", "key", "key_base64", "value", "value_base64", "headers")
+
+
+@pytest.fixture
+def moldau(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> Iterator[Commands]:
+    with InProcessBroker(tmp_path / "data") as broker:
+        commands = Commands(f"127.0.0.1:{broker.port}", capfd)
+        commands("topic create prices -p 5 -X cleanup.policy=compact")  # the last partition stays empty
+        producer = Producer({"bootstrap.servers": commands.bootstrap, "transactional.id": "writer"})
+        producer.init_transactions(60)
+        for value, end in ((b"aborted", producer.abort_transaction), (b"\xff\x00", producer.commit_transaction)):
+            producer.begin_transaction()
+            for number in range(8):
+                headers: Any = [("a", b"\xfe"), ("a", None)]
+                content = value if number else None
+                producer.produce(
+                    "prices", content, b"\x80%d" % number, number % 4, timestamp=number + 1, headers=headers
+                )
+            producer.flush(60)
+            end(60)
+        producer.begin_transaction()  # it can write only when the markers before it are in the logs
+        for partition in range(4):
+            producer.produce("prices", b"open", b"k", partition)
+        producer.flush(60)
+        producer.abort_transaction(60)
+        del producer, end
+        yield commands
+
+
+@pytest.fixture
+def restore(
+    moldau: Commands, tmp_path: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> Callable[..., str]:
+    def into(topic: str, *options: str) -> str:
+        capfd.readouterr()
+        assert run(["log", "records", "prices", str(tmp_path / "data"), *options]) == Exit.OK
+        (tmp_path / "lines").write_text(capfd.readouterr().out)
+        with (tmp_path / "lines").open() as lines:
+            monkeypatch.setattr(sys, "stdin", lines)
+            return moldau(f"produce {topic} -i ndjson")
+
+    return into
+
+
+def records(moldau: Commands, topic: str) -> list[list[Any]]:
+    rows = sorted(moldau.json(f"consume {topic} --exit"), key=lambda row: (row["partition"], row["offset"]))
+    return [[row.get(name) for name in FIELDS] for row in rows]
+
+
+def test_a_missing_topic_comes_back_with_its_records_partitions_and_settings(
+    moldau: Commands, restore: Callable[..., str]
+) -> None:
+    assert "warning" not in restore("again")
+    assert records(moldau, "again") == records(moldau, "prices")
+    assert len(records(moldau, "again")) == 8
+    moldau("export topics")
+    assert moldau.out.count("partitions = 5") == moldau.out.count("compact") == 2
+
+
+def test_what_the_target_cannot_keep_is_reported(moldau: Commands, restore: Callable[..., str]) -> None:
+    moldau("topic create small -p 2")
+    warnings = restore("small")
+    assert "has 2 partitions, and the backed-up one had 5" in warnings
+    assert "older than retention.ms" in warnings
+    assert sorted(timestamp for _, timestamp, *_ in records(moldau, "small")) == list(range(1, 9))
+    assert "warning" not in restore("fresh", "--as-new")
+    assert all(timestamp > 8 for _, timestamp, *_ in records(moldau, "fresh"))
