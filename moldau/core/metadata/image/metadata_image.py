@@ -57,6 +57,7 @@ class PartitionImage(NamedTuple):
     eligible: tuple[int, ...] = ()
     last_known_eligible: tuple[int, ...] = ()
     recovery_state: int = 0
+    original: tuple[int, ...] = ()  # the replicas before the reassignment in progress, in their order, if known
 
 
 class TopicImage(NamedTuple):

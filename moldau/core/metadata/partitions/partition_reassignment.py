@@ -5,7 +5,7 @@
     complete    replicas 4, 2, 3                                when 4 is in sync
 
 A reassignment that needs no copying completes at once. A second request continues from the current state. Cancelling
-restores the original replicas.
+restores the original replicas in their order, and so the preferred leader.
 """
 
 from __future__ import annotations
@@ -115,6 +115,8 @@ def _cancel(
         return NO_REASSIGNMENT
     rules = election_rules(image, topic, settings)
     replicas = [replica for replica in state.replicas if replica not in state.adding]
+    if sorted(state.original) == sorted(replicas):  # a snapshot of Apache Kafka or an earlier release has no order
+        replicas = list(state.original)
     in_sync = [replica for replica in state.isr if replica not in state.adding]
     if not in_sync and not rules.unclean:
         text = (

@@ -128,6 +128,7 @@ def _replay_partition(draft: MetadataDelta, record: PartitionRecord) -> None:
         tuple(record.eligible_leader_replicas or ()),
         tuple(record.last_known_elr or ()),
         record.leader_recovery_state,
+        tuple(record.original_replicas),
     )
 
 
@@ -141,6 +142,9 @@ def _open_partition(topic: TopicDelta, index: int) -> PartitionImage:
 def apply_partition_change(old: PartitionImage, record: PartitionChangeRecord) -> PartitionImage:
     """The partition after a change. Naming a leader, even the same one, bumps the leader epoch."""
     led = record.leader != _NO_LEADER_CHANGE
+    adding = old.adding if record.adding_replicas is None else tuple(record.adding_replicas)
+    removing = old.removing if record.removing_replicas is None else tuple(record.removing_replicas)
+    original = old.original if old.adding or old.removing else old.replicas
     return PartitionImage(
         record.leader if led else old.leader,
         old.leader_epoch + led,
@@ -148,13 +152,14 @@ def apply_partition_change(old: PartitionImage, record: PartitionChangeRecord) -
         old.replicas if record.replicas is None else tuple(record.replicas),
         old.isr if record.isr is None else tuple(record.isr),
         old.directories if record.directories is None else tuple(record.directories),
-        old.adding if record.adding_replicas is None else tuple(record.adding_replicas),
-        old.removing if record.removing_replicas is None else tuple(record.removing_replicas),
+        adding,
+        removing,
         old.eligible if record.eligible_leader_replicas is None else tuple(record.eligible_leader_replicas),
         old.last_known_eligible if record.last_known_elr is None else tuple(record.last_known_elr),
         old.recovery_state
         if record.leader_recovery_state == _NO_RECOVERY_STATE_CHANGE
         else record.leader_recovery_state,
+        original if adding or removing else (),
     )
 
 
@@ -216,4 +221,5 @@ def dump(image: MetadataImage) -> Iterator[MetadataRecord]:
                 directories=list(partition.directories),
                 eligible_leader_replicas=list(partition.eligible) or None,
                 last_known_elr=list(partition.last_known_eligible) or None,
+                original_replicas=list(partition.original),
             )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from moldau.core.protocol.schema import (
+    EXTENSION_TAGS_FROM,
     array,
     boolean,
     float64,
@@ -44,6 +45,8 @@ class PartitionRecord:
         int32(), "2+", nullable="2+", default=None, tag=1, entity="brokerId"
     )
     last_known_elr: list[int] | None = array(int32(), "2+", nullable="2+", default=None, tag=2, entity="brokerId")
+    # Moldau's, only in snapshots: the replicas before the reassignment in progress. Apache Kafka skips the field.
+    original_replicas: list[int] = array(int32(), tag=EXTENSION_TAGS_FROM, entity="brokerId")
 
 
 @message("metadata", 4, "0", flexible="0+")

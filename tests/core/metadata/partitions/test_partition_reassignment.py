@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from moldau.core.metadata import record_serde
 from moldau.core.metadata.image.metadata_image import MetadataImage, PartitionImage
 from moldau.core.metadata.partitions.partition_reassignment import (
     NO_REASSIGNMENT,
@@ -11,9 +12,21 @@ from moldau.core.metadata.partitions.partition_reassignment import (
     decide_reassignments,
     decide_unregistration,
 )
+from moldau.core.metadata.topics import topic_records
 from moldau.core.metadata.topics.topic_creation import NewTopic
-from moldau.core.protocol.stored.metadata import PartitionChangeRecord
+from moldau.core.protocol.stored.metadata import PartitionChangeRecord, PartitionRecord
 from tests.support.metadata.images import created, replayed, with_brokers
+
+EARLIER_SNAPSHOT = (
+    "0103020000000000000000000000000000000000000001050000000400000001000000030000000204000000020000000100000003020000"
+    "0002020000000400000002000000000000000105000000000000000000000000000000000000000000000000000000000000000000000000"
+    "0000000000000000000000000000000000000000000000000000000000"
+)
+SNAPSHOT = (
+    "0103020000000000000000000000000000000000000001050000000400000001000000030000000204000000020000000100000003020000"
+    "0002020000000400000002000000000000000105000000000000000000000000000000000000000000000000000000000000000000000000"
+    "0000000000000000000000000000000000000000000000000000000001904e0d04000000020000000100000003"
+)
 
 
 def cluster(**change: object) -> MetadataImage:
@@ -64,8 +77,26 @@ def test_a_change_of_mind_drops_what_was_begun() -> None:
 def test_a_cancelled_one_leaves_the_replicas_as_they_were() -> None:
     image = after(with_brokers((4,), cluster()), [4, 1, 3])
     state = reassigned(image, None)
-    assert (set(state.replicas), state.isr, state.adding, state.removing) == ({1, 2, 3}, (2, 1, 3), (), ())
+    assert (state.replicas, state.isr, state.adding, state.removing) == ((2, 1, 3), (2, 1, 3), (), ())
     assert decide_reassignments(cluster(), [ReassignmentTarget("t", 0, None)]).answer == [NO_REASSIGNMENT]
+
+
+def test_the_original_order_survives_a_second_request_and_a_snapshot() -> None:
+    image = after(after(with_brokers((4, 5), cluster()), [4, 3, 1]), [5, 4, 3])
+    (stored,) = (record for record in topic_records.dump(image) if isinstance(record, PartitionRecord))
+    loaded = replayed(image, [record_serde.decode(record_serde.encode(stored))])
+    assert reassigned(loaded, None) == reassigned(image, None)
+    assert (reassigned(loaded, None).replicas, reassigned(loaded, None).original) == ((2, 1, 3), ())
+
+
+def test_a_reassignment_in_a_stored_snapshot_can_be_cancelled() -> None:
+    """The samples are one PartitionRecord, without and with the tagged field of the original replicas."""
+    image = with_brokers((4,), cluster())
+    for sample, expected in ((EARLIER_SNAPSHOT, (1, 3, 2)), (SNAPSHOT, (2, 1, 3))):
+        stored = record_serde.decode(bytes.fromhex(sample))
+        assert isinstance(stored, PartitionRecord)
+        stored.topic_id = image.topics_by_name["t"].id
+        assert reassigned(replayed(image, [stored]), None).replicas == expected
 
 
 def after(image: MetadataImage, replicas: list[int]) -> MetadataImage:
