@@ -100,11 +100,12 @@ class _Comparison(NamedTuple):
 @click.option("--dry-run", is_flag=True, help="Show what would change, and change nothing.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @connection_options_without_x
-def apply(connection: Connection, *, dry_run: bool, yes: bool, **options: Any) -> None:
+def apply(connection: Connection, *, dry_run: bool, yes: bool, **options: Any) -> int:
     """Create and update tenants, topics, users, ACLs, quotas and connectors from files.
 
     Shows the changes and asks for confirmation. Files are YAML, JSON or TOML, and may contain Strimzi's KafkaTopic,
-    KafkaUser and KafkaConnector resources.
+    KafkaUser and KafkaConnector resources. Another replication factor is left to `moldau reassign`: the other changes
+    are made, and the exit code is 6.
 
     \b
     Examples:
@@ -115,19 +116,21 @@ def apply(connection: Connection, *, dry_run: bool, yes: bool, **options: Any) -
     compared = _compare(connection, **options)
     changes = compared.plan.changes
     _show(compared)
+    code = Exit.CHECK_FAILED if compared.plan.skipped else Exit.OK
     if not changes:
-        message("nothing to change")
-        return
+        message("nothing else to change" if compared.plan.skipped else "nothing to change")
+        return code
     compared.applier.check(changes)
     if dry_run:
         message(f"{_change_summary(changes)}; nothing was changed")
-        return
+        return code
     confirm(f"{_change_summary(changes)}. Continue?", yes=yes)
     done: list[PlannedChange] = []
     try:
         compared.applier.apply(changes, done.append)
     finally:
         message(f"{len(done)} of {len(changes)} changes made")
+    return code
 
 
 @click.command()
@@ -137,7 +140,7 @@ def diff(connection: Connection, **options: Any) -> int:
     """Show what `apply` would change. Exits with 6 if there are changes."""
     compared = _compare(connection, **options)
     _show(compared)
-    return Exit.CHECK_FAILED if compared.plan.changes else Exit.OK
+    return Exit.CHECK_FAILED if compared.plan.changes or compared.plan.skipped else Exit.OK
 
 
 @click.command()
@@ -213,6 +216,8 @@ def _compare(
     found = plan(wanted.items, current, ours, new_passwords=new_passwords)
     if found.problems:
         raise CliError("nothing was changed:\n  " + "\n  ".join(found.problems))
+    for difference in found.skipped:
+        message(f"skipped: {difference}")
     return _Comparison(wanted, found, Applier(connection, cluster, ledger, client))
 
 

@@ -53,7 +53,7 @@ def apply_resources(connection: Connection, wanted: DeclaredState, links: Collec
     # Without a ledger, so that `moldau apply --prune` with other files cannot delete what the platform needs.
     applier = Applier(connection, cluster, None, None)
     applier.check(found.changes)
-    done: list[str] = []
+    done = [f"skipped: {difference}" for difference in found.skipped]
     applier.apply(found.changes, lambda change: done.append(f"{change.sign} {change.text}"))
     for topic in sorted(set(links) - named):
         try:

@@ -44,10 +44,11 @@ class PlannedChange(NamedTuple):
 
 
 class ApplyPlan(NamedTuple):
-    """`problems`: why the plan cannot be applied; each names the next step."""
+    """`problems`: why the plan cannot be applied. `skipped`: differences that it leaves. Each names the next step."""
 
     changes: list[PlannedChange]
     problems: list[str]
+    skipped: list[str]
 
 
 def plan(
@@ -60,7 +61,10 @@ def plan(
     """`made`: the items of earlier runs that may be pruned; empty if nothing is to be pruned."""
     changes: list[PlannedChange] = []
     problems: list[str] = []
+    skipped = _replica_changes(wanted, current)
     for key, value in wanted.items():
+        if key.kind == SETTING and key in skipped:
+            continue
         if key.kind == TENANT_SETTING and value == UNLIMITED:
             text = f"{key} (was {current.get(key)})"
             change, problem = PlannedChange(DELETE, key, None, text) if key in current else None, ""
@@ -79,7 +83,29 @@ def plan(
     problems += _tenant_problems(wanted, current, pruned)
     problems += limit_problems({each.key: each.value for each in changes if each.sign != DELETE}, current, pruned)
     changes.sort(key=lambda change: (change.sign == DELETE, KINDS.index(change.key.kind), change.key))
-    return ApplyPlan(changes, problems)
+    return ApplyPlan(changes, problems, list(skipped.values()))
+
+
+def _replica_changes(wanted: Mapping[ItemKey, ItemValue], current: Mapping[ItemKey, ItemValue]) -> dict[ItemKey, str]:
+    """Other replication factors, which are left to `moldau reassign`, and the settings that must wait for them."""
+    skipped = {}
+    for key, size in wanted.items():
+        there, name = current.get(key), key.name
+        if not (isinstance(size, TopicSize) and isinstance(there, TopicSize)) or size.replicas in (
+            None,
+            there.replicas,
+        ):
+            continue
+        skipped[key] = (
+            f"topic {name} has {there.replicas} replicas, but {size.replicas} are declared: that moves data. Run "
+            f"`moldau reassign plan --topic {name} --replication-factor {size.replicas} --save plan.json`, then "
+            "`moldau reassign apply plan.json`"
+        )
+        minimum = ItemKey(SETTING, name, "min.insync.replicas")
+        text = str(wanted.get(minimum, "")).strip()
+        if text.isdecimal() and int(text) > (there.replicas or 0) and text != current.get(minimum):
+            skipped[minimum] = f"{minimum} = {text} needs the new replicas: apply again when they are in sync"
+    return skipped
 
 
 def _tenant_problems(
@@ -154,22 +180,16 @@ def _normalized(text: str) -> list[str | Decimal]:
 
 
 def _resized(key: ItemKey, value: TopicSize, there: TopicSize) -> tuple[PlannedChange | None, str]:
-    name, problem = key.name, ""
-    if value.replicas is not None and value.replicas != there.replicas:
-        problem = (
-            f"topic {name} has {there.replicas} replicas, but {value.replicas} are declared: that moves data. Run "
-            f"`moldau reassign plan --topic {name} --replication-factor {value.replicas} --save plan.json`, then "
-            "`moldau reassign apply plan.json`"
-        )
+    name = key.name
     if value.partitions is None or value.partitions == there.partitions:
-        return None, problem
+        return None, ""
     if there.partitions is not None and value.partitions < there.partitions:
         return None, (
             f"topic {name} has {there.partitions} partitions, but {value.partitions} are declared: partitions "
             f"cannot be removed. Write {there.partitions}, or copy the records to a new topic"
         )
     text = f"{key}: {value.partitions} partitions (was {there.partitions}); keys go to other partitions from now on"
-    return PlannedChange(CHANGE, key, value, text), problem
+    return PlannedChange(CHANGE, key, value, text), ""
 
 
 def _reconfigured(key: ItemKey, value: Mapping[str, str], there: Mapping[str, str]) -> tuple[PlannedChange | None, str]:

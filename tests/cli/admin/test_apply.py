@@ -120,3 +120,21 @@ def test_connectors_need_their_worker(bootstrap: str, tmp_path: Path, capsys: py
     assert run(["diff", "-f", str(tmp_path), "-b", bootstrap]) == Exit.USAGE
     assert run(["export", "connectors", "-b", bootstrap]) == Exit.USAGE
     assert capsys.readouterr().err.count("--connect URL") == 2
+
+
+def test_another_replication_factor_does_not_block_the_other_changes(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file = tmp_path / "cluster.toml"
+    with InProcessBroker(tmp_path / "data") as broker:
+        options = ["-f", str(file), "-b", f"127.0.0.1:{broker.port}"]
+        file.write_text("[topics.orders]\nreplicas = 1\n")
+        assert run(["apply", *options, "--yes"]) == Exit.OK
+        file.write_text("[topics.orders]\nreplicas = 3\n[topics.payments]\n")
+        capsys.readouterr()
+        assert run(["apply", *options, "--yes"]) == Exit.CHECK_FAILED
+        printed = capsys.readouterr()
+        assert "+ topic payments" in printed.out
+        assert "skipped: topic orders has 1 replicas, but 3 are declared" in printed.err
+        assert run(["diff", *options]) == Exit.CHECK_FAILED
+        assert capsys.readouterr().out == ""

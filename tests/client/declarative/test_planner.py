@@ -15,7 +15,7 @@ def said(
     wanted: dict[ItemKey, ItemValue], current: dict[ItemKey, ItemValue], made: list[ItemKey] | None = None, **more: bool
 ) -> list[str]:
     found = plan(wanted, current, made or [], **more)
-    return [f"{change.sign} {change.text}" for change in found.changes] + found.problems
+    return [f"{change.sign} {change.text}" for change in found.changes] + found.problems + found.skipped
 
 
 def test_what_is_there_is_left_alone() -> None:
@@ -53,6 +53,15 @@ def test_what_cannot_be_names_the_next_step() -> None:
     assert "moldau reassign plan --topic orders --replication-factor 3" in said(moved, {ORDERS: TopicSize(3, 1)})[0]
     assert "has no password source" in said({ALICE: PasswordSource()}, {})[0]
     assert f"password is {HIDDEN}" in said({LOGS: {"password": HIDDEN}}, {})[0]
+
+
+def test_another_replication_factor_holds_back_only_the_setting_that_needs_it() -> None:
+    minimum = ItemKey("setting", "orders", "min.insync.replicas")
+    wanted: dict[ItemKey, ItemValue] = {ORDERS: TopicSize(6, 3), RETENTION: "2000", minimum: "2"}
+    planned = plan(wanted, {ORDERS: TopicSize(3, 1)}, [])
+    assert (planned.problems, [change.key for change in planned.changes]) == ([], [ORDERS, RETENTION])
+    assert ["reassign plan" in planned.skipped[0], "min.insync.replicas" in planned.skipped[1]] == [True, True]
+    assert minimum in [change.key for change in plan(wanted, {ORDERS: TopicSize(3, 2)}, []).changes]
 
 
 def test_only_what_was_made_before_goes() -> None:
