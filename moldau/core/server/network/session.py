@@ -79,6 +79,7 @@ class ClientSession(asyncio.BufferedProtocol):
         "_tenant_id",
         "_transport",
         "_unfinished",
+        "certificate_ends_ms",
         "last_active_ms",
         "listener_name",
         "peer_host",
@@ -105,6 +106,7 @@ class ClientSession(asyncio.BufferedProtocol):
         self._last_progress = (0, 0)
         self.peer_host = ""
         self.last_active_ms = 0
+        self.certificate_ends_ms = 0  # when the client's certificate expires, by the wall clock; 0 without one
 
     # -- asyncio callbacks
 
@@ -500,6 +502,8 @@ class ClientSession(asyncio.BufferedProtocol):
 
     def timeout_reason(self, now_ms: int) -> str:
         """Why the connection has timed out; empty if it has not."""
+        if self.certificate_ends_ms and self._connections.services.clock.wall_ms() > self.certificate_ends_ms:
+            return "its client certificate has expired"
         config = self._connections.services.config
         stall_ms, idle_ms = config.frame_stall_timeout_ms, config.connections_max_idle_ms
         progress = self._outbox.progress

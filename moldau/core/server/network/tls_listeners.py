@@ -4,14 +4,13 @@ Unfinished handshakes cannot block other clients: their number and duration are 
 new one. They count as connections from the start.
 
 Keys and certificates are reloaded when their files change, on SIGHUP, and through dynamic settings. Open connections
-are not affected, and unusable new ones are ignored.
+are not affected, and unusable new ones are ignored. A connection is closed when its client's certificate expires.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-import os
 import socket
 import ssl
 from collections.abc import Callable, Mapping
@@ -28,6 +27,7 @@ from moldau.core.server.network.tls_context import files_of, make_context, read
 from moldau.security.tenants.tenant import USER_SEPARATOR
 from moldau.security.tls import x509
 from moldau.security.tls.principal_mapping import NoRuleMatches, SslPrincipalMapper
+from moldau.security.tls.reloading import file_stamps
 
 log = logging.getLogger("moldau.server")
 
@@ -92,9 +92,7 @@ class TlsListener:
 
     def load(self, settings: TlsSettings) -> None:
         """Load these keys and certificates. Raises ConfigError and keeps the old ones if they are unusable."""
-        self._seen = _file_fingerprints(
-            settings
-        )  # before reading, so that a concurrent change is seen at the next check
+        self._seen = _file_fingerprints(settings)  # before reading, so that a concurrent change is seen next time
         try:
             own = read(settings.own)
             context = make_context(settings, own, read(settings.trusted))
@@ -167,6 +165,7 @@ class TlsListeners:
                     session.login_failed(f"the TLS handshake failed: {problem}")
                 return
             try:
+                session.certificate_ends_ms = self._certificate_end_ms(transport.tls)
                 who = listener.principal(transport.tls)
             except PermissionError as error:
                 session.login_failed(str(error))
@@ -178,6 +177,17 @@ class TlsListeners:
         if not transport.is_closing():
             self.handshakes.began(transport)
             transport.begin(settled)
+
+    def _certificate_end_ms(self, connection: ssl.SSLObject) -> int:
+        """When the client's certificate expires; 0 without one. Raises PermissionError if it has expired."""
+        der = connection.getpeercert(binary_form=True)
+        try:
+            ends_ms = 0 if der is None else x509.certificate(der).ends_at * 1000
+        except ValueError as error:
+            raise PermissionError(str(error)) from None
+        if ends_ms and self._clock.wall_ms() > ends_ms:  # OpenSSL does not check it again for a resumed session
+            raise PermissionError("the client certificate has expired")
+        return ends_ms
 
     # -- keys and certificates
 
@@ -229,13 +239,4 @@ class TlsListeners:
 
 
 def _file_fingerprints(settings: TlsSettings) -> list[object]:
-    """A fingerprint of each file, to detect changes; None for a missing file."""
-    marks: list[object] = []
-    for path in (*files_of(settings.own), *files_of(settings.trusted)):
-        try:
-            found = os.stat(path)
-        except OSError:
-            marks.append(None)
-        else:
-            marks.append((found.st_mtime_ns, found.st_ino, found.st_size))
-    return marks
+    return file_stamps((*files_of(settings.own), *files_of(settings.trusted)))

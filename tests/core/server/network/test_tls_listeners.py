@@ -6,6 +6,7 @@ import asyncio
 import socket
 import ssl
 import struct
+import time
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -28,7 +29,7 @@ from moldau.security.tls import certificates, x509
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.clients.group_members import wait_until
 from tests.support.manual_clock import ManualClock
-from tests.support.security.certificates import OURS, Site, authority, issued
+from tests.support.security.certificates import DAYS, OURS, Site, authority, issued
 from tests.support.security.tls import client_context
 from tests.support.wire.connection import Closed, Wire, frame
 
@@ -273,3 +274,21 @@ def test_the_log_says_when_a_certificate_ends(days: int, words: str, caplog: pyt
 def test_a_start_says_what_is_wrong_with_a_certificate(site: Site, tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"listener SSL: .*none\.pem"):
         InProcessBroker(tmp_path, site.settings(**{"ssl.keystore.location": "/none.pem"})).start()
+
+
+def test_a_connection_ends_with_its_client_certificate(tmp_path: Path) -> None:
+    site, clock = Site(tmp_path), ManualClock(time.time_ns() // 1_000_000)
+    settings = site.settings(**{"ssl.client.auth": "requested", "connections.max.idle.ms": "-1"})
+    with (
+        InProcessBroker(tmp_path / "data", settings, clock=clock) as broker,
+        over_tls(broker, site.client("alice")) as named,
+        over_tls(broker) as nameless,
+    ):
+        assert served(named)
+        assert served(nameless)
+        clock.advance((DAYS + 1) * 86_400_000)
+        wait_until("it is closed", lambda: principals(broker) == {"User:ANONYMOUS"})
+        assert served(nameless)
+        # OpenSSL accepts it by the real clock, as it accepts a resumed session.
+        with over_tls(broker, site.client("alice")) as again, pytest.raises((Closed, OSError)):
+            served(again)
