@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 import click
 
@@ -17,6 +18,9 @@ from moldau.client.reassignment.planner import PlacementImpossible, plan
 from moldau.client.reassignment.reassignments import constrained_topics, list_reassignments, reassign, target_replicas
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.core.base.options import INT_MAX
+
+if TYPE_CHECKING:
+    from moldau.core.server.cluster.join_security import JoinSecurity
 
 AUTO_JOIN = "controller.quorum.auto.join.enable"
 LOOK_S = 0.5
@@ -35,7 +39,7 @@ NODE_ID = click.IntRange(0, INT_MAX)
 def join(connection: Connection, node_id: int | None, controller: str, save: click.utils.LazyFile | None) -> None:
     """Print the settings for a new node to join the cluster.
 
-    If the node cannot join, the error says why.
+    They include a running broker's security settings, except secrets. If the node cannot join, the error says why.
 
     \b
     Example: add a broker
@@ -52,14 +56,46 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
         settings = settings_to_join(cluster, node_id, controller)
     except ConfigError as error:
         raise CliError(str(error)) from None
-    text = "".join(f"{name}={value}\n" for name, value in settings.items())
+    security = _security_settings(connection, sorted(found.brokers.keys() - found.away), found.listener)
+    lines = [f"{name}={_escaped(value)}" for name, value in {**settings, **security.settings}.items()]
+    if security.secrets:
+        lines += ["# Brokers do not reveal secrets. Copy these from another node:"]
+        lines += [f"#{name}=" for name in security.secrets]
+    text = "".join(f"{line}\n" for line in lines)
     if save is None:
         click.echo(text, nl=False)
     else:
         save.write(text)
     file = "FILE" if save is None else save.name
     second = f" --listener {found.listener}://{controller}" if controller else ""
-    message(f"node {node_id} can join: moldau serve -c {file} --data-dir DIR --listener HOST:PORT{second}")
+    prefixes = ["" if name == "PLAINTEXT" else f"{name}://" for name in security.listeners] or [""]
+    listeners = " ".join(f"--listener {prefix}HOST:PORT" for prefix in prefixes)
+    message(f"node {node_id} can join: moldau serve -c {file} --data-dir DIR {listeners}{second}")
+    if security.secrets:
+        message(f"first fill in {', '.join(security.secrets)}")
+    if stores := sorted({path for name, path in security.settings.items() if name.endswith("store.location")}):
+        message(f"the node needs {' and '.join(stores)}; its certificate must contain its host name")
+
+
+def _security_settings(connection: Connection, running: list[int], controller_listener: str) -> JoinSecurity:
+    """Those of the first running broker. Warns if they cannot be read."""
+    from confluent_kafka import KafkaException
+
+    from moldau.core.server.cluster.join_security import security_to_join
+
+    try:
+        entries = Admin(connection).broker_configs(running[0]) if running else []
+    except (KafkaException, MoldauError) as error:
+        reason = error.args[0].str() if isinstance(error, KafkaException) else error
+        message(f"warning: copy the security settings from another node, because they cannot be read: {reason}")
+        entries = []
+    configured = {entry.name: entry.value for entry in entries if entry.source != "DEFAULT_CONFIG"}
+    return security_to_join(configured, controller_listener)
+
+
+def _escaped(value: str) -> str:
+    """For a properties file. Principal mapping rules have backslashes."""
+    return value.replace("\\", "\\\\").replace("\n", "\\n")
 
 
 @click.command()

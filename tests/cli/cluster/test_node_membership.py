@@ -12,10 +12,17 @@ from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.client.admin import quorum as admin_quorum
 from moldau.client.admin.quorum import ClusterNodes, QuorumInfo, QuorumNodeInfo
+from moldau.client.config import Connection
 from moldau.client.model import ConfigDescription, PartitionInfo, TopicDescription
 from moldau.client.reassignment.reassignments import PartitionReassignment
 from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.base.properties import parse_properties
+from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.brokers.ports import free_port
 from tests.support.cli.fake_cluster import FakeCluster
+from tests.support.clients.group_members import wait_until
+from tests.support.security.certificates import Site
 
 ADDRESSES = {1: ("here", 9092), 2: ("there", 9092), 3: ("gone", 9092)}
 KNOWN = ClusterNodes("its-id", {"kraft.version": 1}, ADDRESSES, frozenset({3}), {1: ("here", 9093)}, "CONTROLLER")
@@ -162,3 +169,38 @@ def test_the_controllers_that_stay_can_decide(
 def test_a_node_that_nobody_knows(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["cluster", "leave", "7", "--yes"]) == Exit.NOT_FOUND
     assert "node 7 was not found" in capsys.readouterr().err
+
+
+@pytest.mark.slow
+def test_a_node_joins_a_secured_cluster_with_the_printed_settings(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    site, saved = Site(tmp_path), tmp_path / "node-2.properties"
+    jaas = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="n" password="pw" user_n="pw";'
+    secrets = {f"listener.name.{name}.plain.sasl.jaas.config": jaas for name in ("controller", "inside")}
+    security = {
+        **site.keys(),
+        "listener.security.protocol.map": "INSIDE:SASL_SSL,CONTROLLER:SASL_SSL",
+        "inter.broker.listener.name": "INSIDE",
+        "sasl.enabled.mechanisms": "PLAIN",
+        "sasl.mechanism.inter.broker.protocol": "PLAIN",
+        "sasl.mechanism.controller.protocol": "PLAIN",
+        "authorizer.class.name": STANDARD_AUTHORIZER,
+        "super.users": "User:n",
+        "ssl.principal.mapping.rules": r"RULE:^CN=(\w+)$/$1/",
+    }
+    port = free_port()
+    listeners = f"INSIDE://127.0.0.1:{port},CONTROLLER://127.0.0.1:{free_port()}"
+    first = {**security, **secrets, "listeners": listeners, "controller.listener.names": "CONTROLLER"}
+    login = {"security.protocol": "SASL_SSL", "ssl.ca.location": site.ca, "sasl.mechanism": "PLAIN"}
+    login |= {"sasl.username": "n", "sasl.password": "pw"}
+    options = ["-b", f"127.0.0.1:{port}", *(f"-X{name}={value}" for name, value in login.items())]
+    with InProcessBroker(tmp_path / "one", first):
+        assert run(["cluster", "join", "--save", str(saved), *options]) == Exit.OK
+        assert "--listener INSIDE://HOST:PORT" in capsys.readouterr().err
+        printed = parse_properties(saved.read_text())
+        assert printed.items() >= security.items()
+        assert saved.read_text().splitlines()[-2:] == [f"#{name}=" for name in secrets]
+        with InProcessBroker(tmp_path / "two", {**printed, **secrets, "listeners": "INSIDE://127.0.0.1:0"}):
+            connection = Connection.build(f"127.0.0.1:{port}", "", overrides=login)
+            wait_until("it has joined", lambda: len(admin_quorum.nodes(connection).brokers) == 2)
