@@ -16,7 +16,8 @@ from moldau import __version__
 from moldau.cli.common.errors import kafka_error
 from moldau.cli.diagnostics.doctor_findings import CheckResult, CheckStatus, check_result
 from moldau.client.admin.admin_client import Admin
-from moldau.client.admin.log_dirs import log_directories
+from moldau.client.admin.log_dirs import LogDirDescription, fenced_log_directories, log_directories
+from moldau.client.admin.quorum import QuorumNodeInfo, quorum
 from moldau.client.config import Connection, split_address
 from moldau.client.diagnostics.connectivity import PROBE_TIMEOUT_S, check_log_dirs, connect, tls_problem
 from moldau.client.diagnostics.replica_health import (
@@ -32,6 +33,7 @@ from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVe
 
 SKEW_WARN_MS, SKEW_FAIL_MS = 1_000, 60_000
 REPLICAS_WANTED = 3
+VOTER_SILENT_MS = 10_000  # a healthy voter fetches at least twice a second
 OFFSETS_TOPIC = "__consumer_offsets"
 PREFIX = "moldau-doctor-"
 
@@ -93,6 +95,7 @@ def cluster(connection: Connection, *, write: bool) -> Iterator[CheckResult]:
     lagging = out_of_sync(metadata.topics)
     yield from compaction(lagging, compacted_topics(connection, lagging))
     yield log_dirs(connection)
+    yield from controllers(connection)
     if write:
         yield from round_trip(connection)
 
@@ -238,16 +241,56 @@ def compaction(lagging: Mapping[str, set[int]], compacted: Set[str]) -> Iterator
 def log_dirs(connection: Connection) -> CheckResult:
     """Check that the brokers can write. Skipped without the permission to describe the cluster."""
     check = "log directories"
+    quick = replace(connection, timeout_s=min(connection.timeout_s, PROBE_TIMEOUT_S))
     try:
-        found = log_directories(replace(connection, timeout_s=min(connection.timeout_s, PROBE_TIMEOUT_S)))
+        directories = log_directories(quick)
+        fenced = fenced_log_directories(quick)
     except (MoldauError, OSError) as error:
         return CheckResult(check, CheckStatus.SKIPPED, str(error))
-    trouble = check_log_dirs(found)
+    directories += [directory for of_broker in fenced.values() for directory in of_broker or ()]
+    trouble = check_log_dirs(directories)
     if trouble is not None:
         return CheckResult(
             check, CheckStatus.FAIL, str(trouble), "free disk space, delete topics, or shorten retention"
         )
-    return CheckResult(check, CheckStatus.OK, f"{len(found)}, all with free space")
+    if fenced:
+        # Its threshold for a full disk may be higher than ours, so even one that reports some space is not well.
+        states = [f"broker {id} is fenced, {_free_space(of_broker)}" for id, of_broker in sorted(fenced.items())]
+        hint = "it is stopped, starting, or short of disk space: see its log, or remove it with `moldau cluster leave`"
+        return CheckResult(check, CheckStatus.WARN, "; ".join(states), hint)
+    return CheckResult(check, CheckStatus.OK, f"{len(directories)}, all with free space")
+
+
+def _free_space(directories: Sequence[LogDirDescription] | None) -> str:
+    if not directories:
+        return "and does not respond"
+    return f"with {max(0, min(directory.usable_bytes for directory in directories)) >> 20} MiB free"
+
+
+def controllers(connection: Connection) -> Iterator[CheckResult]:
+    """Check the metadata quorum, if the user may describe it."""
+    try:
+        state = quorum(replace(connection, timeout_s=min(connection.timeout_s, PROBE_TIMEOUT_S)))
+    except (MoldauError, OSError) as error:
+        yield CheckResult("quorum", CheckStatus.SKIPPED, str(error))
+    else:
+        yield from voters(state.replicas)
+
+
+def voters(replicas: Sequence[QuorumNodeInfo]) -> Iterator[CheckResult]:
+    """How many controller failures the quorum tolerates. A single controller is a choice, and no finding."""
+    members = [replica for replica in replicas if replica.role != "observer"]
+    if len(members) < 2:
+        return
+    silent = [str(one.id) for one in members if one.role == "voter" and not 0 <= one.silent_ms <= VOTER_SILENT_MS]
+    spare = max(0, (len(members) - 1) // 2 - len(silent))
+    text = f"{len(members)} voters, of which {spare or 'none'} may {'still ' if silent else ''}fail"
+    if silent:
+        hint = "start it, or remove it with `moldau cluster leave`"
+        yield CheckResult("quorum", CheckStatus.WARN, f"{text}: voter {', '.join(silent)} does not fetch", hint)
+    else:
+        hint = "the failure of either stops the cluster: add a third with `moldau cluster join --controller HOST:PORT`"
+        yield check_result("quorum", text, None if spare else CheckStatus.WARN, hint)
 
 
 def abbreviated(names: Sequence[str], most: int = 5) -> str:

@@ -5,10 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
+from moldau.client.admin.metadata import describe_cluster
 from moldau.client.config import Connection
 from moldau.client.errors import raise_for_error
 from moldau.client.model import PartitionKey
+from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import MoldauError
 from moldau.core.protocol.messages.describe_log_dirs import (
     DescribeLogDirsRequest,
     DescribeLogDirsResponse,
@@ -35,9 +38,33 @@ def log_directories(connection: Connection) -> list[LogDirDescription]:
         return [found for node_id in sorted(brokers.nodes()) for found in broker_directories(brokers, node_id)]
 
 
+def fenced_log_directories(connection: Connection) -> dict[int, list[LogDirDescription] | None]:
+    """The log directories of each fenced broker; None if it does not respond.
+
+    Metadata omits these brokers, but one that is fenced for its full disk still responds at its address.
+    """
+    with BrokerPool(connection) as brokers:
+        fenced = [broker for broker in describe_cluster(brokers, fenced=True).brokers if broker.is_fenced]
+    client_id = connection.settings.get("client.id", "moldau")
+    directories: dict[int, list[LogDirDescription] | None] = {}
+    for broker in fenced:
+        try:
+            with BrokerConnection(
+                (broker.host, broker.port), client_id, connection.timeout_s, connection.settings
+            ) as link:
+                directories[broker.broker_id] = _directories(broker.broker_id, _describe(link))
+        except (MoldauError, OSError):
+            directories[broker.broker_id] = None
+    return directories
+
+
 def broker_directories(brokers: BrokerPool, node_id: int) -> list[LogDirDescription]:
+    return _directories(node_id, _describe(brokers.node(node_id)))
+
+
+def _directories(node_id: int, results: list[DescribeLogDirsResult]) -> list[LogDirDescription]:
     found = []
-    for result in _describe(brokers, node_id):
+    for result in results:
         parts = [part for topic in result.topics for part in topic.partitions]
         size = sum(part.partition_size for part in parts)
         found.append(
@@ -52,14 +79,14 @@ def broker_directories(brokers: BrokerPool, node_id: int) -> list[LogDirDescript
 def replica_sizes(brokers: BrokerPool, node_ids: Iterable[int] | None = None) -> Iterator[tuple[PartitionKey, int]]:
     """The bytes of each replica on these brokers, or on all. Future replicas are skipped."""
     for node_id in sorted(brokers.nodes() if node_ids is None else node_ids):
-        for result in _describe(brokers, node_id):
+        for result in _describe(brokers.node(node_id)):
             for topic in result.topics:
                 for part in topic.partitions:
                     if not part.is_future_key:
                         yield (topic.name, part.partition_index), part.partition_size
 
 
-def _describe(brokers: BrokerPool, node_id: int) -> list[DescribeLogDirsResult]:
-    response = brokers.node(node_id).ask(DescribeLogDirsRequest(topics=None), DescribeLogDirsResponse)
+def _describe(broker: BrokerConnection) -> list[DescribeLogDirsResult]:
+    response = broker.ask(DescribeLogDirsRequest(topics=None), DescribeLogDirsResponse)
     raise_for_error(response.error_code)
     return response.results

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import socket
+import sys
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -22,10 +24,14 @@ from moldau.cli.diagnostics.doctor_cluster import (
     skew,
 )
 from moldau.cli.diagnostics.doctor_findings import CheckStatus
+from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.quorum import QuorumNodeInfo, nodes
 from moldau.client.config import Connection
+from moldau.core.base.files import OsFiles
 from moldau.testing.full_disk import FullDisk
 from tests.support.brokers.in_process import InProcessBroker
-from tests.support.brokers.ports import refusing_port
+from tests.support.brokers.ports import free_port, refusing_port
+from tests.support.clients.group_members import wait_until
 from tests.support.security.certificates import Site
 
 
@@ -180,3 +186,56 @@ def test_the_brokers_clock(after_ms: float, took_ms: float, status: CheckStatus,
     found = skew(after_ms, took_ms)
     assert found.status is status
     assert found.found.startswith(words)
+
+
+class FullForRecords(FullDisk):
+    """As on a real disk, where the released reserve lets the metadata log go on."""
+
+    def writev(self, handle: int, buffers: Any) -> int:
+        is_metadata = "__cluster_metadata" in os.readlink(f"/proc/self/fd/{handle}")
+        return OsFiles.writev(self, handle, buffers) if is_metadata else super().writev(handle, buffers)
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+def test_a_broker_that_is_fenced_for_its_full_disk_is_reported(tmp_path: Path) -> None:
+    port, controller, disk = free_port(), f"127.0.0.1:{free_port()}", FullForRecords()
+    common = {"controller.listener.names": "CONTROLLER", "broker.heartbeat.interval.ms": "100"}
+    listeners = f"PLAINTEXT://127.0.0.1:{port},CONTROLLER://{controller}"
+    patient = Connection.build(f"127.0.0.1:{port}", "", timeout_s=30.0)
+    with InProcessBroker(tmp_path / "one", {**common, "listeners": listeners}):
+        joining = {"node.id": "2", "process.roles": "broker", "controller.quorum.bootstrap.servers": controller}
+        joining |= {"moldau.cluster.id": nodes(patient).cluster_id, "listeners": f"PLAINTEXT://127.0.0.1:{free_port()}"}
+        with InProcessBroker(tmp_path / "two", {**common, **joining}, files=disk):
+            wait_until("it has joined", lambda: len(nodes(patient).brokers) == 2 and not nodes(patient).away)
+            Admin(patient).create_topic("t", 2, 2, {})
+            disk.full = True
+            producer = patient.producer({"acks": 1})
+
+            def is_fenced() -> bool:
+                for partition in range(2):
+                    producer.produce("t", b"x", partition=partition)
+                return bool(nodes(patient).away)
+
+            wait_until("it is fenced", is_fenced)
+            wait_until("its disk is named", lambda: "of broker 2" in log_dirs(patient).found)
+            assert log_dirs(patient).status is CheckStatus.FAIL
+            producer.purge()
+            producer.flush(0)
+            disk.full = False
+        wait_until("it is missed", lambda: "broker 2 is fenced, and does not respond" in log_dirs(patient).found)
+
+
+@pytest.mark.parametrize(
+    ("silent_ms", "expected"),
+    [
+        ([], []),
+        ([5], [(CheckStatus.WARN, "2 voters, of which none may fail")]),
+        ([5, 5], [(CheckStatus.OK, "3 voters, of which 1 may fail")]),
+        ([5, 60_000], [(CheckStatus.WARN, "3 voters, of which none may still fail: voter 3 does not fetch")]),
+    ],
+)
+def test_a_quorum_that_tolerates_no_failure_is_reported(silent_ms: list[int], expected: list[object]) -> None:
+    replicas = [QuorumNodeInfo(1, "", "leader", 9, 0), QuorumNodeInfo(9, "", "observer", 9, 0)]
+    replicas += [QuorumNodeInfo(id, "", "voter", 9, 0, ms) for id, ms in enumerate(silent_ms, 2)]
+    assert [(result.status, result.found) for result in doctor_cluster.voters(replicas)] == expected
