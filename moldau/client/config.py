@@ -9,6 +9,7 @@ from __future__ import annotations
 import socket
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -203,8 +204,12 @@ class Connection:
 
 
 def follow_settings_file(path: str) -> None:
-    """Use the inline certificates of a client's properties file anew when it is replaced. Raises ValueError."""
-    follow_inline_pem(path, lambda: from_java(parse_properties(decode_properties(Path(path).read_bytes(), path))))
+    """Use the inline certificates of a client's properties file anew when it is replaced.
+
+    A file that cannot be used is ignored: whoever reads its settings reports that.
+    """
+    with suppress(ConfigError, OSError, ValueError):
+        follow_inline_pem(path, lambda: from_java(parse_properties(decode_properties(Path(path).read_bytes(), path))))
 
 
 def invalid_client_settings(settings: Mapping[str, str]) -> dict[str, str]:

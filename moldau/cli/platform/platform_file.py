@@ -97,6 +97,7 @@ class PlatformFile:
     connectors: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     resources: DeclaredState = field(default_factory=DeclaredState)
     config: SupervisorConfig = SupervisorConfig()
+    client_file: str = ""  # from which `client` was read
 
 
 def read_document(path: Path) -> dict[str, Any]:
@@ -120,7 +121,7 @@ def parse_platform(
     for key in tables:
         if key not in _KEYS and not key.startswith("x-"):
             raise InvalidPlatform(name, key, unknown_key(key, _KEYS))
-    client = _client(name, tables)
+    client, client_file = _client(name, tables)
     if "broker" not in tables and "bootstrap.servers" in client:
         tables.setdefault("bootstrap", client["bootstrap.servers"])
     bootstrap = _bootstrap(name, tables)
@@ -139,7 +140,9 @@ def parse_platform(
     native_format.declare({key: tables[key] for key in _RESOURCES if key in tables}, name, resources)
     state = Path(os.path.expanduser(text_of(tables.get("state", ".moldau"), f"{name}: state"))).absolute()
     config = _supervisor_config(name, tables)
-    return PlatformFile(name, state, sections, bootstrap, registry_url, client, connectors, resources, config)
+    return PlatformFile(
+        name, state, sections, bootstrap, registry_url, client, connectors, resources, config, client_file
+    )
 
 
 def _connector(where: str, table: Mapping[str, Any]) -> dict[str, str]:
@@ -303,13 +306,13 @@ def _shell_syntax(command: str) -> str:
     return next((word for word in unquoted.split() if _SHELL_WORD.fullmatch(word)), "")
 
 
-def _client(name: str, tables: Mapping[str, Any]) -> dict[str, str]:
-    """`config` names a properties file, such as a tenant's login. The section's own keys override it."""
+def _client(name: str, tables: Mapping[str, Any]) -> tuple[dict[str, str], str]:
+    """The settings, and the path in `config`: a properties file, such as a tenant's login. Other keys override it."""
     own = texts(_table(name, "client", tables.get("client", {})), f"{name}: client")
     try:
         path = own.pop("config", "")
         file = parse_properties(decode_properties(Path(path).expanduser().read_bytes(), path)) if path else {}
-        return from_java(file | own)
+        return from_java(file | own), path and str(Path(path).expanduser().absolute())
     except OSError as error:
         raise InvalidPlatform(name, "client.config", f"{path}: {error.strerror}") from None
     except ValueError as error:

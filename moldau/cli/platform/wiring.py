@@ -13,7 +13,7 @@ from moldau.cli.platform.parts.messages import PartKind, PartSpec, split_list
 from moldau.cli.platform.platform_file import InvalidPlatform, PartSection, PlatformFile
 from moldau.cli.platform.ports import LOOPBACK, PortReservations, PortUnavailable, join_address, reachable_host
 from moldau.cli.platform.state_dir import STATUS
-from moldau.client.config import Connection, from_java
+from moldau.client.config import Connection, follow_settings_file, from_java
 from moldau.core.base.errors import ConfigError
 
 _BROKERS_RESERVED_MAX = 100
@@ -76,6 +76,7 @@ class _Wiring:
         if PartKind.CONSOLE in specs:
             specs[PartKind.CONSOLE] = replace(specs[PartKind.CONSOLE], wiring=_console_flags(specs))
         connection = Connection.build(self._bootstrap, "", overrides=self._client)
+        follow_settings_file(self._file.client_file)
         return WiredPlatform(self._file, specs, connection, tuple(self._notes))
 
     def _spec(self, section: PartSection) -> PartSpec:
@@ -101,6 +102,7 @@ class _Wiring:
             url=url,
             bootstrap=self._bootstrap,
             client=client,
+            client_file=self._file.client_file,
             connectors={name: dict(settings) for name, settings in connectors.items()},
         )
 

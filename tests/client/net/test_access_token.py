@@ -105,7 +105,7 @@ def test_a_token_in_a_file_is_read_again(tmp_path: Path) -> None:
         claims = base64.urlsafe_b64encode(json.dumps({"exp": end}).encode()).decode().rstrip("=")
         path.write_text(f"h.{claims}.s\n")
         assert access_token(settings) == AccessToken(f"h.{claims}.s", end)
-    librdkafkas = Connection.build("host:1", "", overrides=settings)._settings()["oauth_cb"]
+    librdkafkas = Connection.build("host:1", "", overrides=settings)._settings({})["oauth_cb"]
     assert librdkafkas("") == (f"h.{claims}.s", end)
 
 

@@ -343,6 +343,10 @@ def _login_flag(spec: PartSpec) -> dict[str, list[str]]:
 
 def _runner(command: click.Command, flags: Sequence[str], spec: PartSpec, settings: Mapping[str, str]) -> PartRunner:
     overrides = [f"-X{key}={text}" for key, text in {**spec.client, **settings}.items()]
+    if spec.client_file:
+        from moldau.client.config import follow_settings_file
+
+        follow_settings_file(spec.client_file)
     return lambda _: command_line.run([*overrides, *flags], command)
 
 
