@@ -14,6 +14,7 @@ from moldau.connect.records import SinkRecord, TopicPartition
 from moldau.connect.s3.settings import S3Settings
 from moldau.connect.settings import BadSettings
 from moldau.connect.time_zones import parse_zone
+from moldau.connect.transforms.java.date_format import means_week_year
 
 NULL = "__HIVE_DEFAULT_PARTITION__"  # query engines read it as NULL
 
@@ -95,7 +96,9 @@ class Paths:
         if duration_ms < 1000 and duration_ms != -1:
             raise BadSettings({"partition.duration.ms": "it must be at least 1000"})
         is_english = re.match(r"(en|us)(\b|_)", settings.locale, re.IGNORECASE) is not None
-        return max(duration_ms, 1000), [_formatter(token, is_english) for token in _TOKEN.finditer(pattern)]
+        tokens = list(_TOKEN.finditer(pattern))
+        is_week_year = means_week_year({token[2] for token in tokens})
+        return max(duration_ms, 1000), [_formatter(token, is_english, is_week_year) for token in tokens]
 
     def _check_keys(self) -> None:
         settings = self._settings
@@ -202,8 +205,8 @@ def _field(value: Any, name: str) -> Any:
     return value
 
 
-def _formatter(token: re.Match[str], is_english: bool) -> Callable[[datetime], str]:
-    """For one part of a Joda-Time pattern. Unlike in SimpleDateFormat, Y is the calendar year."""
+def _formatter(token: re.Match[str], is_english: bool, is_week_year: bool | None) -> Callable[[datetime], str]:
+    """For one part of a Joda-Time pattern. Where `is_week_year` is None, only x is the week year."""
     if token[0] == "'":
         raise BadSettings({"path.format": "a single quote is not closed"})
     if not token[1]:
@@ -219,5 +222,7 @@ def _formatter(token: re.Match[str], is_english: bool) -> Callable[[datetime], s
         return lambda at: (_MONTHS[at.month - 1] if letter == "M" else _WEEKDAYS[at.weekday()])[:end]
     if letter not in _NUMBERS:
         raise BadSettings({"path.format": f"{token[1]} is not supported; put literal text in single quotes"})
+    if letter in "yYx" and is_week_year is not None:
+        letter = "x" if is_week_year else "y"
     number, modulus = _NUMBERS[letter], 100 if letter in "yYx" and width == 2 else 10_000
     return lambda at: f"{number(at) % modulus:0{width}}"

@@ -112,6 +112,16 @@ def test_directories(settings: dict[str, str], value: Any, directory: str) -> No
     assert list(written(records_of([value], 42), settings)) == [f"topics/logs/{directory}/logs+0+0000000042.json"]
 
 
+@pytest.mark.parametrize(
+    ("pattern", "expected"),
+    [("YYYY-MM-dd", "2025-12-30"), ("xxxx-MM-dd", "2025-12-30"), ("YYYY-ww", "2026-01"), ("xxxx-ww", "2026-01")],
+)
+def test_the_year_of_a_directory_fits_its_other_fields(pattern: str, expected: str) -> None:
+    settings = {"partitioner.class": "TimeBasedPartitioner", "timestamp.extractor": "Record", "path.format": pattern}
+    (key,) = written(records_of([1], timestamp=1_767_096_000_000), settings)
+    assert key.split("/")[2] == expected
+
+
 def test_long_field_values_stay_apart() -> None:
     found = written(records_of([{"app": "é" * 500 + end} for end in "ab"]), BY_FIELD)
     assert len({key.split("/")[2] for key in found}) == 2

@@ -32,7 +32,7 @@ _TIMES = ("date", "time", "timestamp")
 _CASTS = ("int8", "int16", "int32", "INT64", "float32", "float64", "boolean", "string", "string")
 _PATTERNS = (
     *("yyyy-MM-dd", "yyyyMMdd", "yyyyMMddHHmmssSSS", "yyyy-MM-dd'T'HH:mm:ss.SSSXXX", "yyyy-MM-dd HH:mm:ss.SSSSSS"),
-    *("dd/MMM/yyyy:HH:mm:ss Z", "EEE, d MMMM yy h:mm a z", "YYYY-MM-dd", "YYYY-'W'ww-u", "yyyy.DDD kk", "HH:mm"),
+    *("dd/MMM/yyyy:HH:mm:ss Z", "EEE, d MMMM yy h:mm a z", "YYYY-ww-MM", "YYYY-'W'ww-u", "yyyy.DDD kk", "HH:mm"),
     *("G y M d K a X", "EEEE LLL d ''yy 'o''clock' {H} XX", "yyyy-MM-dd zzzz", "yyyy-qq", "yyyy-'MM", "yyMMdd"),
 )
 _REWRITES = (

@@ -1,14 +1,15 @@
 """Java's SimpleDateFormat, in UTC and the US locale.
 
 As in Java, dates before 15 October 1582 are Julian, and parsing is lenient: 30 February is in March, `S` counts
-milliseconds however many digits it has, and text after the pattern is ignored.
+milliseconds however many digits it has, and text after the pattern is ignored. Unlike in Java, the other
+fields decide whether the year is that of the calendar or that of the week.
 """
 
 from __future__ import annotations
 
 import re
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
@@ -63,6 +64,15 @@ class _Field(NamedTuple):
         return self.width < 3 if self.letter in "ML" else self.letter not in "GEazZX"
 
 
+def means_week_year(letters: Collection[str]) -> bool | None:
+    """Return which year fits the other fields of a pattern; None if they allow both.
+
+    Around New Year, a week year with a month, or a calendar year with a week, names a date that is a year away.
+    """
+    has_week, has_date = "w" in letters, any(letter in letters for letter in "MLdD")
+    return None if has_week and has_date else has_week
+
+
 class DateFormat:
     """A compiled pattern."""
 
@@ -70,6 +80,13 @@ class DateFormat:
         """Raises ValueError."""
         self.pattern = pattern
         self._parts = [_part(token) for token in _TOKEN.finditer(pattern)]
+        is_week_year = means_week_year({part.letter for part in self._parts if isinstance(part, _Field)})
+        if is_week_year is not None:
+            year = "Y" if is_week_year else "y"
+            self._parts = [
+                part._replace(letter=year) if isinstance(part, _Field) and part.letter in "yY" else part
+                for part in self._parts
+            ]
         # The fields of the time of day stay as placeholders in the text of a day, which is computed once.
         self._template_of: Callable[[int], str] = lru_cache(1024)(self._template)
 
