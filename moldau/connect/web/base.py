@@ -28,6 +28,7 @@ from moldau.connect.records import Offsets, Schema, SinkRecord, TopicPartition
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.settings import Setting
 from moldau.connect.web.endpoint import Endpoint, NoResponse, retry_after_s
+from moldau.connect.web.reminders import Reminders
 from moldau.connect.web.settings import ConnectionSettings
 
 _TICK_S = 3.0  # the longest that a slow server delays a pause
@@ -40,6 +41,7 @@ _ADVICE = {
     **dict.fromkeys((401, 402, 403, 407), _LOGIN),
     **dict.fromkeys((404, 410, 414, 421, 426), _URL),
     **dict.fromkeys((405, 406, 411, 415, 417, 428, 431), "check the method, the format and the headers"),
+    **dict.fromkeys((494, 495, 496, 497), "check the headers, the client certificate and the scheme"),  # nginx's
     **dict.fromkeys(range(300, 400), "redirects are not followed, so configure the final URL"),
 }
 
@@ -71,6 +73,12 @@ def json_line(value: Any, schema: Schema | None) -> bytes:
     return to_json(value, True, schema).replace(b"\n", b" ")  # only JSON that came encoded has line breaks
 
 
+def _is_deferral(response: HttpResponse) -> bool:
+    """A 4xx with Retry-After, as gateways send for an exhausted quota: the server will take the same request later."""
+    status = response.status
+    return status // 100 == 4 and status not in _ADVICE and retry_after_s(response) is not None
+
+
 class WebSink(ConnectionSettings, BatchingSink, ABC):
     """A subclass encodes records, sends a request, and reads a successful response."""
 
@@ -81,7 +89,8 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
     flush_ms = Setting("flush.timeout.ms", int, 10_000, least=0, doc="How long to send what is left at a stop.")
 
     exact_numbers = True
-    retryable: ClassVar[frozenset[int]] = frozenset({408, 425, 429, *range(500, 600)})
+    # With 444, 460 and 499, a proxy reports a connection that was closed.
+    retryable: ClassVar[frozenset[int]] = frozenset({408, 423, 425, 429, 444, 460, 499, *range(500, 600)})
     mixes_routes: ClassVar[bool] = True  # whether one request may have items of several routes
     endpoint: Endpoint
     _is_started = False
@@ -113,7 +122,13 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
             item.reject(item.index, why)
         return self.skips_bad_records
 
+    def blames_records(self, response: HttpResponse) -> bool:
+        """Whether a response rejects some record of the request, and not the request as such."""
+        status = response.status
+        return status // 100 == 4 and not (status in WebSink.retryable or status in _ADVICE or _is_deferral(response))
+
     def start(self) -> None:
+        self.reminders = Reminders()
         self.endpoint, self._limits = self.connect()
         self._interrupted = threading.Event()
         self._reset()
@@ -168,12 +183,20 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         item.error = why
         return [item]
 
+    def split(self, items: Sequence[Item]) -> None:
+        """Send these items again in two requests. They must stay queued."""
+        self._sizes += [len(items) - len(items) // 2, len(items) // 2]
+
+    def send_next_alone(self) -> None:
+        """Limit the next request to one item."""
+        self._sizes.append(1)
+
     def require_success(self, response: HttpResponse) -> None:
         """Raises TargetUnavailable if a retry may help, and otherwise ConnectorTaskFailed."""
         if response.status // 100 == 2:
             return
         why = self.endpoint.describe(response)
-        if response.status in self.retryable:
+        if response.status in self.retryable or _is_deferral(response):
             self.endpoint.rotate()
             raise TargetUnavailable(why, retry_after_s(response))
         raise ConnectorTaskFailed(f"{why}; {_ADVICE.get(response.status, 'check the server')}. No record was skipped")
@@ -289,7 +312,7 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
                 self._wait(TargetUnavailable(why))
         except TargetUnavailable as error:
             if isinstance(error, NoResponse) and self._failures and len(items) > 1:
-                self._split(items)
+                self.split(items)
             else:
                 self._sizes.append(len(items))  # the same request, which a server can recognize
             self._wait(error)
@@ -302,21 +325,17 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
             self._sizes.clear()
 
     def _read(self, items: list[Item], response: HttpResponse) -> tuple[list[Item], str | None]:
-        status = response.status
-        if status // 100 != 4 or status in WebSink.retryable or status in _ADVICE:
+        if not self.blames_records(response):
             self.require_success(response)
             return self.accepted(items, response)
         if len(items) == 1:
             return self.leftover(items[0], self.endpoint.describe(response)), None
-        if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE:  # the server's limit is lower, so keep below it from now on
+        if response.status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE:  # keep below the server's limit from now on
             half = math.ceil(sum(len(item.payload) + 1 for item in items) / 2)
             self._limits = Limits(self._limits.records, min(self._limits.bytes, half))
         else:
-            self._split(items)
+            self.split(items)
         return items, None
-
-    def _split(self, items: Sequence[Item]) -> None:
-        self._sizes += [len(items) - len(items) // 2, len(items) // 2]
 
     def _wait(self, error: TargetUnavailable) -> None:
         if self._failures == self.max_retries:

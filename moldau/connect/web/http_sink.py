@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from http import HTTPStatus
 from urllib.parse import quote
 
 from moldau.client.net.http_client import BaseUrl, HttpResponse, basic_authorization
@@ -133,6 +134,21 @@ class HttpSink(UrlSink):
         else:
             body = b"[%b]" % b",".join(payloads) if self.as_array else payloads[0]
         return self.endpoint.request(self.method, items[0].route, body, _CONTENT_TYPES[self.form])
+
+    def blames_records(self, response: HttpResponse) -> bool:
+        is_long_key = response.status == HTTPStatus.REQUEST_URI_TOO_LONG and "key" in self._variables
+        return is_long_key or super().blames_records(response)
+
+    def accepted(self, items: list[Item], response: HttpResponse) -> tuple[list[Item], str | None]:
+        """A multi-status has a result for each record, but in a form that only its server defines."""
+        if response.status == HTTPStatus.MULTI_STATUS:
+            self.counts["multi_status_responses"] += 1
+            self.reminders.warn(
+                "%s: %s responds with status 207, so it may have rejected some of %d records; with batch.max.size=1 "
+                "most servers give each record's own status",
+                *(self.name, self.endpoint.name, len(items)),
+            )
+        return [], None
 
 
 def _url_part(value: object) -> str:

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import logging
-import math
-import time
 from collections.abc import Sequence
 
 from moldau.client.net.http_client import HttpResponse
-from moldau.connect.records import SinkRecord
+from moldau.connect.records import Offsets, SinkRecord, TopicPartition
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.settings import BadSettings, Setting
 from moldau.connect.web.base import Item
@@ -16,9 +13,7 @@ from moldau.connect.web.http_sink import UrlSink
 from moldau.connect.web.otlp_logs import Group, JsonLogs, LogEncoding, ProtobufLogs
 from moldau.core.base.extras import install_command
 
-logger = logging.getLogger("moldau.connect")
-
-_REMINDER_S = 60.0
+_REJECTED = "rejected_log_records"
 
 
 class OtlpSink(UrlSink):
@@ -45,7 +40,12 @@ class OtlpSink(UrlSink):
         except ImportError:
             why = f"use http/json, or install the extra `otel`: {install_command('otel')}"
             raise BadSettings({"otlp.protocol": why}) from None
-        self._warned_s = -math.inf
+
+    def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
+        if self.counts[_REJECTED] and not self.skips_bad_records:
+            # A restart begins at the rejected record. The receiver would store the others of its request each time.
+            self.send_next_alone()
+        return super().open(partitions)
 
     def encode(self, record: SinkRecord, part: int) -> tuple[bytes, Group] | None:
         del part
@@ -56,20 +56,27 @@ class OtlpSink(UrlSink):
         return self.endpoint.request("POST", self.target, body, self._encoding.content_type)
 
     def accepted(self, items: list[Item], response: HttpResponse) -> tuple[list[Item], str | None]:
-        """A partial success does not say which records it rejects, and must not be retried."""
+        """A partial success does not say which records it rejects, and the receiver keeps the others."""
         if response.body and response.headers.get("Content-Type", "").lower().startswith("text/html"):
             why = self.endpoint.describe(response)  # such as a proxy's login page, or the receiver's user interface
             raise ConnectorTaskFailed(f"{why}; that is a web page: check otlp.endpoint. No record was skipped")
         rejected, message = self._encoding.rejection(response.body)
         message = self.endpoint.excerpt(message)
-        if rejected > 0:
-            self.counts["rejected_log_records"] += rejected
-        if rejected >= len(items) and self.skips_bad_records:
+        if rejected <= 0:
+            if message:
+                self.reminders.warn("%s: %s warns: %s", self.name, self.endpoint.name, message)
+            return [], None
+        if rejected >= len(items):
+            self.counts[_REJECTED] += len(items)
+            why = f"{self.endpoint.name} rejects all records of its request: {message}"
+            return [left for item in items for left in self.leftover(item, why)], None
+        if not self.skips_bad_records:  # only halving finds the record at which the task must stop
+            self.split(items)
+            return items, None
+        self.counts[_REJECTED] += rejected
+        why = f"{self.endpoint.name} rejects {rejected} of {len(items)} log records, without saying which: {message}"
+        self.reminders.warn("%s: %s", self.name, why)
+        if self.has_dead_letter_topic:
             for item in items:
-                item.reject(item.index, f"{self.endpoint.name} rejects all records of its request: {message}")
-        elif (rejected > 0 or message) and time.monotonic() - self._warned_s >= _REMINDER_S:
-            self._warned_s = time.monotonic()
-            logger.warning(
-                "%s: %s rejects %d of %d log records: %s", self.name, self.endpoint.name, rejected, len(items), message
-            )
+                item.reject(item.index, why)
         return [], None

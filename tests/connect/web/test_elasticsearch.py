@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import random
 import uuid
 from collections.abc import Iterator
@@ -99,6 +100,12 @@ def test_logs_go_to_the_index_of_their_day_and_their_time_is_a_date(search: Sear
     assert list(search.documents(f"{index}-2023.11.14").values()) == [LOG, LOG]
     assert search.types(f"{index}-2023.11.14")["timestamp"] == "date"
     assert [list(search.documents(f"{index}-{day}")) for day in ("2021.12.31", "2024.03.01")] == [["a"], ["b"]]
+
+
+def test_the_last_days_of_a_year_go_to_an_index_of_that_year(fake: FakeSearch) -> None:
+    made = sink(fake, index="logs-${timestamp}", index_timestamp_format="YYYY.MM.dd")
+    Delivery(made).run(records_of({"timestamp": "2025-12-30T12:00:00Z"}))
+    assert list(fake.indices) == ["logs-2025.12.30"]
 
 
 def test_a_users_template_outranks_our_mapping(search: SearchApi, index: str) -> None:
@@ -206,6 +213,124 @@ def test_a_forbidden_item_or_a_strange_response_skips_nothing(fake: FakeSearch) 
             Delivery(sink(fake)).run(records_of({"n": 1}))
 
 
+def bulk_reply(*results: dict[str, Any]) -> Reply:
+    return Reply(200, json.dumps({"items": [{"index": result} for result in results]}).encode())
+
+
+def failure(status: int, kind: str, reason: str = "", **more: Any) -> dict[str, Any]:
+    return {"status": status, "error": {"type": kind, "reason": reason, **more}}
+
+
+NO_SHARDS = "Validation Failed: 1: this action would add [2] {0}shards, but this cluster currently has [9]/[9] maximum"
+OUTAGES = [
+    failure(400, "validation_exception", NO_SHARDS.format("total LOCAL_ONLY ")),
+    failure(400, "illegal_argument_exception", NO_SHARDS.format("")),
+    failure(403, "index_create_block_exception", "blocked by: [FORBIDDEN/10/cluster create-index blocked (api)]"),
+    failure(403, "cluster_block_exception", "blocked by: [FORBIDDEN/6/cluster read-only (api)]"),
+    failure(400, "script_exception", "runtime error", caused_by={"type": "circuit_breaking_exception"}),
+    failure(500, "translog_exception", "failed to write", caused_by={"type": "null_pointer_exception"}),
+]
+
+
+@pytest.mark.parametrize("is_item", [True, False])
+@pytest.mark.parametrize("error", OUTAGES)
+def test_an_outage_skips_nothing_whatever_its_status(fake: FakeSearch, error: dict[str, Any], is_item: bool) -> None:
+    fake.script = [bulk_reply(error) if is_item else Reply(error["status"], json.dumps(error).encode())]
+    done = Delivery(sink(fake)).run(records_of({"n": 1}))
+    assert (done.rejected, len(fake.documents("logs"))) == ({}, 1)
+
+
+def test_an_index_gets_its_mapping_after_a_full_cluster_has_room(fake: FakeSearch) -> None:
+    fake.script = [Reply(404), Reply(400, json.dumps(OUTAGES[0]).encode())]
+    Delivery(sink(fake)).run(records_of(LOG))
+    assert fake.types("logs")["timestamp"] == "date"
+
+
+def test_a_block_that_lets_documents_pass_does_not_stop_them(fake: FakeSearch) -> None:
+    fake.script = [Reply(404), Reply(403, json.dumps(OUTAGES[2]).encode())]
+    assert not Delivery(sink(fake)).run(records_of(LOG)).waits
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        failure(500, "fail_processor_exception", "the customer is missing"),
+        failure(500, "exception", "java.lang.IllegalStateException", header={"processor_type": "set"}),
+        failure(400, "illegal_argument_exception", "Grok does not match: [cluster_block_exception]"),
+        failure(400, "illegal_argument_exception", "Grok does not match: [pipeline with id [a] does not exist]"),
+    ],
+)
+def test_a_document_that_a_pipeline_rejects_is_a_bad_record(fake: FakeSearch, error: dict[str, Any]) -> None:
+    fake.script = [bulk_reply({"status": 201}, error)]
+    assert list(Delivery(sink(fake)).run(records_of({"n": 1}, {"n": 2})).rejected) == [1]
+
+
+@pytest.mark.parametrize(
+    ("error", "advice"),
+    [
+        (failure(400, "mapper_parsing_exception", "Failed to parse mapping [_doc]: no analyzer"), "index template"),
+        (failure(400, "routing_missing_exception", "routing is required for [logs]/[1]"), "sets no routing"),
+        (failure(500, "illegal_state_exception", "Cycle detected for pipeline: a"), "ingest pipeline"),
+    ],
+)
+def test_a_wrong_setup_of_the_index_skips_nothing(fake: FakeSearch, error: dict[str, Any], advice: str) -> None:
+    fake.script = [bulk_reply(error)]
+    with pytest.raises(ConnectorTaskFailed, match=f"{advice}.*No record was skipped"):
+        Delivery(sink(fake)).run(records_of({"n": 1}))
+
+
+@pytest.mark.parametrize("tolerates", [True, False])
+def test_a_document_in_the_failure_store_is_reported(
+    fake: FakeSearch, caplog: pytest.LogCaptureFixture, tolerates: bool
+) -> None:
+    fake.script = [bulk_reply({"status": 201}, {"status": 201, "failure_store": "used"})]
+    done = Delivery(sink(fake), tolerates=tolerates).run(records_of({"n": 1}, {"n": "two"}))
+    assert (list(done.rejected), done.sink.counts["failure_store_documents"]) == ([1] * tolerates, 1)
+    assert "logs-0, offset 1, and keeps it in the failure store" in caplog.text
+
+
+only_real = pytest.mark.parametrize("search", [pytest.param(OpenSearch, marks=pytest.mark.prove)], indirect=True)
+
+
+@only_real
+def test_a_real_pipeline_rejects_only_its_bad_documents(search: SearchApi, index: str) -> None:
+    processors = [
+        {"fail": {"if": "ctx.n == 1", "message": "cluster_block_exception"}},
+        {"script": {"source": "ctx.share = 1 / (ctx.n - 2)"}},
+        {"grok": {"field": "text", "patterns": ["^ok$"]}},
+        {"json": {"field": "json", "if": "ctx.json != null"}},
+    ]
+    search.call("PUT", f"/_ingest/pipeline/{index}", {"processors": processors})
+    search.call("PUT", f"/{index}", {"settings": {"default_pipeline": index}})
+    values: list[dict[str, Any]] = [{"n": n, "text": "ok"} for n in range(6)]
+    values[3]["text"], values[4]["json"] = "maximum shards open", "{"
+    done = Delivery(sink(search, index=index)).run(records_of(*values))
+    assert (list(done.rejected), len(search.documents(index))) == ([1, 2, 3, 4], 2)
+
+
+@only_real
+@pytest.mark.parametrize("value", [LOG, {"n": 1}])
+@pytest.mark.parametrize(
+    ("name", "limit"),
+    [("cluster.max_shards_per_node", 1), ("cluster.blocks.read_only", True)],
+)
+def test_it_waits_while_a_real_cluster_creates_no_index(
+    search: SearchApi, index: str, name: str, limit: object, value: dict[str, Any]
+) -> None:
+    def lift() -> None:
+        search.call("PUT", "/_cluster/settings", {"persistent": {name: None}})
+
+    search.call("PUT", "/_cluster/settings", {"persistent": {name: limit}})
+    delivery = Delivery(sink(search, index=index))
+    delivery.while_waiting = lift
+    try:
+        delivery.run(records_of(value))
+    finally:
+        lift()
+    assert delivery.waits
+    assert (delivery.rejected, len(search.documents(index))) == ({}, 1)
+
+
 def test_it_uses_the_node_that_is_up_and_logs_in(fake: FakeSearch) -> None:
     urls = f"127.0.0.1:{free_port()},{fake.url},127.0.0.1:{free_port()}"
     logins: list[dict[str, str]] = [
@@ -272,5 +397,5 @@ def test_a_first_message_that_looks_like_a_date_does_not_reject_the_others(searc
 def test_it_warns_when_keys_replace_documents_by_default(
     fake: FakeSearch, caplog: pytest.LogCaptureFixture, keys: str, more: dict[str, str], warns: bool
 ) -> None:
-    Delivery(sink(fake, **more)).run(records_of({"line": "first"}, {"line": "second"}, keys=keys))
+    Delivery(sink(fake, batch_size="1", **more)).run(records_of({"line": "first"}, {"line": "second"}, keys=keys))
     assert ("key.ignore=true" in caplog.text) is warns

@@ -144,6 +144,24 @@ def test_a_wrong_setup_skips_nothing_and_shows_no_secret(server: WebServer, stat
     assert server.requests[0].headers["Authorization"].split()[1] not in str(raised.value)
 
 
+@pytest.mark.parametrize("reply", [Reply(423), Reply(499), Reply(400, b"quota", {"Retry-After": "0"})])
+def test_a_4xx_that_reports_an_outage_skips_nothing(server: WebServer, reply: Reply) -> None:
+    server.script = [reply]
+    assert (Delivery(sink(server)).run(records_of(1)).rejected, values(server)) == ({}, [1])
+
+
+def test_a_key_that_is_too_long_for_the_url_is_a_bad_record(server: WebServer) -> None:
+    server.respond = lambda request: Reply(414 if len(request.path) > 10 else 200)
+    done = Delivery(sink(server, "/${key}")).run(records_of(1, 2, keys=["k" * 20, "k"]))
+    assert (list(done.rejected), values(server)) == ([0], [2])
+
+
+def test_a_multi_status_is_reported(server: WebServer, caplog: pytest.LogCaptureFixture) -> None:
+    server.script = [Reply(207)]
+    assert Delivery(sink(server)).run(records_of(1, 2)).sink.counts["multi_status_responses"] == 1
+    assert "may have rejected some of 2 records" in caplog.text
+
+
 def test_max_retries(server: WebServer) -> None:
     server.respond = lambda _: Reply(500)
     with pytest.raises(ConnectorTaskFailed, match=r"max\.retries=2"):

@@ -6,6 +6,7 @@ import base64
 import json
 import math
 import sys
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -87,6 +88,43 @@ def test_a_partial_success_is_reported_and_not_retried(
     assert (len(server.requests), done.sink.counts["rejected_log_records"]) == (1, rejected)
     assert list(done.rejected) == ([0, 1] if rejected == 2 else [])
     assert "too old" in caplog.text + "".join(done.rejected.values())
+
+
+def rejecting_old(stored: list[str]) -> Callable[[Request], Reply]:
+    """A receiver that keeps what is not "old", and reports the rest as a partial success."""
+
+    def respond(request: Request) -> Reply:
+        scopes = [scope for resource in decoded(request).resource_logs for scope in resource.scope_logs]
+        bodies = [plain(log.body) for scope in scopes for log in scope.log_records]
+        stored.extend(body for body in bodies if body != "old")
+        response = ExportLogsServiceResponse()
+        response.partial_success.rejected_log_records = bodies.count("old")
+        return Reply(200, response.SerializeToString())
+
+    return respond
+
+
+def test_a_partial_success_keeps_its_request_as_dead_letters(server: WebServer) -> None:
+    stored: list[str] = []
+    server.respond, delivery = rejecting_old(stored), Delivery(sink(server))
+    delivery.sink.has_dead_letter_topic = True
+    delivery.run(records_of("a", "old", "b"))
+    assert (stored, list(delivery.rejected)) == (["a", "b"], [0, 1, 2])
+    assert "rejects 1 of 3 log records" in delivery.rejected[0]
+
+
+def test_without_tolerance_the_task_stops_at_the_rejected_record_and_restarts_repeat_nothing(server: WebServer) -> None:
+    stored: list[str] = []
+    server.respond, records = rejecting_old(stored), records_of("a", "b", "old", "c", "d")
+    first, restarted = (Delivery(sink(server), tolerates=False) for _ in range(2))
+    with pytest.raises(ConnectorTaskFailed, match="offset 2"):
+        first.run(records)
+    assert list(first.committed.values()) == [2]
+    stored.clear()
+    restarted.sink.counts = first.sink.counts
+    with pytest.raises(ConnectorTaskFailed, match="offset 2"):
+        restarted.run(records[2:])
+    assert not stored
 
 
 def test_only_the_specifications_statuses_are_retried(server: WebServer) -> None:

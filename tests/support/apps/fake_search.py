@@ -14,6 +14,7 @@ from moldau.client.net.http_client import HttpClient
 from tests.support.apps.web_server import Reply, Request, WebServer
 
 CONTENT_MAX = 1 << 20  # http.max_content_length, here and in the real one
+_RESULTS = {(False, 200): "updated", (False, 201): "created", (True, 200): "deleted", (True, 404): "not_found"}
 
 
 class SearchApi:
@@ -110,7 +111,8 @@ class FakeSearch(WebServer, SearchApi):
         for line in lines:
             ((kind, action),) = line.items()
             try:
-                items.append({kind: {"status": self._apply(kind, action, None if kind == "delete" else next(lines))}})
+                status = self._apply(kind, action, None if kind == "delete" else next(lines))
+                items.append({kind: {"status": status, "result": _RESULTS[kind == "delete", status]}})
             except _Refused as refused:
                 items.append({kind: refused.content})
         return {"items": items}
@@ -134,8 +136,9 @@ class FakeSearch(WebServer, SearchApi):
         index.versions[key] = action.get("version", 1)
         if kind == "delete":
             return 404 if index.documents.pop(key, None) is None else 200
+        status = 200 if key in index.documents else 201
         index.documents[key] = source
-        return 201
+        return status
 
 
 def _map(mappings: dict[str, Any], source: dict[str, Any]) -> None:

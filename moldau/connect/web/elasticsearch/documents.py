@@ -30,6 +30,7 @@ class Action(msgspec.Struct, frozen=True, gc=False):
     id: str | None
     schema: Schema | None = None
     has_millis: bool = False  # in the field `timestamp`
+    is_keyed: bool = False  # whether `id` is the record's key
 
 
 def is_entry_list(schema: Schema, compact: bool) -> bool:
@@ -69,8 +70,8 @@ class Documents:
                 raise Invalid("its value is null; set behavior.on.null.values to ignore or delete")
             if settings.nulls == "ignore" or record.key is None or not is_keyed:
                 return None
-            action = Action("delete", self._index(record, {}), _key_id(record.key))
-            return self._action_line(action, record, is_keyed), action
+            action = Action("delete", self._index(record, {}), _key_id(record.key), is_keyed=True)
+            return self._action_line(action, record), action
         if not isinstance(value, dict):
             raise Invalid("its value is not an object; use a converter that reads objects, or the transform HoistField")
         schema = record.value_schema
@@ -86,11 +87,12 @@ class Documents:
             name, is_keyed = None, False
         else:
             name = _key_id(record.key) if is_keyed else self._offset_id(record, part)
-        action = Action(self._kind, self._index(record, value), name, mapped, _is_millis(value.get("timestamp")))
+        has_millis = _is_millis(value.get("timestamp"))
+        action = Action(self._kind, self._index(record, value), name, mapped, has_millis, is_keyed)
         source = json_line(document, schema)
         if self._kind == "update":
             source = b'{"doc":%b,"doc_as_upsert":true}' % source
-        return b"%b\n%b" % (self._action_line(action, record, is_keyed), source), action
+        return b"%b\n%b" % (self._action_line(action, record), source), action
 
     def _is_keyed(self, record: SinkRecord) -> bool:
         if self._ignores_keys or record.topic in self._keyless:
@@ -108,13 +110,13 @@ class Documents:
         name = f"{topic}+{record.partition}+{record.offset}{self.id_ends.get(topic, '')}"
         return f"{name}+{part}" if part else name
 
-    def _action_line(self, action: Action, record: SinkRecord, is_keyed: bool) -> bytes:
+    def _action_line(self, action: Action, record: SinkRecord) -> bytes:
         fields: dict[str, Any] = {"_index": action.index}
         if action.id is not None:
             fields["_id"] = action.id
         if action.kind == "update":
             fields["retry_on_conflict"] = 3
-        elif is_keyed and self._kind == "index" and self._settings.has_versions:
+        elif action.is_keyed and self._kind == "index" and self._settings.has_versions:
             if header := self._settings.version_header:
                 fields |= {"version": _version(record, header), "version_type": "external"}
             else:  # an equal version is a retry, or the next record made of the same message

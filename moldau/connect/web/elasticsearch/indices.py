@@ -11,9 +11,11 @@ from urllib.parse import quote
 import msgspec
 
 from moldau.client.net.http_client import HttpResponse
+from moldau.connect.batching import TargetUnavailable
 from moldau.connect.records import Schema
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.web.elasticsearch.documents import Action, is_entry_list
+from moldau.connect.web.elasticsearch.responses import is_outage, request_error
 from moldau.connect.web.elasticsearch.settings import ElasticsearchSettings
 from moldau.connect.web.endpoint import Endpoint
 
@@ -94,9 +96,14 @@ class Indices:
 
     def _request(self, method: str, path: str, content: Any = None) -> HttpResponse:
         response = self._endpoint.request(method, path, None if content is None else msgspec.json.encode(content))
-        if response.status in (401, 408, 429, 502, 503, 504) or b"maximum shards open" in response.body:
-            is_full = response.status == HTTPStatus.BAD_REQUEST
-            self._require_success(response._replace(status=HTTPStatus.TOO_MANY_REQUESTS) if is_full else response)
+        if response.status in (401, 408, 429, 502, 503, 504):
+            self._require_success(response)
+        # A block of metadata lets documents pass, and so does OpenSearch's block of new indices.
+        lets_documents_pass = response.status == HTTPStatus.FORBIDDEN and (
+            path.endswith("/_mapping") or b"index_create_block_exception" in response.body
+        )
+        if is_outage(request_error(response)) and not lets_documents_pass:
+            raise TargetUnavailable(self._endpoint.describe(response))
         return response
 
     def _report(self, action: Action, response: HttpResponse) -> None:
