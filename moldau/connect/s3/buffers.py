@@ -152,15 +152,15 @@ class PartitionBuffer:
 
     def files(self, tags: Mapping[str, str] | None) -> list[File]:
         return [
-            self._closed(file, shapes, tags)
+            self._closed(directory[0], file, shapes, tags)
             for directory, files in self._files.items()
             for file, shapes in zip(files, self._shapes[directory], strict=True)
         ]
 
-    def _closed(self, file: _OpenFile, shapes: Shapes, tags: Mapping[str, str] | None) -> File:
-        contents = {
-            _INFIXES[part] + self._formats[part].extension: self._formats[part].file(shape, file.chunks[part])
-            for part, shape in shapes.items()
-        }
+    def _closed(self, topic: str, file: _OpenFile, shapes: Shapes, tags: Mapping[str, str] | None) -> File:
+        contents = {}
+        for part, shape in shapes.items():
+            form = self._formats[part]
+            contents[_INFIXES[part] + form.extension] = form.file(form.completed(shape, topic), file.chunks[part])
         own = {"startOffset": str(file.first), "endOffset": str(file.last), "recordCount": str(file.records)}
         return File(file.stem, contents, {} if tags is None else {**tags, **own})

@@ -146,6 +146,32 @@ def joined(first: ColumnType, second: ColumnType) -> ColumnType:
     return found
 
 
+def updated(known: ColumnType, new: ColumnType) -> ColumnType:
+    """The latest type of each field. Beyond the limit of columns, only the fields of `new` stay."""
+    if new.name == "null":
+        return known
+    if new.name != known.name or not (new.fields or known.fields):
+        return new
+    fields = known.fields | {name: updated(known.fields.get(name, NULL), kind) for name, kind in new.fields.items()}
+    merged = _nested(new.name, fields)
+    return merged if merged.columns <= _COLUMNS_MAX else new
+
+
+def without_nulls(kind: ColumnType, known: ColumnType) -> ColumnType:
+    """Give a field that is always null its `known` type, or else leave it out.
+
+    Parquet stores the null type as INT32, which many readers cannot combine with the field's type in other files. It
+    stays only where a list or an object would otherwise have no column at all.
+    """
+    if kind.name == "null":
+        return kind if known.name == "null" else without_nulls(known, NULL)
+    if not kind.fields:
+        return kind
+    known_fields = known.fields if known.name == kind.name else {}
+    fields = {name: without_nulls(field, known_fields.get(name, NULL)) for name, field in kind.fields.items()}
+    return _nested(kind.name, {name: field for name, field in fields.items() if field.name != "null"} or fields)
+
+
 def array(values: Sequence[Any], kind: ColumnType) -> pa.Array:
     if kind.name == "double" and {Decimal, msgspec.Raw} & set(map(type, values)):
         values = [

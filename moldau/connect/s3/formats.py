@@ -43,6 +43,11 @@ class FileFormat(Protocol):
             raise Mixed
         return first
 
+    def completed(self, shape: Any, topic: str) -> Any:
+        """The shape in which a file of this topic is written, once it has all its chunks."""
+        del topic
+        return shape
+
     def file(self, shape: Any, chunks: Sequence[bytes]) -> bytes:
         """The same chunks give the same bytes."""
 

@@ -18,7 +18,7 @@ from moldau.connect.s3.formats import Chunk, FileFormat, Mixed
 from moldau.connect.s3.settings import S3Settings
 
 _VALUE = "value"  # the column of values that are not objects
-_SCHEMAS_MAX = 1000
+_SCHEMAS_MAX = _TOPICS_MAX = 1000
 # Values are Python objects only for this many bytes of chunks at a time.
 _SLICE_BYTES = 1 << 20
 _SLICE_CELLS = 1 << 20
@@ -52,6 +52,7 @@ class Parquet(FileFormat):
         self._codec = settings.parquet_codec.replace("uncompressed", "none")
         self.extension = _INFIXES.get(self._codec, f".{self._codec}") + ".parquet"
         self._declared: dict[int, _Declared] = {}
+        self._known: dict[str, ColumnType] = {}  # by topic: the latest type of each field in earlier files
 
     def chunk(self, values: Sequence[Any], schema: Schema | None) -> Chunk:
         if schema is not None:
@@ -80,6 +81,15 @@ class Parquet(FileFormat):
         if type(first) is not type(second) or first != second:
             raise Mixed
         return first
+
+    def completed(self, shape: Any, topic: str) -> Any:
+        if not isinstance(shape, ColumnType):
+            return shape
+        known = self._known.pop(topic, column_types.NULL)
+        if len(self._known) >= _TOPICS_MAX:
+            del self._known[next(iter(self._known))]
+        self._known[topic] = column_types.updated(known, shape)
+        return column_types.without_nulls(shape, known)
 
     def file(self, shape: Any, chunks: Sequence[bytes]) -> bytes:
         output = pa.BufferOutputStream()

@@ -134,6 +134,16 @@ def test_duckdb_reads_new_fields_and_conflicting_types(tmp_path: Path) -> None:
     ]
 
 
+def test_a_field_that_is_null_in_a_whole_file_has_its_earlier_type_or_no_column() -> None:
+    nulls = {"id": 1, "user": None, "pod": {"name": "web", "node": None}, "tags": [], "owner": None}
+    typed = {"id": 2, "user": "ann", "pod": {"name": "web", "node": "a"}, "tags": ["x"], "owner": {"id": 1}}
+    found = written(records_of([nulls, typed, nulls]), {**PARQUET, "flush.size": "1"})
+    first, second, third = (pq.read_schema(io.BytesIO(content)) for content in found.values())
+    assert (first.names, first.field("pod").type.names) == (["id", "pod", "tags"], ["name"])
+    assert third == second
+    assert rows(found) == [{"id": 1, "pod": {"name": "web"}, "tags": []}, typed, nulls]
+
+
 def any_value(random: Random, depth: int) -> Any:
     choice = random.randrange(4 if depth else 2)
     if choice == 2:
