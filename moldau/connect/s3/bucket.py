@@ -1,21 +1,28 @@
-"""The requests that the sink sends to a bucket. Only this module knows obstore. It retries nothing."""
+"""The requests that the sink sends to a bucket. Only this module knows obstore. It retries no failure of the store."""
 
 from __future__ import annotations
 
+import base64
+import hashlib
+import logging
 import os
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from datetime import timedelta
+from enum import IntEnum
+from functools import cache
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlsplit
 
 from obstore import exceptions
 from obstore.store import ObjectStore, S3Store
 
-from moldau.connect.s3.errors import Conflict, StoreRejected, StoreUnavailable
+from moldau.connect.s3.errors import Conflict, DigestRequired, StoreRejected, StoreUnavailable
 from moldau.connect.s3.settings import S3Settings
 from moldau.core.base.errors import MoldauError
+
+logger = logging.getLogger("moldau.connect")
 
 _CODE = re.compile(r"<Code>(\w+)</Code>(?:\s*<Message>([^<]*))?")
 _CAUSE = re.compile(r'(?:message|error): "([^"]+)"')  # the system's, such as "Connection refused"
@@ -23,6 +30,8 @@ _STATUS = re.compile(r"status code: (\d{3})")
 # Errors with a status of 400 to 499 that pass by themselves.
 _TRANSIENT_STATUSES = ("408", "409", "429", "499")
 _TRANSIENT_CODES = ("RequestTimeout", "ExpiredToken", "TokenRefreshRequired", "IncompleteBody", "BadDigest")
+_DIGEST = re.compile(r"content-?md5|checksum", re.IGNORECASE)
+_NO_BODY = {"content-length": "0"}  # obstore leaves it out, and strict stores then respond with 411
 _CONNECT_S = 10
 _LOOK_UP = "look up"
 
@@ -32,13 +41,32 @@ class Version(NamedTuple):
     etag: str | None
 
 
-class Bucket:
-    """Methods raise StoreUnavailable and StoreRejected. `writes` is the client for PUT and COPY, if it differs."""
+class Digest(IntEnum):
+    """The checksum of an upload, in the order in which they are tried. Object Lock requires one."""
 
-    def __init__(self, store: ObjectStore, name: str, writes: ObjectStore | None = None) -> None:
+    NONE = 0
+    SHA256 = 1
+    MD5 = 2  # every store supports it, but it takes a new client for each upload
+
+
+class Clients(NamedTuple):
+    """A client for each kind of write, because obstore takes headers only for a whole client."""
+
+    copy: ObjectStore
+    delete: ObjectStore
+    upload: Callable[[Digest, bytes], ObjectStore]  # for this content
+
+
+class Bucket:
+    """Methods raise StoreUnavailable and StoreRejected. `store` serves the requests that have no `clients`."""
+
+    def __init__(
+        self, store: ObjectStore, name: str, clients: Clients | None = None, digest: Digest = Digest.NONE
+    ) -> None:
         self._store = store
-        self._writes = writes or store
+        self._clients = clients or Clients(store, store, lambda _digest, _content: store)
         self._name = name
+        self._digest = digest
 
     def get(self, key: str) -> Version | None:
         with self._request("read", key, may_be_missing=True):
@@ -58,25 +86,39 @@ class Bucket:
         return []
 
     def put(self, key: str, content: bytes, tags: Mapping[str, str] | None = None) -> None:
-        # One request takes 5 GB, and a crash leaves no parts behind.
-        with self._request("write", key):
-            self._writes.put(key, content, tags=dict(tags or {}), use_multipart=False)
+        self._upload(key, content, tags=dict(tags or {}))
 
     def replace(self, key: str, content: bytes, before: Version | None) -> None:
         """Write only if the object is still `before`. Raises Conflict."""
-        with self._request("write", key):
-            self._writes.put(key, content, mode="create" if before is None else {"e_tag": before.etag})
+        self._upload(key, content, mode="create" if before is None else {"e_tag": before.etag})
 
     def copy(self, source: str, key: str) -> bool:
         """Returns whether `source` exists."""
         with self._request("write", key, may_be_missing=True):
-            self._writes.copy(source, key)
+            self._clients.copy.copy(source, key)
             return True
         return False
 
     def delete(self, key: str) -> None:
         with self._request("delete", key, may_be_missing=True):
-            self._store.delete(key)
+            self._clients.delete.delete(key)
+
+    def _upload(self, key: str, content: bytes, **options: Any) -> None:
+        """Change to the next kind of checksum for as long as the store rejects the current one."""
+        while True:
+            digest = self._digest
+            try:
+                with self._request("write", key):
+                    # One request takes 5 GB, and a crash leaves no parts behind.
+                    self._clients.upload(digest, content).put(key, content, use_multipart=False, **options)
+                return
+            except StoreRejected as error:
+                # A store that does not know the header of SHA-256 may reject it with any error.
+                if not (digest is Digest.SHA256 or (digest is Digest.NONE and isinstance(error, DigestRequired))):
+                    raise
+                if self._digest is digest:  # another thread may have changed it
+                    self._digest = Digest(digest + 1)
+                    logger.info("%s; uploads now have a checksum of the kind %s", error, self._digest.name)
 
     @contextmanager
     def _request(self, verb: str, key: str, *, may_be_missing: bool = False) -> Iterator[None]:
@@ -114,6 +156,8 @@ def _translated(error: Exception, what: str) -> MoldauError:
             f"{what}: {why}; check the credentials, and that they allow s3:GetObject, s3:PutObject, s3:DeleteObject "
             "and s3:ListBucket for topics.dir and commits.dir"
         )
+    if found and status and status[1] in ("400", "501") and code not in _TRANSIENT_CODES and _DIGEST.search(found[0]):
+        return DigestRequired(f"{what}: {why}")
     if code == "NotImplemented":
         return StoreRejected(f"{what}: {why}; if the store has no conditional writes, set s3.conditional.writes=false")
     if "redirect" in text.lower() or code == "AuthorizationHeaderMalformed":
@@ -125,17 +169,30 @@ def _translated(error: Exception, what: str) -> MoldauError:
 
 def open_bucket(settings: S3Settings) -> Bucket:
     """Sends no request. Raises StoreRejected."""
+    acl = {"x-amz-acl": settings.acl} if settings.acl else {}
+    with_sha256 = cache(lambda: _store(settings, acl, has_checksum=True))
+
+    def uploader(digest: Digest, content: bytes) -> ObjectStore:
+        if digest is Digest.MD5:
+            md5 = base64.b64encode(hashlib.md5(content, usedforsecurity=False).digest()).decode()
+            return _store(settings, {**acl, "content-md5": md5})
+        return with_sha256() if digest is Digest.SHA256 else plain
+
     try:
-        writes = _store(settings, {"x-amz-acl": settings.acl}) if settings.acl else None
-        return Bucket(_store(settings, {}), settings.bucket, writes)
+        store, deletes = _store(settings, {}), _store(settings, _NO_BODY)
+        plain, copies = (_store(settings, acl), _store(settings, acl | _NO_BODY)) if acl else (store, deletes)
+        digest = Digest.SHA256 if settings.sends_digest else Digest.NONE
+        return Bucket(store, settings.bucket, Clients(copies, deletes, uploader), digest)
     except (exceptions.BaseError, ValueError) as error:
         raise StoreRejected(f"cannot create the S3 client: {str(error).splitlines()[0]}") from None
 
 
-def _store(settings: S3Settings, headers: dict[str, str]) -> S3Store:
+def _store(settings: S3Settings, headers: dict[str, str], *, has_checksum: bool = False) -> S3Store:
     config: Any = {"virtual_hosted_style_request": not settings.path_style, "disable_bulk_delete": True}
     client: Any = {"timeout": timedelta(milliseconds=settings.timeout_ms)}
     client["connect_timeout"] = timedelta(seconds=_CONNECT_S)
+    if has_checksum:
+        config["checksum_algorithm"] = "SHA256"
     if settings.region:
         config["region"] = settings.region
     if settings.url:

@@ -7,7 +7,7 @@ A commit has three steps, each of which can be repeated:
 
 1. Upload the files under `staged/`.
 2. Replace the commit record, on the condition that it is unchanged. It has the new offset and the files' final keys.
-3. Copy each file to its key, and delete the staged one.
+3. Copy each file to its key, and then delete the staged ones.
 
 A task that gets the partition first increments the epoch in the record, so step 2 of its predecessor fails from then
 on. It repeats step 3 for the files in the record. Other staged files of earlier epochs can no longer be committed, and
@@ -88,6 +88,7 @@ class PartitionCommits:
         self._staging = f"{directory}/staged"
         self._workers = workers
         self._conditional = conditional
+        self._has_warned = False
         self.record = CommitRecord(_VERSION)
 
     def claim(self, topic_id: str | None) -> None:
@@ -104,10 +105,12 @@ class PartitionCommits:
         if self._key not in keys:  # a proxy's web page reads as an empty list, and the staged files would be lost
             raise StoreUnavailable(f"the store does not list {self._key}, which was just written")
         staged = {key.rpartition("/")[2] for key in keys if key.startswith(f"{self._staging}/")}
-        self._workers.map(self._publish, [each for each in record.objects if each.name in staged])
+        # A staged file that could not be deleted is already published. Object Lock would retain each further copy.
+        left = [each for each in record.objects if each.name in staged]
+        self._workers.map(self._publish_if_missing, left)
         # This task may have been frozen since its write: files of later epochs are not its to delete.
         abandoned = [name for name in sorted(staged) if _epoch(name) < self.record.epoch]
-        self._workers.map(self._bucket.delete, [f"{self._staging}/{name}" for name in abandoned])
+        self._delete(abandoned)
 
     def alter(self, offset: int | None) -> None:
         """Set the offset of a claimed partition."""
@@ -126,6 +129,7 @@ class PartitionCommits:
                 raise
             commit.is_recorded = True
         self._workers.map(self._publish, commit.record.objects)
+        self._delete([staged.name for staged in commit.record.objects])
 
     def _stage(self, files: Sequence[File]) -> tuple[StagedObject, ...]:
         # One message may have become records for several files in the same directory.
@@ -180,13 +184,25 @@ class PartitionCommits:
             raise StoreUnavailable(f"the copy to {staged.key} is incomplete")
         if size is None:
             logger.warning("%s was deleted or moved by another program, or %s was", staged.key, source)
-        self._bucket.delete(source)
+
+    def _publish_if_missing(self, staged: StagedObject) -> None:
+        if self._bucket.size(staged.key) != staged.size:
+            self._publish(staged)
+
+    def _delete(self, names: Sequence[str]) -> None:
+        """Delete staged files. Readers never see them, so a store that retains them does not stop the task."""
+        try:
+            self._workers.map(self._bucket.delete, [f"{self._staging}/{name}" for name in names])
+        except (StoreRejected, Conflict) as error:  # some stores respond with 409 for a locked object
+            if not self._has_warned:
+                self._has_warned = True
+                logger.warning("%s. Staged files stay, and each start of the task tries to delete them", error)
 
     def _discard(self, objects: Sequence[StagedObject]) -> None:
         """Delete a fenced task's files, unless its commit did succeed and the successor still has to copy them."""
         content = self._content(self._key)
         committed = set(self._decoded(content).objects) if content else set()
-        self._workers.map(self._bucket.delete, [f"{self._staging}/{x.name}" for x in objects if x not in committed])
+        self._delete([staged.name for staged in objects if staged not in committed])
 
     def _content(self, key: str) -> bytes | None:
         found = self._bucket.get(key)

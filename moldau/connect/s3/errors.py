@@ -14,5 +14,9 @@ class StoreRejected(ConfigError):
     """The store rejects a request because of the settings or permissions."""
 
 
+class DigestRequired(StoreRejected):
+    """The store requires a checksum with each upload, as a bucket with Object Lock does."""
+
+
 class Conflict(StoreUnavailable):
     """The condition of a write does not hold."""

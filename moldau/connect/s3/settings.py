@@ -30,7 +30,7 @@ _WITHOUT_EFFECT = frozenset(
     {
         # An object is uploaded in one request, which is retried without a limit.
         *("s3.part.size", "s3.part.retries", "retry.backoff.ms", "s3.retry.backoff.ms"),
-        *("s3.http.send.expect.continue", "s3.send.digest"),
+        "s3.http.send.expect.continue",
         *("s3.elastic.buffer.enable", "s3.elastic.buffer.init.capacity", "shutdown.timeout.ms"),
         *("max.write.duration.ms", "max.files.scan.limit", "enable.conditional.writes"),
         # They decide only when a file ends.
@@ -87,6 +87,9 @@ class S3Settings(Connector):
     timeout_ms = Setting("s3.request.timeout.ms", int, 60_000, least=1, doc="The time limit of a request.")
     threads = Setting("s3.upload.threads", int, 8, least=1, most=256, doc="How many objects are written at once.")
     conditional = Setting("s3.conditional.writes", bool, True, doc="false for a store that rejects If-Match on a PUT.")
+    sends_digest = Setting(
+        "s3.send.digest", bool, False, doc="Whether uploads have a checksum even if the store does not ask for one."
+    )
 
     format = Setting("format.class", str, "JsonFormat", allowed=_FORMATS, doc="The format of the values.")
     compression = Setting("s3.compression.type", str, "none", allowed=["none", "gzip"], doc="For JSON and bytes.")

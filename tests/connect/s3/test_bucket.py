@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import base64
+import hashlib
+import subprocess
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
@@ -15,9 +18,10 @@ from moldau.connect.s3.errors import Conflict, StoreRejected, StoreUnavailable
 from moldau.connect.s3.sink import S3Sink
 from tests.support.apps.fake_s3 import FakeS3
 from tests.support.apps.s3_memory import PLACE, drain, objects, records_of, rows
-from tests.support.apps.s3_server import ACCESS_KEY, KMS_KEY, S3Server, client_for, settings_for
+from tests.support.apps.s3_server import ACCESS_KEY, KMS_KEY, SECRET_KEY, S3Server, client_for, settings_for
 from tests.support.apps.web_server import Reply, Request
 from tests.support.brokers.ports import free_port
+from tests.support.requirements import need
 
 
 class Responder(ThreadingHTTPServer):
@@ -183,6 +187,103 @@ def test_a_gateways_404_during_a_commit_loses_nothing() -> None:
         store.respond = respond
         run()
         assert rows(objects(client_for(store.url))) == [1, 2]
+
+
+def run_twice(settings: dict[str, str]) -> None:
+    """Two tasks in a row store the values 1 and 2."""
+    for offset in range(2):
+        sink = S3Sink("lake", settings)
+        sink.start()
+        try:
+            assert sink.open([PLACE]).get(PLACE, 0) == offset
+            drain(sink, records_of([offset + 1], offset))
+        finally:
+            sink.stop()
+
+
+def s3_error(status: int, code: str, message: str = "") -> Reply:
+    return Reply(status, f"<Error><Code>{code}</Code><Message>{message}</Message></Error>".encode())
+
+
+def is_upload(request: Request) -> bool:
+    return request.method == "PUT" and "x-amz-copy-source" not in request.headers
+
+
+def has_digest(request: Request, header: str, algorithm: str) -> bool:
+    return request.headers[header] == base64.b64encode(hashlib.new(algorithm, request.body).digest()).decode()
+
+
+def needs_length(request: Request) -> Reply | None:
+    is_missing = request.method in ("PUT", "DELETE") and "Content-Length" not in request.headers
+    return s3_error(411, "MissingContentLength") if is_missing else None
+
+
+def needs_checksum(request: Request) -> Reply | None:
+    is_missing = is_upload(request) and not has_digest(request, "x-amz-checksum-sha256", "sha256")
+    return s3_error(400, "InvalidRequest", "Content-MD5 or a checksum is required") if is_missing else None
+
+
+def needs_md5(request: Request) -> Reply | None:
+    is_missing = is_upload(request) and not has_digest(request, "Content-MD5", "md5")
+    return s3_error(400, "MissingContentMD5") if is_missing else None
+
+
+def lacks_checksums(request: Request) -> Reply | None:
+    has_one = any(name.startswith("x-amz-checksum") for name in request.headers)
+    return s3_error(501, "NotImplemented", "A header is not implemented") if has_one else None
+
+
+@pytest.mark.parametrize("more", [{}, {"s3.send.digest": "true", "s3.acl.canned": "private"}])
+@pytest.mark.parametrize("rule", [needs_length, needs_checksum, needs_md5, lacks_checksums])
+def test_a_strict_store_takes_every_request(rule: Callable[[Request], Reply | None], more: dict[str, str]) -> None:
+    with FakeS3() as store:
+        respond = store.respond
+        store.respond = lambda request: rule(request) or respond(request)
+        run_twice(settings_for(store.url) | more)
+        assert rows(objects(client_for(store.url))) == [1, 2]
+        assert not [key for key in store.objects if "/staged/" in key]
+
+
+@pytest.mark.parametrize("sends", [True, False])
+def test_uploads_have_a_checksum_on_request(sends: bool) -> None:
+    with FakeS3() as store:
+        run_twice(settings_for(store.url) | {"s3.send.digest": str(sends)})
+    assert {has_digest(each, "x-amz-checksum-sha256", "sha256") for each in filter(is_upload, store.requests)} == {
+        sends
+    }
+
+
+@pytest.mark.parametrize(
+    "refusal", [s3_error(403, "AccessDenied"), s3_error(400, "ObjectLocked"), s3_error(409, "Locked")]
+)
+def test_staged_files_that_cannot_be_deleted_stop_nothing(refusal: Reply, caplog: pytest.LogCaptureFixture) -> None:
+    with FakeS3() as store:
+        respond = store.respond
+        store.respond = lambda request: refusal if request.method == "DELETE" else respond(request)
+        run_twice(settings_for(store.url))
+        assert rows(objects(client_for(store.url))) == [1, 2]
+    assert sum("x-amz-copy-source" in request.headers for request in store.requests) == 2
+    assert "Staged files stay" in caplog.text
+
+
+@pytest.mark.prove
+@pytest.mark.parametrize("sends_digest", ["true", "false"])
+def test_a_real_bucket_with_object_lock(server: S3Server, sends_digest: str) -> None:
+    need("curl")
+    bucket = f"locked-{sends_digest}"
+    retention = "<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule>"
+    lock = (
+        f"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>{retention}</ObjectLockConfiguration>"
+    )
+    put = ["curl", "-sSf", "-X", "PUT", "--aws-sigv4", "aws:amz:us-east-1:s3", "--user", f"{ACCESS_KEY}:{SECRET_KEY}"]
+    put += ["--noproxy", "*", "-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]
+    subprocess.run([*put, "-H", "x-amz-bucket-object-lock-enabled: true", f"{server.url}/{bucket}"], check=True)
+    subprocess.run([*put, "--data-binary", lock, f"{server.url}/{bucket}?object-lock="], check=True)
+    settings = server.settings | {"s3.bucket.name": bucket, "s3.send.digest": sends_digest}
+    run_twice(settings)
+    reader = open_bucket(S3Sink("lake", settings))
+    assert [version and version.content for version in map(reader.get, reader.keys("topics"))] == [b"1\n", b"2\n"]
+    assert len(reader.keys("_moldau")) == 1
 
 
 def test_a_web_page_is_no_empty_listing() -> None:
