@@ -31,6 +31,7 @@ from tests.support.apps.connect_cluster import CLUSTER, ConnectApi, committed_re
 from tests.support.apps.connect_rig import QUICK, ConnectRig
 from tests.support.apps.connectors import written
 from tests.support.apps.divided_source import Directory, Files
+from tests.support.apps.web_server import Reply, Request, WebServer
 from tests.support.security.limited_user import advised, team_in
 
 pytestmark = pytest.mark.slow
@@ -250,6 +251,26 @@ def test_a_worker_without_the_class_hides_its_secrets(
     with member(rig.connection) as two:
         shown = two("GET", "/connectors/files")[1]
         assert (shown["type"], shown["config"]["pin"]) == ("unknown", "[hidden]")
+
+
+def test_a_stuck_task_shows_its_failure_between_restarts(rig: ConnectRig) -> None:
+    rig.produce(b"1")
+    released = threading.Event()
+
+    def reject_once(_request: Request) -> Reply:
+        """The second run stays in its request, so that the test sees it running."""
+        return Reply(400 if len(target.requests) == 1 or not released.wait(100) else 200)
+
+    def task() -> dict[str, str]:
+        return (one("GET", "/connectors/out/status")[1]["tasks"] or [{}])[0]
+
+    with WebServer(reject_once) as target, member(rig.connection) as one:
+        one.put({"name": "out", "connector.class": "HttpSink", "topics": "lines", "http.api.url": target.url})
+        try:
+            eventually("the failure is shown", lambda: "restarted after a failure: lines-0" in task().get("trace", ""))
+        finally:
+            released.set()
+        eventually("it has recovered", lambda: task().get("state") == "RUNNING" and "trace" not in task())
 
 
 def test_stored_connectors_that_cannot_run_and_late_statuses(rig: ConnectRig, monkeypatch: pytest.MonkeyPatch) -> None:
