@@ -16,7 +16,7 @@ from sqlalchemy.types import TypeEngine
 
 from moldau.connect.records import Partition, Schema
 from moldau.connect.sql.fields import column_schema
-from moldau.connect.sql.values import ColumnKind, convert, kind_of
+from moldau.connect.sql.values import ColumnKind, convert, convert_inexactly, kind_of
 
 OFFSETS_TABLE = "moldau_connect_offsets"
 KEY_CHANGES_TABLE = "moldau_connect_key_changes"
@@ -434,6 +434,10 @@ class Database(ABC):
     def fitted(self, table: SqlTable, column: str, values: Sequence[Any]) -> Sequence[Any]:
         """Values for a column. Raises ValueError for one that does not fit, or that the column would change."""
         return convert(table.kinds[column], values)
+
+    def rounded(self, table: SqlTable, column: str, value: Any) -> Any:
+        """A value for which `fitted` raised ValueChanged, in a form that the column takes. Raises ValueError."""
+        return convert_inexactly(table.kinds[column], value)
 
     @abstractmethod
     def insert(self, table: SqlTable, columns: Sequence[str], rows: Rows) -> None:

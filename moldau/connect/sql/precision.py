@@ -12,7 +12,7 @@ from typing import Any
 import sqlalchemy as sa
 from sqlalchemy.types import TypeEngine
 
-from moldau.connect.sql.values import ColumnKind, abbreviate_value, is_nearest, kind_of
+from moldau.connect.sql.values import ColumnKind, ValueChanged, abbreviate_value, is_nearest, kind_of
 
 _EXACT = Context(prec=MAX_PREC)
 _REAL = struct.Struct("f")
@@ -21,7 +21,7 @@ _TIMES = (ColumnKind.TIME, ColumnKind.TIMESTAMP, ColumnKind.LOCAL_TIMESTAMP)
 
 
 def changed_value(declared: str, value: Any) -> ValueError:
-    return ValueError(f"{declared} would round or truncate {abbreviate_value(value)}: use a wider column type")
+    return ValueChanged(f"{declared} would round or truncate {abbreviate_value(value)}: use a wider column type")
 
 
 def require_fit(declared: str, fits: Callable[[Any], bool], values: Sequence[Any]) -> None:

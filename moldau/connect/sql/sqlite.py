@@ -19,7 +19,7 @@ from moldau.connect.records import Partition, Schema
 from moldau.connect.sql.address import SQLiteAddress
 from moldau.connect.sql.database import Column, Database, Rows, SqlTable, TableName, TableTraits
 from moldau.connect.sql.fields import fixed_sqlite_field, sqlite_field
-from moldau.connect.sql.values import ColumnKind, text_of
+from moldau.connect.sql.values import ColumnKind, ValueChanged, text_of
 
 _BUSY_MS, _BUSY_STEP_MS = 30_000, 250
 _EXACT_DIGITS = 15  # of a number in a column for numbers
@@ -178,6 +178,10 @@ class SQLite(Database):
         require_sqlite_keeps(table.kinds[column], values)
         return values
 
+    def rounded(self, table: SqlTable, column: str, value: Any) -> Any:
+        value = super().rounded(table, column, value)
+        return Context(prec=_EXACT_DIGITS).plus(value) if table.kinds[column] is ColumnKind.DECIMAL else value
+
 
 def require_sqlite_keeps(kind: ColumnKind, values: Sequence[Any]) -> None:
     """Raises ValueError for a converted value that SQLite would store as another."""
@@ -207,7 +211,7 @@ def _number(value: Decimal | int) -> str | int | float:
     if number.copy_abs() < 2**63 and number == int(number):
         return int(number)
     if Context(prec=_EXACT_DIGITS).create_decimal_from_float(float(number)) != number:
-        raise ValueError(f"SQLite keeps {_EXACT_DIGITS} digits of {value}: use a TEXT column")
+        raise ValueChanged(f"SQLite keeps {_EXACT_DIGITS} digits of {value}: use a TEXT column")
     return float(number)
 
 

@@ -26,12 +26,17 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _WHOLE = re.compile(r"-?(0|[1-9][0-9]*)")
 _NUMBER = re.compile(r"-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][-+]?[0-9]+)?|NaN|-?Infinity")
 _NANOSECONDS = re.compile(r"[.,][0-9]{6}0*[1-9]")
+_AFTER_MICROSECONDS = re.compile(r"(?<=[.,][0-9]{6})[0-9]+")
 # PostgreSQL's own text for what Python has no value for: the database reads it.
 _FAR_DATE = re.compile(r"-?infinity|[0-9]{5,7}-[0-9-]{5}|[0-9-]{10} BC")
 _FAR_TIMESTAMP = re.compile(r"(?:[0-9]{5,6}|9999|0001|[0-9]{4}(?=.* BC))-[0-9-]{5} [0-9:.]{8,15}([-+][0-9:]+)?( BC)?")
 _END_OF_DAY = re.compile(r"24:00:00([-+][0-9:]+)?")
 _INTEGER_DIGITS = 40  # more than any column has; int() of 1e999999999 would take minutes
 _JSON = msgspec.json.Encoder(decimal_format="number")
+
+
+class ValueChanged(ValueError):
+    """A column would round or truncate a value."""
 
 
 class ColumnKind(Enum):
@@ -80,6 +85,17 @@ def convert(kind: ColumnKind, values: Sequence[Any]) -> Sequence[Any]:
         return values
     to = _CONVERSIONS[kind]
     return [None if value is None else to(value) for value in values]
+
+
+def convert_inexactly(kind: ColumnKind, value: Any) -> Any:
+    """`convert` for a value that may lose the digits which its kind cannot hold. Raises ValueError."""
+    if kind is ColumnKind.FLOAT:
+        return float(_decimal(value, kind))
+    if kind is ColumnKind.DATE and isinstance(value, datetime):
+        value = (value.astimezone(UTC) if value.tzinfo else value).date()
+    elif kind in (ColumnKind.TIME, ColumnKind.TIMESTAMP, ColumnKind.LOCAL_TIMESTAMP) and isinstance(value, str):
+        value = _AFTER_MICROSECONDS.sub("", value)
+    return _CONVERSIONS[kind](value)
 
 
 def in_zone(kind: ColumnKind, values: Sequence[Any], zone: tzinfo) -> Sequence[Any]:
@@ -159,7 +175,7 @@ def _float(value: Any) -> float:
         return float(value)
     number = _decimal(value, ColumnKind.FLOAT)
     if number.is_finite() and not is_nearest(float(number), number):
-        raise ValueError(f"a floating-point column would round {abbreviate_value(value)}: use a numeric column")
+        raise ValueChanged(f"a floating-point column would round {abbreviate_value(value)}: use a numeric column")
     return float(number)
 
 
@@ -217,20 +233,22 @@ def _date(value: Any) -> date | str:
             at = _timestamp(value)
             assert isinstance(at, datetime)
             if at.astimezone(UTC).time() != time():
-                raise ValueError("it has a time of day")
+                raise ValueChanged(f"{abbreviate_value(value)} is not a date")
             return at.astimezone(UTC).date()
         if isinstance(value, date):
             return value
         if type(value) is int:
             return (_EPOCH + timedelta(days=value)).date()
         return date.fromisoformat(value)
+    except ValueChanged:
+        raise
     except (ValueError, TypeError, OverflowError):
         raise _not_convertible(ColumnKind.DATE, value) from None
 
 
 def _require_microseconds(value: Any) -> None:
     if isinstance(value, str) and _NANOSECONDS.search(value):
-        raise ValueError(
+        raise ValueChanged(
             f"{abbreviate_value(value)} has nanoseconds, and a column keeps only microseconds: use a text column"
         )
 

@@ -372,3 +372,29 @@ def test_the_decimals_and_bytes_of_a_stream_programs_json_schema_keep_their_type
     assert value == {"price": Decimal(0), "blob": b"\0\xff"}
     assert schema is not None
     assert [each.type for each in schema.fields.values()] == ["decimal", "bytes"]
+
+
+LOG_LINE = {"timestamp": 1, "severity": "info", "message": "a"}
+LOG_FIELDS = {"timestamp": Schema("int64"), "severity": Schema("string"), "message": Schema("string")}
+
+
+@pytest.mark.parametrize("kind", ["AVRO", "PROTOBUF"])
+@pytest.mark.parametrize("schema", [None, _struct(**LOG_FIELDS, logger=Schema("string", True))], ids=["none", "own"])
+def test_a_log_record_loses_only_the_fields_that_a_named_schema_lacks_and_says_so(
+    new: New, kind: str, schema: Schema | None, caplog: pytest.LogCaptureFixture
+) -> None:
+    new(kind).encode(LOG_LINE, _struct(**LOG_FIELDS))
+    converter = new(kind, auto_register_schemas="false", use_latest_version="true")
+    for _ in range(2):
+        assert converter.decode(converter.encode(LOG_LINE | {"logger": "x"}, schema)).value == LOG_LINE
+    assert caplog.text.count("the schema of topic t lacks the field 'logger'") == 1
+    with pytest.raises(ConversionFailed, match="logger"):
+        converter.encode(LOG_LINE | {"severity": "of no parser", "logger": "x"}, schema)
+
+
+@formats
+def test_an_inferred_schema_that_cannot_be_registered_again_keeps_new_fields_as_text(new: New, kind: str) -> None:
+    new(kind).encode(LOG_LINE, None)
+    converter = new(kind, auto_register_schemas="false")
+    (content,) = converter.encode_all([LOG_LINE | {"pid": 7}])
+    assert converter.decode(content).value == LOG_LINE | {"other_fields": {"pid": "7"}}

@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import logging
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import Any, ClassVar, NamedTuple, TypeVar
 from uuid import UUID
 
 import msgspec
+from msgspec import structs
 
 from moldau.connect.converters.base import ConversionFailed, Converted, Converter, UnsupportedSchema
 from moldau.connect.converters.defaults import default_filler
@@ -20,6 +21,7 @@ from moldau.connect.converters.inference import infer_schema
 from moldau.connect.converters.registry import inferred_struct
 from moldau.connect.converters.registry.readers import chained
 from moldau.connect.converters.registry.value_mapper import Mapper
+from moldau.connect.log_records import OmissionWarnings, is_log_record
 from moldau.connect.records import Schema
 from moldau.connect.settings import BadSettings, Setting, declared, parse_settings
 from moldau.core.base.errors import ConfigError
@@ -50,6 +52,7 @@ class RegistryConverter(Converter, ABC):
     follows_latest: ClassVar[bool] = True  # whether `schema_text` depends on the subject's latest version
     fixed_schemas = True
     reads_headers = True
+    reads_by_topic = True  # an id may mean another schema in another tenant's topic
 
     cache_size = Setting("schemas.cache.config", int, 1000, least=1, doc="How many converted schemas are cached.")
     keeps_nulls = Setting(
@@ -65,7 +68,8 @@ class RegistryConverter(Converter, ABC):
         own = {name: value for name, value in settings.items() if name not in self._given and name != _NO_EFFECT}
         self.settings = parse_settings(declared(type(self)), own, type(self).__name__)
         self._client_settings: Mapping[str, str] = {}
-        self._readers: dict[tuple[int | str, str], ConnectReader] = {}
+        self._readers: dict[tuple[str, int | str, str], ConnectReader] = {}
+        self._deserializers: dict[str, RegistryDeserializer] = {}
         self._writers: dict[str, Converter] = {}
         try:
             SerializerSettings.parse(self._given)
@@ -101,9 +105,9 @@ class RegistryConverter(Converter, ABC):
     def registry(self) -> SchemaCache:
         return SchemaCache(SerializerSettings.parse(self._given, self._client_settings))
 
-    @cached_property
-    def _deserializer(self) -> RegistryDeserializer:
-        return RegistryDeserializer(self.registry, self.kind, is_key=self.is_key, tag_unions=True)
+    def _deserializer(self, topic: str) -> RegistryDeserializer:
+        deserializer = RegistryDeserializer(self.registry, self.kind, topic, is_key=self.is_key, tag_unions=True)
+        return self.cached(self._deserializers, topic, deserializer)
 
     def cached(self, cache: dict[_K, _V], key: _K, value: _V) -> _V:
         """Add a value to a bounded cache."""
@@ -128,22 +132,25 @@ class RegistryConverter(Converter, ABC):
         return bytes([wire_format.BY_GUID]) + UUID(found.schema).bytes + found.payload
 
     def decode(self, content: bytes | None) -> Converted:
+        return self.decode_from("", content)
+
+    def decode_from(self, topic: str, content: bytes | None) -> Converted:
         if content is None:
             return Converted(None, None)
         try:
-            value, written, name = self._deserializer.read(content)
-            schema, convert = self._readers.get((written.id, name)) or self._reader(written, name)
+            value, written, name = (self._deserializers.get(topic) or self._deserializer(topic)).read(content)
+            schema, convert = self._readers.get((topic, written.id, name)) or self._reader(topic, written, name)
             return Converted(value if convert is None or value is None else convert(value), schema)
         except (ValueError, ArithmeticError, RecursionError) as error:
             raise ConversionFailed(str(error)) from None
 
-    def _reader(self, written: CachedSchema, name: str) -> ConnectReader:
+    def _reader(self, topic: str, written: CachedSchema, name: str) -> ConnectReader:
         try:
             schema, convert = self.connect_reader(written, name)
         except (ValueError, RecursionError) as error:
             raise UnsupportedSchema(f"schema {written.id} has no equivalent in Connect: {error}") from None
         fill = None if schema is None else default_filler(schema, optionals=self.replaces_nulls)
-        return self.cached(self._readers, (written.id, name), ConnectReader(schema, chained(convert, fill)))
+        return self.cached(self._readers, (topic, written.id, name), ConnectReader(schema, chained(convert, fill)))
 
 
 class _TopicWriter(Converter):
@@ -155,13 +162,16 @@ class _TopicWriter(Converter):
         self._by_id: dict[int, tuple[Schema, Mapper]] = {}  # it holds the schema, so that its id is not reused
         self._by_content: dict[str, Mapper] = {}
         self._inferred: Schema | None = None
+        self._is_fixed = False  # whether the inferred schema cannot grow
         settings = owner.registry.settings
         # With a schema that the settings name, there is nothing to infer.
         is_named = settings.use_latest or settings.schema_id >= 0
         self._write_as_is = self._serializer(None) if is_named else None
+        self._named: tuple[CachedSchema, Schema | None] | None = None  # that schema, and its form in Connect
+        self._omissions = OmissionWarnings("register a version that has the field")
 
     def decode(self, content: bytes | None) -> Converted:
-        return self._owner.decode(content)
+        return self._owner.decode_from(self._topic, content)
 
     def encode(self, value: Any, schema: Schema | None) -> bytes | None:
         if value is None:
@@ -169,10 +179,32 @@ class _TopicWriter(Converter):
         try:
             if isinstance(value, msgspec.Raw):
                 value = msgspec.json.decode(value)
-            found: bytes = self._schemaless(value) if schema is None else self._writer(schema)(value)
+            try:
+                return self._encoded(value, schema)
+            except InvalidData:
+                if not (omitted := self._unknown_log_fields(value)):
+                    raise
+            if schema is not None:
+                schema = structs.replace(schema, fields=_without(schema.fields, omitted))
+            content = self._encoded(_without(value, omitted), schema)
         except (InvalidData, ValueError, ArithmeticError, RecursionError) as error:
             raise ConversionFailed(str(error)) from None
-        return found
+        self._omissions.warn(f"the schema of topic {self._topic}", omitted)
+        return content
+
+    def _encoded(self, value: Any, schema: Schema | None) -> bytes:
+        content: bytes = self._schemaless(value) if schema is None else self._writer(schema)(value)
+        return content
+
+    def _unknown_log_fields(self, value: Any) -> list[str]:
+        """The fields of a log record that the schema which the settings name does not have."""
+        if self._write_as_is is None or not isinstance(value, dict) or not is_log_record(value):
+            return []
+        written = self._write_as_is.prepare()
+        if self._named is None or self._named[0] is not written:
+            self._named = written, self._owner.connect_reader(written, "").schema
+        schema = self._named[1]
+        return [name for name in value if name not in schema.fields] if schema is not None and schema.fields else []
 
     def encode_all(self, values: Sequence[Any]) -> Sequence[bytes | None]:
         objects = [value for value in values if type(value) is dict]
@@ -194,13 +226,17 @@ class _TopicWriter(Converter):
     def _widen(self, objects: Sequence[dict[str, Any]]) -> Schema:
         """The inferred schema with the fields of these objects."""
         known, fields_max = self._inferred, self._owner.fields_max
-        if known is not None and inferred_struct.widened(known, objects, fields_max) is known:
+        if known is not None and (self._is_fixed or inferred_struct.widened(known, objects, fields_max) is known):
             return known
         # An earlier run, or another connector, may have added fields.
         latest = self._latest(inferred_struct.EMPTY)
         registered = None if latest is None else self._owner.connect_reader(latest, "").schema
         if registered is None or not inferred_struct.is_inferred(registered):
             registered = inferred_struct.EMPTY
+        elif not self._owner.registry.settings.auto_register:
+            self._is_fixed = True  # no wider version can be registered, so new fields go into `other_fields`
+            self._inferred = registered
+            return registered
         self._inferred = inferred_struct.widened(registered, objects, fields_max)
         return self._inferred
 
@@ -208,7 +244,7 @@ class _TopicWriter(Converter):
         owner = self._owner
         name = owner.registry.parsed(owner.kind, owner.schema_text(schema, None)).name
         subject = owner.registry.settings.subject(self._topic, name, is_key=owner.is_key)
-        found = owner.registry.latest_if_any(subject, fresh=True)
+        found = owner.registry.latest_if_any(subject, self._topic, fresh=True)
         return found if found is not None and found.kind == owner.kind else None
 
     def _writer(self, schema: Schema) -> Mapper:
@@ -229,6 +265,10 @@ class _TopicWriter(Converter):
             raise UnsupportedSchema(f"{type(owner).__name__} cannot write {what}: {error}") from None
         return lambda value: serialize(convert(value))
 
-    def _serializer(self, text: str | None) -> Callable[[Any], bytes | None]:
+    def _serializer(self, text: str | None) -> RegistrySerializer:
         owner = self._owner
         return RegistrySerializer(owner.registry, owner.kind, self._topic, text, is_key=owner.is_key)
+
+
+def _without(fields: Mapping[str, _V], names: Sequence[str]) -> dict[str, _V]:
+    return {name: field for name, field in fields.items() if name not in names}

@@ -327,6 +327,10 @@ class PostgreSQL(Database):
         self._require_same_text(base, [each for each in texts if each is not None])
         return texts
 
+    def rounded(self, table: SqlTable, column: str, value: Any) -> Any:
+        is_text = table.kinds[column] is ColumnKind.OTHER
+        return input_text(value) if is_text else super().rounded(table, column, value)
+
     def _require_same_text(self, type_: BaseType, texts: list[str]) -> None:
         """Have the server compare values with what their column would store. Raises ValueError."""
         if type_.name in ("interval", *_TIME_TYPES):

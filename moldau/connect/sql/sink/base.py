@@ -17,9 +17,10 @@ from typing import TypeVar
 import sqlalchemy as sa
 
 from moldau.connect.connector import BadRecords, SinkConnector
+from moldau.connect.log_records import OmissionWarnings
 from moldau.connect.records import Offsets, RowRecords, SinkRecord, TopicPartition
 from moldau.connect.settings import Setting
-from moldau.connect.sql.database import Database, TableChanged
+from moldau.connect.sql.database import Database, TableChanged, TableName
 from moldau.connect.sql.sink.batch_writer import BatchWriter
 from moldau.connect.sql.sink.envelopes import PLACEHOLDER, Placeholder
 from moldau.connect.sql.sink.offsets_table import SinkOffsetsTable
@@ -55,6 +56,16 @@ class BaseSqlSink(SinkConnector):
     deletes = Setting("delete.enabled", bool, False, doc="Whether tombstones and delete events delete their key's row.")
     placeholder = Setting(
         "unavailable.value.placeholder", str, PLACEHOLDER, doc="The source's text for a value that did not change."
+    )
+    requires_log_columns = Setting(
+        "moldau.log.columns.required", bool, False, doc="Whether a log record is rejected for a field without a column."
+    )
+    rounding = Setting(
+        "moldau.rounding",
+        str,
+        "auto",
+        allowed=("auto", "allow", "reject"),
+        doc="What happens to a value that its column would round; auto allows it if the sink always has.",
     )
     exact_numbers = True
     stores_offsets = True
@@ -102,7 +113,10 @@ class BaseSqlSink(SinkConnector):
         self.takes_rows = options.pk_mode == "none" and not is_changed  # the values are the rows
         self._writer = BatchWriter(self._database, options, self.name)
         self._offsets = SinkOffsetsTable(self._database, self.name)
+        self._writer.rows.may_round = self.rounding == "allow" or (self.rounding == "auto" and self._offsets.rounds())
         self._warnings = dict(_WARNINGS)
+        self._omissions = OmissionWarnings(f"add the column, or set {options.names.evolves}")
+        self._rounded_columns: set[tuple[TableName, str]] = set()
 
     def interrupt(self) -> None:
         self.interrupted.set()
@@ -200,6 +214,20 @@ class BaseSqlSink(SinkConnector):
             self.counts[name] += count
             if warning := self._warnings.pop(name, None):
                 logger.warning("%s %s", self.name, warning)
+        self._report_changed_values()
+
+    def _report_changed_values(self) -> None:
+        for (table, field), count in (+self._writer.rows.omitted).items():
+            self.counts["omitted_log_fields"] += count
+            self._omissions.warn(f"{self.name}: the table {table}", [field])
+        for (table, column), count in self._writer.rows.rounded.items():
+            self.counts["rounded_values"] += count
+            if (table, column) not in self._rounded_columns:
+                self._rounded_columns.add((table, column))
+                logger.warning(
+                    "%s: the column %s of %s rounds values: use a wider type, or set moldau.rounding=reject",
+                    *(self.name, column, table),
+                )
 
     def _write(self, records: Sequence[SinkRecord]) -> None:
         try:

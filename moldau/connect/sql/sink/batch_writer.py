@@ -27,14 +27,15 @@ class BatchWriter:
         self.counts: Counter[str] = Counter()  # of the last `write`
         self._options = options
         self._placeholder = Placeholder(options.placeholder)
-        self._rows = RowWriter(database, options, self.tables)
-        self._key_changes = KeyChanges(database, self.tables, self._rows, connector)
+        self.rows = RowWriter(database, options, self.tables)
+        self._key_changes = KeyChanges(database, self.tables, self.rows, connector)
 
     def write(self, records: Sequence[SinkRecord]) -> None:
         """Call it in a transaction. Raises the database's `data_errors` for a bad record, and NeedsDdl."""
-        self.counts.clear()
+        for counts in (self.counts, self.rows.omitted, self.rows.rounded):
+            counts.clear()
         if isinstance(records, RowRecords) and not may_be_events(records.rows.fields):
-            self._rows.write_rows(records)
+            self.rows.write_rows(records)
             return
         for name, of_table in self._by_table(records):
             kinds = list(map(event_kind, of_table))
@@ -85,7 +86,7 @@ class BatchWriter:
         if options.insert_mode != "insert":
             records = list(map(self._without_placeholders, records))
         if records:
-            self._rows.write(name, records)
+            self.rows.write(name, records)
 
     def _without_placeholders(self, record: SinkRecord) -> SinkRecord:
         """ExtractNewRecordState keeps them. A record not known to be Debezium's is only checked for the text."""
@@ -102,7 +103,7 @@ class BatchWriter:
 
         def write_pending() -> None:
             if pending:
-                self._rows.write(name, pending, captured=True)
+                self.rows.write(name, pending, captured=True)
                 pending.clear()
 
         paired = self._complete_key_changes(events)
@@ -114,7 +115,7 @@ class BatchWriter:
             if operation == "t":
                 if self._is_enabled(self._options.truncates, "truncate"):
                     write_pending()
-                    self._rows.truncate(name)
+                    self.rows.truncate(name)
                 continue
             lsn = _key_change_lsn(record, operation) if kind is not None and record.headers else None
             is_moved = lsn is not None and lsn not in paired and self._options.deletes

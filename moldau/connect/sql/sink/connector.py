@@ -34,7 +34,9 @@ class SqlSink(JdbcSettings, BaseSqlSink):
     )
     whitelist = Setting("fields.whitelist", list[str], [], doc="The fields of the value to write; by default, all.")
     auto_create = Setting("auto.create", bool, False, doc="Whether to create a missing table.")
-    auto_evolve = Setting("auto.evolve", bool, False, doc="Whether to add columns for fields without one.")
+    auto_evolve = Setting(
+        "auto.evolve", bool, None, doc="Whether to add missing columns; by default for log records with auto.create."
+    )
     truncates = Setting(
         "truncate.enabled", bool, None, doc="Whether a truncate event empties its table; by default as delete.enabled."
     )
@@ -98,7 +100,9 @@ class SqlSink(JdbcSettings, BaseSqlSink):
             deletes=self.deletes,
             truncates=self.deletes if self.truncates is None else self.truncates,
             creates=self.auto_create,
-            evolves=self.auto_evolve,
+            evolves=bool(self.auto_evolve),
+            adds_log_columns=self.auto_create and self.auto_evolve is None,
+            requires_log_columns=self.requires_log_columns,
             placeholder=self.placeholder,
             retries=self.retries,
             retry_backoff_ms=self.retry_backoff_ms,

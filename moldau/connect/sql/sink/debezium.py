@@ -140,6 +140,7 @@ class DebeziumSqlSink(BaseSqlSink):
             truncates=self.truncates,
             creates=self.evolution == "basic",
             evolves=self.evolution == "basic",
+            requires_log_columns=self.requires_log_columns,
             placeholder=self.placeholder,
             retries=self.retries,
             retry_backoff_ms=self.retry_backoff_ms,

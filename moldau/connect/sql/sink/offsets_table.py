@@ -5,6 +5,9 @@
 An update requires the offset that this task last wrote, so a worker that lost a partition without noticing cannot
 duplicate its successor's rows. `topic_id` is NULL until a sink has opened the partition; earlier releases had no such
 column.
+
+Those releases also let columns round values. Their sinks keep doing so: when the column is added, each gets a row with
+the topic `moldau:rounds`, which is no valid topic name.
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ from moldau.connect.sql.database import OFFSETS_TABLE, Database, TableName
 logger = logging.getLogger("moldau.connect")
 
 _NAME = TableName(None, OFFSETS_TABLE)
+_ROUNDS = "moldau:rounds"
 # MySQL's default collations would take the topics Orders and orders for one.
 _TEXT = sa.String(250).with_variant(mysql.VARCHAR(250, charset="utf8mb4", collation="utf8mb4_bin"), "mysql", "mariadb")
 _TABLE = sa.Table(
@@ -81,6 +85,10 @@ class SinkOffsetsTable:
         try:
             with self._db.transaction():
                 self._db.add_columns(_NAME, {"topic_id": _TABLE.c.topic_id.type})
+                connectors = sa.select(_TABLE.c.connector).distinct().where(_TABLE.c.topic != _ROUNDS)
+                for connector in self._db.connection.scalars(connectors).all():
+                    row = {"connector": connector, "topic": _ROUNDS, "partition": 0, "next_offset": 0}
+                    self._db.connection.execute(_TABLE.insert().values(row))
         except self._db.statement_errors as error:
             if not self._has_id_column():  # else another task has just added it
                 logger.warning(
@@ -90,6 +98,13 @@ class SinkOffsetsTable:
                 )
                 return False
         return True
+
+    def rounds(self) -> bool:
+        """Whether the connector began in a release that let columns round values."""
+        rows = sa.select(_TABLE.c.topic).where(_TABLE.c.connector == self._connector)
+        with self._db.transaction():
+            topics = self._db.connection.scalars(rows).all()
+        return _ROUNDS in topics if self._has_ids else bool(topics)
 
     def open(self, partitions: Sequence[TopicPartition], topic_ids: Mapping[str, str]) -> Offsets:
         """The stored offsets of these partitions; 0 where the offset is that of another topic of the same name."""
@@ -178,7 +193,8 @@ class SinkOffsetsTable:
         """Set or delete offsets; None deletes all."""
         with self._db.transaction():
             if offsets is None:
-                self._db.connection.execute(_TABLE.delete().where(_TABLE.c.connector == self._connector))
+                mine = _TABLE.delete().where(_TABLE.c.connector == self._connector, _TABLE.c.topic != _ROUNDS)
+                self._db.connection.execute(mine)
                 return
             for place, offset in offsets.items():
                 self._db.connection.execute(_TABLE.delete().where(self._of(place)))

@@ -43,5 +43,7 @@ class SinkOptions:
     quotes: bool = True  # False: names are folded as the database folds unquoted ones
     zone: tzinfo = UTC  # of timestamps without one
     field_types: Mapping[str, Schema] = field(default_factory=dict)  # they override the records' schemas
+    adds_log_columns: bool = False  # whether the fields of log records get columns even without `evolves`
+    requires_log_columns: bool = False  # whether a log record with a field that has no column is rejected
     replaces_nulls: bool = False
     hides_values: bool = False  # whether errors must not show the values of records

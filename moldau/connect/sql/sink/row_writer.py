@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from datetime import UTC
 from functools import partial
 from typing import Any
 
 import sqlalchemy as sa
 
+from moldau.connect.log_records import is_log_record
 from moldau.connect.records import RowRecords, Schema, SinkRecord
 from moldau.connect.settings import BadSettings
 from moldau.connect.sql.database import Database, SqlTable, TableName
@@ -19,7 +21,7 @@ from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.row_changes import change_of, field_schemas
 from moldau.connect.sql.sink.statement_groups import RowChange
 from moldau.connect.sql.sink.tables import TargetTables, Types
-from moldau.connect.sql.values import column_type, in_zone
+from moldau.connect.sql.values import ValueChanged, column_type, in_zone
 
 _Rows = Sequence[tuple[Any, ...]]
 
@@ -28,6 +30,9 @@ class RowWriter:
     """Its methods run in the sink's transaction, and raise the database's `data_errors` for a bad record."""
 
     def __init__(self, database: Database, options: SinkOptions, tables: TargetTables) -> None:
+        self.omitted: Counter[tuple[TableName, str]] = Counter()  # the values of log records without a column
+        self.rounded: Counter[tuple[TableName, str]] = Counter()  # by table and column
+        self.may_round = False
         self._db = database
         self._options = options
         self._tables = tables
@@ -36,10 +41,16 @@ class RowWriter:
     def write_rows(self, records: RowRecords) -> None:
         fields, rows = records.rows
 
-        def types_of(missing: Sequence[str]) -> Types:
-            return self._types([], [dict(zip(fields, row, strict=True)) for row in rows], False, missing)
+        name = self._tables.name_for(records.topic)
 
-        self._write_alike(self._tables.fitted(self._tables.name_for(records.topic), fields, (), types_of), fields, rows)
+        def values() -> Iterable[Mapping[str, Any]]:
+            return (dict(zip(fields, row, strict=True)) for row in rows)
+
+        def types_of(missing: Sequence[str]) -> Types:
+            return self._types([], list(values()), False, missing)
+
+        required = self._required(name, fields, (), values())
+        self._write_alike(self._tables.fitted(name, required, (), types_of), fields, rows)
 
     def write(self, name: TableName, records: Sequence[SinkRecord], *, captured: bool = False) -> None:
         """`captured`: the records are the rows of Debezium's envelopes."""
@@ -58,11 +69,40 @@ class RowWriter:
         written = [change.key if change.fields is None else change.fields for change in changes]
         fields = dict.fromkeys(field for shape in dict.fromkeys(map(tuple, written)) for field in shape)
         fill = partial(self._fill, known) if captured else None
-        table = self._tables.fitted(name, fields, keys, partial(self._types, known, written, captured), fill)
+        required = fields if captured else self._required(name, fields, keys, written)
+        table = self._tables.fitted(name, required, keys, partial(self._types, known, written, captured), fill)
         readers = {each: self._readers(table, fields, found, captured) for each, found in schemas.items()}
         if any(readers.values()):
             changes = [_read_change(readers[each], change) for each, change in zip(ids, changes, strict=True)]
         self._apply(table, keys, changes)
+
+    def _required(
+        self, name: TableName, fields: Collection[str], keys: Sequence[str], rows: Iterable[Mapping[str, Any]]
+    ) -> Collection[str]:
+        """The fields that need a column: all but those of log records, which get one if the settings allow it."""
+        table = None if self._options.evolves else self._tables.get(name)
+        if table is None or None not in map(table.column, fields):
+            return fields
+        table = self._tables.current(table)
+        of_logs: dict[str, list[Any]] = {
+            field: [] for field in fields if table.column(field) is None and field not in keys
+        }
+        for row in rows:
+            if (present := of_logs.keys() & row.keys()) and not is_log_record(row):
+                of_logs = {field: values for field, values in of_logs.items() if field not in present}
+                continue
+            for field in present:
+                if row[field] is not None:
+                    of_logs[field].append(row[field])
+        if self._options.adds_log_columns:
+            # Text takes every value. A type inferred from this batch could make a later line stop the sink.
+            types = {
+                field: sa.Boolean() if field == "timestamp_missing" else sa.Text()
+                for field, values in of_logs.items()
+                if values
+            }
+            self._tables.add_if_possible(table, types)
+        return [field for field in fields if field not in of_logs or self._options.requires_log_columns]
 
     def _apply(self, table: SqlTable, keys: Sequence[str], changes: Sequence[RowChange]) -> None:
         is_keyed = self._options.insert_mode != "insert" or self._options.deletes
@@ -154,16 +194,29 @@ class RowWriter:
             column = table.column(field)
             if column is None:
                 as_it_is = False
-                continue  # null in all records so far, so its type is unknown
+                # It is a field of log records, or null in all records so far and so has no type.
+                self.omitted[table.name, field] += sum(value is not None for value in values)
+                continue
             if column in columns:
                 raise ValueError(f"two of its fields map to the column {column}")
             try:
                 local = values if zone is UTC else in_zone(table.kinds[column], values, zone)
-                columns[column] = self._db.fitted(table, column, local)
+                columns[column] = self._fitted(table, column, local)
             except ValueError as error:
                 raise ValueError(f"{field}: {error}") from None
             as_it_is = as_it_is and columns[column] is values
         return list(columns), rows if as_it_is else list(zip(*columns.values(), strict=True))
+
+    def _fitted(self, table: SqlTable, column: str, values: Sequence[Any]) -> Sequence[Any]:
+        try:
+            return self._db.fitted(table, column, values)
+        except ValueChanged:
+            if not self.may_round:
+                raise
+        if len(values) > 1:
+            return [self._fitted(table, column, [value])[0] for value in values]
+        self.rounded[table.name, column] += 1
+        return [self._db.rounded(table, column, values[0])]
 
 
 def _first(schemas: Sequence[Mapping[str, Schema]], field: str) -> Schema | None:

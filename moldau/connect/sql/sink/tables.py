@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from contextlib import nullcontext
 from typing import Any
 
+import sqlalchemy as sa
 from sqlalchemy.types import TypeEngine
 
 from moldau.connect.records import SinkRecord
@@ -16,6 +18,7 @@ from moldau.connect.sql.sink.options import SinkOptions
 _PLACEHOLDER = re.compile(r"\$\{(?:topic|source\.(\w+))\}")
 _SEPARATOR = re.compile(r"\.(?![^{]*\})")  # a dot outside of placeholders
 _QUOTED = re.compile(r'"(.+)"|`(.+)`')
+_UNADDABLE_MAX = 10_000
 
 Types = Mapping[str, TypeEngine[Any]]
 
@@ -48,6 +51,7 @@ class TargetTables:
         self._options = options
         self._known: dict[TableName, SqlTable] = {}
         self._outcomes: dict[Hashable, Exception | None] = {}  # of the DDL that was run for this batch
+        self._unaddable: set[tuple[TableName, str]] = set()  # the optional columns that the database has denied
         *qualifiers, table = _SEPARATOR.split(options.table_format) if database.has_schemas else [options.table_format]
         self._formats = (".".join(qualifiers), table)
 
@@ -89,6 +93,10 @@ class TargetTables:
 
     def get(self, name: TableName) -> SqlTable | None:
         return self._known.get(name) or self._find(name)
+
+    def current(self, table: SqlTable) -> SqlTable:
+        """The table with the columns that somebody has added since it was described."""
+        return table if self._db.shape(table.name) == table.shape else self._find(table.name) or table
 
     def _find(self, name: TableName) -> SqlTable | None:
         try:
@@ -142,6 +150,32 @@ class TargetTables:
         if table is None:
             return self.created(name, columns, list(map(self.identifier, keys)))
         return self._altered(name, columns, widen)
+
+    def add_if_possible(self, table: SqlTable, types: Types) -> None:
+        """Add columns that the sink can do without, unless it lacks the privilege or the table has no room."""
+        name, database = table.name, self._db
+        columns = {
+            self.identifier(field): type_
+            for field, type_ in types.items()
+            if (name, self.identifier(field)) not in self._unaddable
+        }
+        if not columns:
+            return
+
+        def add_each() -> None:
+            if len(self._unaddable) > _UNADDABLE_MAX:
+                self._unaddable.clear()
+            for column, type_ in columns.items():
+                connection = database.connection  # waits for earlier statements, whose errors are not caught here
+                try:
+                    with connection.begin_nested() if database.has_transactional_ddl else nullcontext():
+                        database.add_columns(name, {column: type_})
+                except (ValueError, database.driver_error, sa.exc.DBAPIError) as error:
+                    if database.is_transient(error):
+                        raise
+                    self._unaddable.add((name, column))  # harmless if another task has just added it
+
+        self._altered(name, columns, add_each)
 
     def created(self, name: TableName, columns: Types, keys: Sequence[str]) -> SqlTable:
         return self._altered(name, columns, lambda: self._db.create(name, columns, keys))

@@ -1,0 +1,171 @@
+"""A sink that works keeps working: log records may gain fields, and the sinks of e7dcdba1 may round."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from typing import Any
+
+import pytest
+
+from moldau.connect import BadRecords, Schema, SinkRecord, TopicPartition
+from moldau.connect.records import RowRecords, Rows
+from moldau.connect.sql.sink.connector import SqlSink
+from tests.connect.sql.conftest import Target
+from tests.connect.sql.sink.test_offsets_table import WITHOUT_TOPIC_IDS
+
+PLACE = TopicPartition("t", 0)
+LINE = {"timestamp": 1, "severity": "info", "message": "a", "file": "f"}
+LOG_TABLE = 'CREATE TABLE t ("timestamp" bigint, severity text, message text, file text)'
+CREATES = {"auto.create": "true"}
+
+
+@contextmanager
+def started(url: str, settings: dict[str, str] | None = None, name: str = "c") -> Iterator[SqlSink]:
+    sink = SqlSink(name, {"connection.url": url, **(settings or {})})
+    try:
+        sink.start()
+        sink.open([PLACE])
+        yield sink
+    finally:
+        sink.stop()
+
+
+def records(*values: dict[str, Any], schema: Schema | None = None) -> Sequence[SinkRecord]:
+    return [SinkRecord("t", 0, offset, None, value, value_schema=schema) for offset, value in enumerate(values)]
+
+
+def rows(*values: dict[str, Any]) -> Sequence[SinkRecord]:
+    content = Rows(tuple(values[0]), [tuple(value.values()) for value in values])
+    return RowRecords("t", content, {PLACE: len(values)}, records(*values).__getitem__)
+
+
+batches = pytest.mark.parametrize("batch", [records, rows])
+
+
+@batches
+def test_a_sink_that_creates_tables_stores_the_new_fields_of_log_records(target: Target, batch: Any) -> None:
+    target.sql(LOG_TABLE)
+    with started(target.url, CREATES) as sink:
+        sink.put(batch(LINE | {"timestamp_missing": True, "any name": 7}))
+        sink.put(batch(LINE | {"message": "b", "any name": "seven"}))
+    assert target.sql('SELECT timestamp_missing, "any name" FROM t ORDER BY message') == [(True, "7"), (None, "seven")]
+    assert not sink.counts["omitted_log_fields"]
+
+
+@batches
+@pytest.mark.parametrize("settings", [{}, CREATES | {"auto.evolve": "false"}])
+def test_a_table_that_must_not_change_gets_the_rest_of_a_log_record_and_a_warning(
+    target: Target, batch: Any, settings: dict[str, str], caplog: pytest.LogCaptureFixture
+) -> None:
+    target.sql(LOG_TABLE)
+    with started(target.url, settings) as sink:
+        sink.put(batch(LINE | {"logger": "x"}, LINE | {"logger": None}))
+        sink.put(batch(LINE | {"logger": "y"}))
+        assert target.sql("SELECT * FROM t") == [tuple(LINE.values())] * 3
+        target.sql("ALTER TABLE t ADD logger text")
+        sink.put(batch(LINE | {"logger": "z"}))
+    assert target.sql("SELECT logger FROM t WHERE logger IS NOT NULL") == [("z",)]
+    assert sink.counts["omitted_log_fields"] == 2
+    assert caplog.text.count("the table t lacks the field 'logger'") == 1
+
+
+@pytest.mark.parametrize(
+    "value",
+    [{"message": "b", "timestamp": 2, "pid": 1}, LINE | {"severity": "sev-1", "pid": 1}],
+    ids=["with fewer fields", "with another severity"],
+)
+def test_any_other_record_is_rejected_for_a_field_without_a_column(sqlite: Target, value: dict[str, Any]) -> None:
+    sqlite.sql(LOG_TABLE)
+    with started(sqlite.url) as sink, pytest.raises(BadRecords, match="has no column pid") as raised:
+        sink.put(records(LINE | {"pid": 1}, value))
+    assert list(raised.value.reasons) == [1]
+
+
+def test_a_setting_requires_a_column_for_each_field_of_a_log_record(sqlite: Target) -> None:
+    sqlite.sql(LOG_TABLE)
+    with started(sqlite.url, {"moldau.log.columns.required": "true"}) as sink, pytest.raises(BadRecords, match="pid"):
+        sink.put(records(LINE | {"pid": 1}))
+
+
+def test_a_key_of_a_log_record_needs_its_column(sqlite: Target) -> None:
+    sqlite.sql(LOG_TABLE)
+    with started(sqlite.url, {"pk.mode": "kafka"}) as sink, pytest.raises(BadRecords, match="no column __connect"):
+        sink.put(records(LINE))
+
+
+def test_a_null_field_in_the_schema_of_a_log_record_needs_no_column(sqlite: Target) -> None:
+    sqlite.sql(LOG_TABLE)
+    with started(sqlite.url) as sink:
+        sink.put(records(LINE | {"pid": None}, schema=Schema("struct", fields={"pid": Schema("int64", True)})))
+    assert (sqlite.sql("SELECT count(*) FROM t"), sink.counts["omitted_log_fields"]) == ([(1,)], 0)
+
+
+def test_a_column_that_the_database_denies_does_not_cost_the_others(postgresql: Target) -> None:
+    postgresql.sql(LOG_TABLE)
+    with started(postgresql.url, CREATES) as sink:
+        sink.put(records(LINE | {"xmin": "a system column", "n" * 64: "too long", "logger": "x"}))
+    assert postgresql.sql("SELECT * FROM t") == [(*LINE.values(), "x")]
+    assert sink.counts["omitted_log_fields"] == 2
+
+
+def test_log_records_reach_a_view_which_takes_no_columns(target: Target) -> None:
+    target.sql(LOG_TABLE.replace(" t ", " base "))
+    target.sql("CREATE VIEW t AS SELECT * FROM base")
+    if target.sqlite:
+        target.sql("CREATE TRIGGER i INSTEAD OF INSERT ON t BEGIN INSERT INTO base (file) VALUES (new.file); END")
+    with started(target.url, CREATES) as sink:
+        sink.put(records(LINE | {"logger": "x"}))
+    assert (target.sql("SELECT file FROM base"), sink.counts["omitted_log_fields"]) == ([("f",)], 1)
+
+
+def as_left_by_e7dcdba1(target: Target, *connectors: str) -> None:
+    target.sql(WITHOUT_TOPIC_IDS)
+    for connector in connectors:
+        target.sql(f"INSERT INTO moldau_connect_offsets VALUES ('{connector}', 't', 0, 0)")
+
+
+@pytest.mark.parametrize(
+    ("kind", "column", "value", "stored"),
+    [
+        ("postgresql", "numeric(10,2)", 0.1 + 0.2, Decimal("0.30")),
+        ("postgresql", "numeric(10,2)[]", [1.234], [Decimal("1.23")]),
+        ("postgresql", "real", 0.123456789, 0.12345679),
+        ("postgresql", "double precision", 2**53 + 1, 2.0**53),
+        ("postgresql", "timestamptz(0)", 1250, datetime(1970, 1, 1, 0, 0, 1, 0, UTC)),
+        ("postgresql", "timestamptz", "2026-03-01T00:00:00.123456789Z", datetime(2026, 3, 1, 0, 0, 0, 123456, UTC)),
+        ("postgresql", "date", datetime(2026, 3, 1, 12, tzinfo=UTC), date(2026, 3, 1)),
+        ("sqlite", "numeric", Decimal(1) / 3, 0.333333333333333),
+    ],
+)
+def test_only_a_sink_that_has_always_rounded_keeps_rounding(
+    request: pytest.FixtureRequest, caplog: pytest.LogCaptureFixture, kind: str, column: str, value: Any, stored: Any
+) -> None:
+    target: Target = request.getfixturevalue(kind)
+    target.sql(f"CREATE TABLE t (v {column})")
+    as_left_by_e7dcdba1(target, "c")
+    with started(target.url, name="new") as sink, pytest.raises(BadRecords):
+        sink.put(records({"v": value}))
+    with started(target.url) as sink:  # the other sink has already added the column of topic ids
+        sink.put(records({"v": value}, {"v": None}))
+    assert target.sql("SELECT v FROM t") == [(stored,), (None,)]
+    assert sink.counts["rounded_values"] == 1
+    assert "the column v of t rounds values" in caplog.text
+
+
+def test_the_setting_overrides_the_history_of_a_sink_and_a_reset_does_not(sqlite: Target) -> None:
+    sqlite.sql("CREATE TABLE t (v double)")
+    as_left_by_e7dcdba1(sqlite, "c")
+    inexact = records({"v": 2**53 + 1})
+    with started(sqlite.url, {"moldau.rounding": "reject"}) as sink:
+        with pytest.raises(BadRecords, match="would round"):
+            sink.put(inexact)
+        sink.change_offsets(None)
+    for name, settings in (("c", {}), ("new", {"moldau.rounding": "allow"})):
+        with started(sqlite.url, settings, name) as sink:
+            sink.put(inexact)
+            with pytest.raises(BadRecords, match="is not a number"):
+                sink.put(records({"v": "many"}))
+    assert sqlite.sql("SELECT count(*) FROM t") == [(2,)]
