@@ -40,6 +40,7 @@ MAX_LINE_BYTES = 1 << 19
 _READ_BYTES = 1 << 17  # bytes per read, unless a line is longer: data that fits the CPU cache splits twice as fast
 _POLL_BYTES = 1 << 24  # bytes that one call returns, roughly, however many files have more
 _IDLE_MS = 60_000
+_HEADER_LINES = 32  # for the titles above a header, and some rows to compare it with
 _EDGE_BYTES = 1 << 16  # where a file's first or last line is looked for
 MAX_OPEN_FILES = 500  # that are open at once
 MAX_GENERATIONS = 200  # that are remembered for one key
@@ -69,7 +70,7 @@ class FileFollower:
     that of files without a byte order mark. `closed`: generations whose absence needs no warning.
     `ran_ms`: when an earlier follower is known to have run; later rotations are read.
     `skips`: whether a new file is read only from its end on; its second argument says if this is the first scan.
-    `headers`: whether blocks carry their file's first line. `gone_ms`: how long a deleted file's positions are kept.
+    `headers`: whether blocks carry their file's first lines. `gone_ms`: how long a deleted file's positions are kept.
     `watched`: the same files, if changes to them can be reported.
     """
 
@@ -661,10 +662,9 @@ class FileFollower:
         if tracker.generation is None:
             head = self._files.pread(handle, min(HEAD_BYTES, tracker.offset + len(data)), 0) if tracker.offset else data
             tracker.generation = self._generations.new_name(tracker.id, head[:HEAD_BYTES])
-        if self._headers and tracker.header is None:
-            start = self._files.pread(handle, _EDGE_BYTES, 0)
-            lines = LineBlock(tracker.key, tracker.generation, start, 0, tracker.encoding, newline).texts()
-            tracker.header = lines[0] if lines else ""
+        if self._headers and (tracker.header is None or tracker.offset < _EDGE_BYTES):  # they may have grown
+            start = LineBlock("", "", self._files.pread(handle, _EDGE_BYTES, 0), 0, tracker.encoding, newline)
+            tracker.header = start.cut(_HEADER_LINES)[0].data
         block = LineBlock(
             tracker.key, tracker.generation, data, tracker.offset, tracker.encoding, newline, tracker.header
         )

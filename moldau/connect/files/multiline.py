@@ -7,6 +7,7 @@ it again.
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import pairwise
 
@@ -28,11 +29,21 @@ def lines_of(block: LineBlock, most: int) -> Iterator[tuple[LineBlock, Sequence[
         yield piece, texts[first : first + most]
 
 
-class MultilineAssembler:
-    """Assembles the multiline events of all followed files."""
+def joined_lines(
+    block: LineBlock, lines: Sequence[str], starts: Sequence[int], most: int
+) -> Iterator[tuple[LineBlock, list[str]]]:
+    """The events that begin at the lines `starts` of the block, in pieces of at most `most`."""
+    starts = [*starts, len(lines)]
+    for first in range(0, len(starts) - 1, most):
+        bounds = starts[first : first + most + 1]
+        piece, block = block.cut(bounds[-1] - bounds[0])
+        yield piece, ["\n".join(lines[start:end]) for start, end in pairwise(bounds)]
 
-    def __init__(self, begins: Callable[[str], object], wait_ms: int) -> None:
-        self._begins = begins
+
+class Assembler(ABC):
+    """Joins lines into events, and holds back each file's last event while it may continue."""
+
+    def __init__(self, wait_ms: int) -> None:
         self._wait_ms = wait_ms
         self._held: dict[str, tuple[LineBlock, int]] = {}  # by generation, with the time at which the last line came
 
@@ -46,13 +57,33 @@ class MultilineAssembler:
         """The generations with an event held back."""
         return self._held.keys()
 
+    @abstractmethod
     def whole(self, block: LineBlock, now_ms: int) -> list[LineBlock]:
         """The complete events, including what was held back before them."""
+
+    @abstractmethod
+    def split(self, block: LineBlock, most: int) -> Iterator[tuple[LineBlock, Sequence[str]]]:
+        """The events, in pieces of at most `most`."""
+
+    def overdue(self, now_ms: int) -> list[LineBlock]:
+        """Release the held events that have not grown for `wait_ms`."""
+        late = [name for name, (_, since_ms) in self._held.items() if now_ms - since_ms >= self._wait_ms]
+        return [self._held.pop(name)[0] for name in late]
+
+
+class MultilineAssembler(Assembler):
+    """Assembles the multiline events of all followed files."""
+
+    def __init__(self, begins: Callable[[str], object], wait_ms: int) -> None:
+        super().__init__(wait_ms)
+        self._begins = begins
+
+    def whole(self, block: LineBlock, now_ms: int) -> list[LineBlock]:
         found, known = [], 0  # bytes of the held event, whose lines were already matched
         if held := self._held.pop(block.generation, None):
             if held[0].start + len(held[0].data) == block.start and held[0].newline == block.newline:
                 known = last_line_end(held[0].data, block.feed)
-                block = held[0]._replace(data=held[0].data + block.data)
+                block = block._replace(data=held[0].data + block.data, start=held[0].start)
             else:  # its last line had no line end, which was skipped since
                 found.append(held[0])
         new = block._replace(data=block.data[known:], start=block.start + known)
@@ -66,16 +97,7 @@ class MultilineAssembler:
         self._held[block.generation] = rest, now_ms
         return [*found, done] if size else found
 
-    def overdue(self, now_ms: int) -> list[LineBlock]:
-        """Release the held events that have not grown for `wait_ms`."""
-        late = [name for name, (_, since_ms) in self._held.items() if now_ms - since_ms >= self._wait_ms]
-        return [self._held.pop(name)[0] for name in late]
-
     def split(self, block: LineBlock, most: int) -> Iterator[tuple[LineBlock, list[str]]]:
-        """The events, in pieces of at most `most`."""
         lines = block.texts()
-        begins = [0, *(number for number, line in enumerate(lines) if number and self._begins(line)), len(lines)]
-        for first in range(0, len(begins) - 1, most):
-            bounds = begins[first : first + most + 1]
-            piece, block = block.cut(bounds[-1] - bounds[0])
-            yield piece, ["\n".join(lines[start:end]) for start, end in pairwise(bounds)]
+        starts = [0, *(number for number, line in enumerate(lines) if number and self._begins(line))]
+        return joined_lines(block, lines, starts, most)

@@ -40,7 +40,7 @@ class LineBlock(NamedTuple):
     start: int
     encoding: str = "utf-8"
     newline: str = "\n"  # or CR, in a file without line feeds
-    header: str | None = None  # the generation's first line, if the follower was asked for it
+    header: bytes | None = None  # the generation's first lines, if the follower was asked for it
     is_skipped: bool = False  # not to be sent: it only marks the position at which reading begins
 
     @property

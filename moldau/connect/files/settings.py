@@ -26,6 +26,9 @@ class FileSettings(ParserSettings):
     )
     batch_size = Setting("batch.size", int, 2000, least=1, doc="The maximum number of records in a batch.")
     encoding = Setting("encoding", str, "UTF-8", doc="The encoding of files without a byte order mark.")
+    has_log_fields = Setting(
+        "parser.log.fields", bool, True, doc="With false, a value has only the fields of its CSV row or JSON object."
+    )
     container_format = Setting(
         "container.format", str, None, allowed=tuple(FORMATS), doc="The files are logs of a container runtime."
     )
@@ -68,6 +71,11 @@ class FileSettings(ParserSettings):
             Pattern("multiline.start", self.begins or "")
         except BadSettings as error:
             problems |= error.problems
+        if not self.has_log_fields and (self.parser not in ("csv", "json") or self.container_format is not None):
+            problems["parser.log.fields"] = "false applies only with parser=csv or json, and without container.format"
+        for name in ("parser.timestamp.field", "parser.timestamp.format", "parser.level.field"):
+            if not self.has_log_fields and self.settings[name] is not None:
+                problems[name] = "with parser.log.fields=false a value has no time or severity; remove one of the two"
         if self.begins is not None and self.languages:
             problems["multiline.rules"] = "set either multiline.rules or multiline.start, not both"
         try:

@@ -18,10 +18,11 @@ from moldau.connect.files import offsets, oversized
 from moldau.connect.files.file_system import FileStat, OsLogFiles
 from moldau.connect.files.follower import FileFollower
 from moldau.connect.files.globs import exclusion, is_pattern, rejoin_braces
-from moldau.connect.files.multiline import MultilineAssembler, lines_of
+from moldau.connect.files.multiline import Assembler, MultilineAssembler, lines_of
 from moldau.connect.files.offsets import printable
 from moldau.connect.files.positions import LineBlock
 from moldau.connect.files.records.containers import FORMATS
+from moldau.connect.files.records.csv_rows import CsvRowAssembler
 from moldau.connect.files.records.joiner import JoinLimits, RecordJoiner, Released
 from moldau.connect.files.records.stack_traces import MultilineRule, StackTraces, StartPattern
 from moldau.connect.files.records.values import FileValues
@@ -135,9 +136,16 @@ class FileSource(FileSettings, SourceConnector):
         is_container = self.container_format is not None
         parser = self.value_parser(self.counts) if self.parser is not None or is_container else None
         node = self.node or (os.environ.get("NODE_NAME") if is_container else None) or None
-        self._values = FileValues(parser, node, self._note_oversized, as_json=writes_plain_json(self.converters))
+        self._values = FileValues(
+            parser,
+            node,
+            self._note_oversized,
+            self.counts,
+            as_json=writes_plain_json(self.converters),
+            as_data=not self.has_log_fields,
+        )
         self._begins = Pattern("multiline.start", self.begins or "", self.begins_timeout_ms)
-        self._events: MultilineAssembler | None = None
+        self._events: Assembler | None = None
         self._joiner: RecordJoiner | None = None
         if is_container or self.languages:
             rule: MultilineRule | None = None if self.begins is None else StartPattern(self._is_first_line)
@@ -149,6 +157,8 @@ class FileSource(FileSettings, SourceConnector):
             )
         elif self.begins is not None:
             self._events = MultilineAssembler(self._is_first_line, self.wait_ms)
+        elif self.parser == "csv":
+            self._events = CsvRowAssembler(self._values.table_of, self.wait_ms)
 
     def _is_first_line(self, line: str) -> bool:
         try:
@@ -234,10 +244,7 @@ class FileSource(FileSettings, SourceConnector):
         split = lines_of if self._events is None else self._events.split
         for block in blocks:
             for piece, texts in split(block, self.batch_size):
-                has_header = piece.header is not None and piece.start == 0
-                records = self._records(
-                    piece, printable(piece.key), _without_first_line(texts) if has_header else texts, now_ms
-                )
+                records = self._records(piece, printable(piece.key), texts, now_ms)
                 self._batches.append(offsets.batch_at(records, piece.generation, piece.position(now_ms)))
 
     def _queue_joined(self, released: Iterable[Released], now_ms: int) -> None:
@@ -246,14 +253,13 @@ class FileSource(FileSettings, SourceConnector):
             most = self._most_value_bytes(key)
             if self.container_format is None:
                 texts, size = ["\n".join(each.lines) for each in records], max(each.size for each in records)
-                values = self._values.of_lines(key, texts, size, None, most, now_ms)
+                values = self._values.of_lines(key, texts, size, most, now_ms)
             else:
                 values = self._values.of_container(key, records, most, now_ms)
             self._batches.extend(offsets.batches_at(self._keyed(key, values), positions))
 
     def _records(self, piece: LineBlock, key: str, texts: Sequence[str], now_ms: int) -> Sequence[SourceRecord]:
-        values = self._values.of_lines(key, texts, len(piece.data), piece.header, self._most_value_bytes(key), now_ms)
-        return self._keyed(key, values)
+        return self._keyed(key, self._values.of_block(key, piece, texts, self._most_value_bytes(key), now_ms))
 
     def _keyed(self, key: str, values: Sequence[Any]) -> SameKeyRecords:
         if self._values.are_encoded:
@@ -284,12 +290,6 @@ class FileSource(FileSettings, SourceConnector):
                 "%s: a line of %s exceeds %s; such lines are sent unparsed, in pieces if necessary",
                 *(self.name, file, limit),
             )
-
-
-def _without_first_line(texts: Sequence[str]) -> Sequence[str]:
-    """The first text may be a multiline record."""
-    _, newline, rest = texts[0].partition("\n") if texts else ("", "", "")
-    return [rest, *texts[1:]] if newline else texts[1:]
 
 
 def _exclude_pattern(pattern: str) -> str:

@@ -24,7 +24,7 @@ class TrackedFile:
     line_ended: bool = True  # False: `offset` is after a piece of a line
     matched: bool = False  # whether `path` is one of the configured paths
     skip_to: int = 0  # the lines before this byte are not wanted
-    header: str | None = None
+    header: bytes | None = None
     exhausted: bool = False  # whether it has no whole line left, as long as `stat` stays the same
 
     @property

@@ -1,22 +1,27 @@
-"""Parses a row of CSV as in RFC 4180. The `csv` module is not used: its limit on a field's size is global."""
+"""Gives the cells of a CSV row the names and types of their columns."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 from moldau.connect.parsing.common_fields import TYPES, CommonFields, typed
-from moldau.connect.parsing.parsed_line import LineParser, ParsedLine
+from moldau.connect.parsing.csv_cells import CsvDialect
+from moldau.connect.parsing.csv_header import CsvHeader, find_header
+from moldau.connect.parsing.parsed_line import ParsedLine
 from moldau.connect.settings import BadSettings
 
 _NAMED_DELIMITERS = {"tab": "\t", r"\t": "\t", "space": " "}  # a setting's value loses its outer whitespace
 
 
 class CsvFormat:
-    """A delimiter and a quote character, and the columns if the settings give them."""
+    """The settings: a delimiter, a quote character, the columns if they are given, and whether files have a header."""
 
-    def __init__(self, delimiter: str, quote: str, columns: Sequence[str] | None, common: CommonFields) -> None:
+    def __init__(
+        self, delimiter: str, quote: str, columns: Sequence[str] | None, common: CommonFields, *, has_header: bool
+    ) -> None:
         """Raises BadSettings."""
+        self.has_header = has_header
         self._delimiter = _NAMED_DELIMITERS.get(delimiter, delimiter)
         self._quote = "" if quote == "none" else quote
         self._common = common
@@ -25,39 +30,46 @@ class CsvFormat:
         if (len(quote) != 1 and quote != "none") or quote == self._delimiter:
             raise BadSettings({"parser.csv.quote": "must be one character other than the delimiter, or the word none"})
         self._columns = None if columns is None else _columns(columns)
-        end, mark = re.escape(self._delimiter), re.escape(quote[0])
-        self._cell = re.compile(rf"(?:{mark}((?:[^{mark}]++|{mark}{mark})*){mark}|(?!{mark})([^{end}]*+))({end}|\Z)")
 
-    def parser(self, header: str = "") -> LineParser:
-        """A parser for the given columns, or else for those of `header`. A row must have exactly these."""
-        columns = self._columns or dict.fromkeys(_unique(self._cells(header.removeprefix("\ufeff")) or []), "string")
-        with_type = [(name, kind) for name, kind in columns.items() if kind != "string"]
+    def table(self, first_lines: Sequence[str] = ()) -> CsvTable:
+        """The table of a file that begins with these lines. Columns that are given replace those of its header."""
+        if first_lines:
+            header = find_header(first_lines, self._delimiter, self._quote)
+        else:
+            header = CsvHeader(CsvDialect(self._delimiter, self._quote), [], 0)
+        if self._columns is not None:
+            return CsvTable(header, self._columns, len(self._columns), self._common)
+        columns = dict.fromkeys(_unique(header.cells[: header.row_width]), "string")
+        return CsvTable(header, columns, header.row_width, self._common)
 
-        def parse(line: str) -> ParsedLine | None:
-            cells = self._cells(line)
-            if cells is None or len(cells) != len(columns):
-                return None
-            fields = dict(zip(columns, cells, strict=True))
-            try:
-                fields.update((name, typed(fields[name], kind)) for name, kind in with_type)
-            except ValueError:
-                return None
-            return self._common.extract(fields, line, are_columns=True)
 
-        return parse
+class CsvTable:
+    """The columns of one file. A row must have `width` cells, of which any after the columns is empty."""
 
-    def _cells(self, line: str) -> list[str] | None:
-        """None for an empty line, and if a quote is not closed or text follows it."""
-        quote = self._quote
-        if not quote or quote not in line:
-            return line.split(self._delimiter) if line else None
-        cells, at = [], 0
-        while found := self._cell.match(line, at):
-            cells.append(found[2] if found[1] is None else found[1].replace(quote * 2, quote))
-            if not found[3]:
-                return cells
-            at = found.end()
-        return None
+    def __init__(self, header: CsvHeader, columns: Mapping[str, str], width: int, common: CommonFields) -> None:
+        self.header = header
+        self.dialect = header.dialect
+        self.width = width
+        self._names = list(columns)
+        self._with_type = [(name, kind) for name, kind in columns.items() if kind != "string"]
+        self._common = common
+
+    def fields(self, row: str) -> dict[str, Any] | None:
+        """The value of each column. None if the row does not fit."""
+        cells, names = self.dialect.cells(row), self._names
+        if cells is None or (len(cells) != len(names) and (len(cells) != self.width or cells[-1])):
+            return None
+        fields = dict(zip(names, cells, strict=False))
+        try:
+            fields.update((name, typed(fields[name], kind)) for name, kind in self._with_type)
+        except ValueError:
+            return None
+        return fields
+
+    def parse(self, row: str) -> ParsedLine | None:
+        """The row as a log line."""
+        fields = self.fields(row)
+        return None if fields is None else self._common.extract(fields, row, are_columns=True)
 
 
 def _columns(given: Sequence[str]) -> dict[str, str]:
@@ -74,10 +86,10 @@ def _columns(given: Sequence[str]) -> dict[str, str]:
 
 def _unique(names: Sequence[str]) -> list[str]:
     """A column without a name of its own is named by its position."""
-    found: dict[str, None] = {}
+    unique: dict[str, None] = {}
     for number, given in enumerate(names, 1):
         name = given.strip()
-        while not name or name in found:
+        while not name or name in unique:
             name = f"{name or 'column'}_{number}"
-        found[name] = None
-    return list(found)
+        unique[name] = None
+    return list(unique)

@@ -11,11 +11,12 @@ from zoneinfo import ZoneInfo
 from moldau.connect.parsing import expressions, parsers
 from moldau.connect.parsing.access_batches import AccessBatches
 from moldau.connect.parsing.common_fields import CommonFields
+from moldau.connect.parsing.csv_header import DEFAULT_DELIMITER
 from moldau.connect.parsing.csv_lines import CsvFormat
 from moldau.connect.parsing.nginx_format import NginxFormat
 from moldau.connect.parsing.time_formats import time_reader
 from moldau.connect.parsing.timestamps import TimestampParser
-from moldau.connect.parsing.values import ValueParser
+from moldau.connect.parsing.values import CsvValueParser, JsonValueParser, ValueParser
 from moldau.connect.patterns import timeout_setting
 from moldau.connect.settings import BadSettings, Setting, declared
 
@@ -34,7 +35,7 @@ class ParserSettings:
     """A mixin for a connector or a transform. Add `parser_problems` to those of its own check."""
 
     settings: Mapping[str, Any]
-    has_header_lines: ClassVar[bool] = False  # whether it passes each file's first line to `ValueParser.with_header`
+    has_header_lines: ClassVar[bool] = False  # whether it passes each file's first lines to `with_header`
 
     parser = Setting("parser", str, None, allowed=NAMES, doc="The format of the lines. Without it they are text.")
     parser_regex = Setting("parser.regex", str, None, doc="For parser=regex: (?<name>...) gives the field `name`.")
@@ -47,12 +48,14 @@ class ParserSettings:
         "parser.grok.definitions", str, None, doc="More named patterns for grok, one per line: NAME pattern."
     )
     parser_columns = Setting(
-        "parser.csv.columns", list[str], None, doc="The columns, as name or name:type. By default a file's first line."
+        "parser.csv.columns", list[str], None, doc="The columns, as name or name:type. By default a file's header."
     )
     parser_header = Setting(
-        "parser.csv.header", bool, False, doc="Whether to skip each file's first line, though the columns are given."
+        "parser.csv.header", bool, False, doc="Whether to skip each file's header, though the columns are given."
     )
-    parser_delimiter = Setting("parser.csv.delimiter", str, ",", doc="One character, or the word tab or space.")
+    parser_delimiter = Setting(
+        "parser.csv.delimiter", str, DEFAULT_DELIMITER, doc="One character, or the word tab or space."
+    )
     parser_quote = Setting("parser.csv.quote", str, '"', doc="The quote character, or the word none.")
     parser_log_format = Setting(
         "parser.nginx.log_format", str, None, doc="For parser=nginx: the log_format directive of its configuration."
@@ -114,12 +117,11 @@ class ParserSettings:
         if self.parser in ("regex", "grok"):
             parse = expressions.expression_parser(self._parser_expressions(), common)
             return ValueParser(parse, counts, spans_lines=self.parser == "grok")
-        return ValueParser(
-            parsers.LineParsers(times, common).get(self.parser),
-            counts,
-            spans_lines=self.parser in ("auto", "json"),
-            batches=AccessBatches(times) if self.parser in ("auto", "nginx", "apache") else None,
-        )
+        parse = parsers.LineParsers(times, common).get(self.parser)
+        if self.parser == "json":
+            return JsonValueParser(parse, counts)
+        batches = AccessBatches(times) if self.parser in ("auto", "nginx", "apache") else None
+        return ValueParser(parse, counts, spans_lines=self.parser == "auto", batches=batches)
 
     def _parser_expressions(self) -> list[expressions.Expression]:
         limit_ms = self.parser_timeout_ms
@@ -133,12 +135,12 @@ class ParserSettings:
         return [expressions.grok_expression(line, known, limit_ms) for line in _lines(self.parser_grok)]
 
     def _csv_parser(self, common: CommonFields, counts: Counter[str]) -> ValueParser:
-        form = CsvFormat(self.parser_delimiter, self.parser_quote, self.parser_columns, common)
         has_header = self.parser_header or self.parser_columns is None
+        form = CsvFormat(self.parser_delimiter, self.parser_quote, self.parser_columns, common, has_header=has_header)
         if has_header and not self.has_header_lines:
             name = "parser.csv.header" if self.parser_header else "parser.csv.columns"
             raise BadSettings({name: "only files have a header line; set parser.csv.columns, and no parser.csv.header"})
-        return ValueParser(form.parser(), counts, spans_lines=True, of_header=form.parser if has_header else None)
+        return CsvValueParser(form, counts)
 
 
 def _checked(setting: str, build: Callable[[str, TimestampParser], T], text: str, times: TimestampParser) -> T:

@@ -5,11 +5,14 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import filterfalse
 from typing import Any
 
 import msgspec
 
 from moldau.connect.parsing.access_batches import AccessBatches
+from moldau.connect.parsing.csv_lines import CsvFormat
+from moldau.connect.parsing.json_lines import json_object
 from moldau.connect.parsing.parsed_line import LineParser, ParsedLine, value_of
 from moldau.connect.patterns import PatternTimeout
 
@@ -23,30 +26,27 @@ _ENCODER = msgspec.json.Encoder()
 class ValueParser:
     """A line parser and its counters, for one thread. `own` are the caller's fields, such as {"file": path}."""
 
+    needs_header = False  # whether each file needs its own parser, from `CsvValueParser.with_header`
+
     def __init__(
         self,
         parse: LineParser | None,
         counts: Counter[str],
         *,
         spans_lines: bool = False,
-        of_header: Callable[[str], LineParser] | None = None,
         batches: AccessBatches | None = None,
     ) -> None:
         """`spans_lines`: whether a text is parsed as a whole if its first line has another format."""
-        self.needs_header = of_header is not None  # whether each file needs its own parser, from `with_header`
         self._parse = parse
         self._counts = counts
         self._spans_lines = spans_lines
-        self._of_header = of_header
         self._batches = batches
         self._batches_to_skip = 0
         self._has_warned = False
 
-    def with_header(self, line: str) -> ValueParser:
-        """The parser for a file that begins with `line`. The caller does not pass that line on as a record."""
-        if self._of_header is None:
-            return self
-        return ValueParser(self._of_header(line), self._counts, spans_lines=self._spans_lines)
+    def without_blanks(self, texts: Sequence[str]) -> Sequence[str]:
+        """The texts of a file that become records. In a log, a blank line is a line like any other."""
+        return texts
 
     def parse(self, text: str) -> ParsedLine | None:
         """Parse the first line, and add the others to its message. None, and counted, if it has another format."""
@@ -100,6 +100,55 @@ class ValueParser:
                 self._batches_to_skip = _SKIPPED_BATCHES if len(others) == len(texts) else 0
                 return values
         return list(map(of_text, texts))
+
+
+class DataParser(ValueParser):
+    """For formats whose lines are data: `fields` reads them, and blank lines are no records."""
+
+    def __init__(
+        self,
+        parse: LineParser,
+        fields: Callable[[str], dict[str, Any] | None],
+        is_blank: Callable[[str], bool],
+        counts: Counter[str],
+    ) -> None:
+        super().__init__(parse, counts, spans_lines=True)
+        self._fields = fields
+        self._is_blank = is_blank
+
+    def without_blanks(self, texts: Sequence[str]) -> Sequence[str]:
+        kept = [text.rstrip("\n") for text in filterfalse(self._is_blank, texts)]
+        if len(kept) < len(texts):
+            self._counts["blank_lines"] += len(texts) - len(kept)
+        return kept
+
+    def data(self, text: str) -> dict[str, Any] | None:
+        """The fields of a row or an object, and no others. None, and counted, for any other text."""
+        fields = self._fields(text)
+        if fields is None:
+            self._counts["unparsed_lines"] += 1
+        return fields
+
+
+class JsonValueParser(DataParser):
+    """The parser of JSON lines."""
+
+    def __init__(self, parse: LineParser, counts: Counter[str]) -> None:
+        super().__init__(parse, json_object, lambda text: not text or text.isspace(), counts)
+
+
+class CsvValueParser(DataParser):
+    """The parser of CSV, for a file that begins with `first_lines`, or for the columns of the settings."""
+
+    def __init__(self, form: CsvFormat, counts: Counter[str], first_lines: Sequence[str] = ()) -> None:
+        self.needs_header = form.has_header
+        self.table = table = form.table(first_lines)
+        self._form = form
+        super().__init__(table.parse, table.fields, table.dialect.is_blank, counts)
+
+    def with_header(self, *first_lines: str) -> CsvValueParser:
+        """The parser for a file that begins with these lines. The caller does not pass its header on as a record."""
+        return CsvValueParser(self._form, self._counts, first_lines)
 
 
 def _as_dicts(structs: Iterable[Any]) -> list[Any]:

@@ -312,6 +312,7 @@ def test_the_page_lists_every_setting_and_its_default() -> None:
     for name in declared(FileSource).keys() - declared(ParserSettings).keys():
         setting = declared(FileSource)[name]
         default = "" if setting.required or setting.default is None else str(setting.default)
+        default = default.lower() if setting.type is bool else default
         row = next((line for line in page.splitlines() if line.startswith(f"| `{setting.name}` |")), "")
         shown = row.split("|")[2].strip() if row else None
         assert shown == default, name

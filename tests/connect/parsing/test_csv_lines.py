@@ -36,7 +36,7 @@ def test_common_fields_may_have_capitals(header: str) -> None:
 def test_each_file_has_the_columns_of_its_header() -> None:
     parser = parser_of({"parser": "csv"})
     assert parser.needs_header
-    assert parser.with_header('\ufeffa,"b,c",a,').parse("1,2,3,4").fields == {
+    assert parser.with_header('a,"b,c",a,').parse("1,2,3,4").fields == {
         "a": "1",
         "b,c": "2",
         "a_3": "3",

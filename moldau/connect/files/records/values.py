@@ -1,7 +1,9 @@
-"""The values of a file's records: text, or parsed fields. A value that is too large is sent unparsed, in pieces."""
+"""The values of a file's records: text, log lines or plain data. One that is too large is sent unparsed, in pieces."""
 
 from __future__ import annotations
 
+import logging
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 from typing import Any
@@ -9,11 +11,16 @@ from typing import Any
 import msgspec
 
 from moldau.connect.files import oversized
+from moldau.connect.files.positions import LineBlock
 from moldau.connect.files.records.containers import container_fields
 from moldau.connect.files.records.joiner import Joined
+from moldau.connect.parsing.csv_lines import CsvTable
 from moldau.connect.parsing.parsed_line import COMMON
-from moldau.connect.parsing.values import ValueParser
+from moldau.connect.parsing.values import CsvValueParser, DataParser, ValueParser
 
+logger = logging.getLogger("moldau.connect")
+
+_UNPARSED = "unparsed_line"  # the only field of plain data that does not have the format
 _CACHED_FILES = 16_384
 _CACHED_HEADERS = 256
 _GROWTH = 1024  # no value is this many times its line's length, even if nested JSON is flattened
@@ -23,29 +30,60 @@ _encode = msgspec.json.Encoder().encode
 class FileValues:
     """Without `parser` values are text. `too_large(file)` is called for each line that exceeds `most`.
 
-    With `as_json`, parsed values are returned encoded.
+    With `as_json`, log lines are returned encoded. With `as_data`, values have only the fields that the file has.
     """
 
     def __init__(
-        self, parser: ValueParser | None, node: str | None, too_large: Callable[[str], None], *, as_json: bool = False
+        self,
+        parser: ValueParser | None,
+        node: str | None,
+        too_large: Callable[[str], None],
+        counts: Counter[str],
+        *,
+        as_json: bool = False,
+        as_data: bool = False,
     ) -> None:
         self.needs_header = parser is not None and parser.needs_header
         self._parser = parser
         self._node = {} if node is None else {"node": node}
         self._too_large = too_large
-        self.are_encoded = as_json and parser is not None
+        self._counts = counts
+        self._as_data = as_data
+        self._has_warned = False
+        self.are_encoded = as_json and parser is not None and not as_data
         self._with_header = lru_cache(_CACHED_HEADERS)(self._parser_for)
         self._container_fields = lru_cache(_CACHED_FILES)(container_fields)
 
-    def of_lines(
-        self, file: str, texts: Sequence[str], size: int, header: str | None, most: int, now_ms: int
-    ) -> Sequence[Any]:
-        """The values of `texts`, which took `size` bytes in the file."""
-        if self._parser is None:
-            if size * oversized.WORST_GROWTH <= most:
-                return texts
-            return [part for text in texts for part in self._text_pieces(file, text, most)]
-        parser, own = self._with_header(header), {"file": file, **self._node}
+    def table_of(self, block: LineBlock) -> CsvTable:
+        """The table of a block's file, for parser=csv."""
+        return self._with_header(block.header, block.encoding, block.newline)[0].table
+
+    def of_block(self, file: str, block: LineBlock, texts: Sequence[str], most: int, now_ms: int) -> Sequence[Any]:
+        """The values of `texts`, which are the block's lines or multiline records. A header has none."""
+        if block.header is None:
+            return self.of_lines(file, texts, len(block.data), most, now_ms)
+        parser, header_starts = self._with_header(block.header, block.encoding, block.newline)
+        if header_lines := sum(start >= block.start for start in header_starts):
+            texts = _without_lines(texts, header_lines)
+            titles = parser.table.header.title_count
+            if titles and header_starts[-1] < block.start + len(block.data):
+                self._counts["title_lines"] += titles
+                logger.info("The header of %s is in line %d; the lines above it are skipped", file, len(header_starts))
+        return self._parsed(parser, file, texts, most, now_ms)
+
+    def of_lines(self, file: str, texts: Sequence[str], size: int, most: int, now_ms: int) -> Sequence[Any]:
+        """The values of `texts`, which took `size` bytes in a file without a header."""
+        if self._parser is not None:
+            return self._parsed(self._parser, file, texts, most, now_ms)
+        if size * oversized.WORST_GROWTH <= most:
+            return texts
+        return [part for text in texts for part in self._text_pieces(file, text, most)]
+
+    def _parsed(self, parser: ValueParser, file: str, texts: Sequence[str], most: int, now_ms: int) -> Sequence[Any]:
+        texts, own = parser.without_blanks(texts), {"file": file, **self._node}
+        if self._as_data:
+            assert isinstance(parser, DataParser)
+            return [value for text in texts for value in self._data(parser, file, text, most)]
         if not self.are_encoded:
             return self._fitting(file, texts, parser.values(texts, own, now_ms), own, most)
         return self._fitting_json(file, texts, parser.encoded(texts, own, now_ms), own, most)
@@ -66,9 +104,29 @@ class FileValues:
         has_attributes = any(record.attributes for record in records)
         return self._fitting(file, texts, values, fields, most, measure_all=has_attributes)
 
-    def _parser_for(self, header: str | None) -> ValueParser:
-        assert self._parser is not None
-        return self._parser if header is None else self._parser.with_header(header)
+    def _parser_for(self, head: bytes | None, encoding: str, newline: str) -> tuple[CsvValueParser, list[int]]:
+        """The parser for a file that begins with `head`, and the position of each line up to its header's last."""
+        assert isinstance(self._parser, CsvValueParser)
+        if not head:
+            return self._parser, []
+        block = LineBlock("", "", head, 0, encoding, newline)
+        parser = self._parser.with_header(*block.texts())
+        return parser, [start for _, start, _ in block.lines()[: parser.table.header.line_count]]
+
+    def _data(self, parser: DataParser, file: str, text: str, most: int) -> list[dict[str, Any]]:
+        fields = parser.data(text)
+        if fields is not None and oversized.size_of(fields) <= most:
+            return [fields]
+        if fields is not None or oversized.size_of({_UNPARSED: text}) > most:
+            self._too_large(file)
+        elif not self._has_warned:
+            self._has_warned = True
+            logger.warning(
+                "A line of %s does not have the parser's format, so it is sent in the field %s. "
+                "The counter unparsed_lines has further ones.",
+                *(file, _UNPARSED),
+            )
+        return [{_UNPARSED: part} for part in oversized.pieces(text, most - oversized.size_of({_UNPARSED: ""}))]
 
     def _fitting(
         self,
@@ -111,3 +169,13 @@ class FileValues:
         if len(parts) > 1:
             self._too_large(file)
         return parts
+
+
+def _without_lines(texts: Sequence[str], count: int) -> Sequence[str]:
+    """The texts without their first `count` lines. A text may be a multiline record."""
+    for index, text in enumerate(texts):
+        lines = text.split("\n", count)
+        if len(lines) > count:
+            return [lines[-1], *texts[index + 1 :]]
+        count -= len(lines)
+    return []

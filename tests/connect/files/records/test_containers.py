@@ -106,6 +106,7 @@ def test_a_record_has_its_origin_and_the_inner_text_is_parsed(node: Node, monkey
         "pod_uid": "9f-3c",
         "container": "app",
         "node": "worker-3",
+        "level": "warn",
         "pod_": "x",
     }
     assert second["timestamp"] == 1767225600000

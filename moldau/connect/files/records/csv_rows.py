@@ -1,0 +1,58 @@
+"""Splits blocks of a CSV file into rows, which span several lines if a quoted cell has line breaks.
+
+A row whose quote is still open at the end of the file is held back, like the last event of `multiline.start`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+
+from moldau.connect.files.multiline import MAX_EVENT_BYTES, Assembler, joined_lines, lines_of
+from moldau.connect.files.positions import LineBlock
+from moldau.connect.parsing.csv_lines import CsvTable
+
+
+class CsvRowAssembler(Assembler):
+    """Assembles the rows of all followed files. `table_of` gives the table of a block's file."""
+
+    def __init__(self, table_of: Callable[[LineBlock], CsvTable], wait_ms: int) -> None:
+        super().__init__(wait_ms)
+        self._table_of = table_of
+
+    def whole(self, block: LineBlock, now_ms: int) -> list[LineBlock]:
+        complete = []
+        if held := self._held.pop(block.generation, None):
+            if held[0].start + len(held[0].data) == block.start and held[0].newline == block.newline:
+                block = block._replace(data=held[0].data + block.data, start=held[0].start)
+            else:  # its last line had no line end, which was skipped since
+                complete.append(held[0])
+        if self._has_quotes(block) and (first_open := self._row_starts(block, block.texts())[1]) is not None:
+            done, rest = block.cut(first_open)
+            if len(rest.data) < MAX_EVENT_BYTES:
+                self._held[block.generation] = rest, now_ms
+                return [*complete, done] if done.data else complete
+        return [*complete, block]
+
+    def split(self, block: LineBlock, most: int) -> Iterator[tuple[LineBlock, Sequence[str]]]:
+        if not self._has_quotes(block):
+            return lines_of(block, most)
+        lines = block.texts()
+        return joined_lines(block, lines, self._row_starts(block, lines)[0], most)
+
+    def _has_quotes(self, block: LineBlock) -> bool:
+        quote = self._table_of(block).dialect.quote
+        return bool(quote) and quote.encode(block.encoding, "replace") in block.data
+
+    def _row_starts(self, block: LineBlock, lines: Sequence[str]) -> tuple[list[int], int | None]:
+        """The first line of each row, and that of the first row that later lines may complete."""
+        table = self._table_of(block)
+        starts, first_open, index = [], None, 0
+        while index < len(lines):
+            starts.append(index)
+            end = table.dialect.row_end(lines, index, table.width)
+            if end is None and first_open is None:
+                first_open = index
+            if end is None or (end > index + 1 and table.fields("\n".join(lines[index:end])) is None):
+                end = index + 1
+            index = end
+        return starts, first_open

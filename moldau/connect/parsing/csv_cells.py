@@ -1,0 +1,64 @@
+"""Splits CSV into rows and cells as in RFC 4180. The `csv` module is not used: its limit on a cell's size is global."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+
+class CsvDialect:
+    """A delimiter and a quote character, which may be "". With `is_padded`, spaces around a cell are not part of it."""
+
+    def __init__(self, delimiter: str, quote: str, *, is_padded: bool = False) -> None:
+        self.delimiter = delimiter
+        self.quote = quote
+        self._is_padded = is_padded
+        self._filler = f"{delimiter} \t\r\n"
+        end, mark, pad = re.escape(delimiter), re.escape(quote or '"'), " *+" if is_padded else ""
+        quoted = rf"{mark}((?:[^{mark}]++|{mark}{mark})*)"
+        self._cell = re.compile(rf"{pad}(?:{quoted}{mark}{pad}|(?!{mark})([^{end}]*+))({end}|\Z)")
+        self._open_cell = re.compile(pad + quoted)
+
+    def is_blank(self, line: str) -> bool:
+        """Whether a line has no cell with text. A spreadsheet saves an empty row as delimiters."""
+        return not line.strip(self._filler)
+
+    def cells(self, row: str) -> list[str] | None:
+        """None for an empty line, and if a quote is not closed or text follows it."""
+        if not self.quote or self.quote not in row:
+            cells = row.split(self.delimiter) if row else None
+            return [cell.strip(" ") for cell in cells] if cells and self._is_padded else cells
+        cells, rest = self._leading_cells(row)
+        return cells if rest is None else None
+
+    def row_end(self, lines: Sequence[str], first: int, cells_max: int) -> int | None:
+        """The index after the row that begins at `first`. None if the lines end within one of its quoted cells.
+
+        Lines are joined only to a valid row of at most `cells_max` cells, so a stray quote costs only its own line.
+        """
+        quote, count = self.quote, 1
+        if not quote or lines[first].count(quote) % 2 == 0:
+            return first + 1
+        for index in range(first, len(lines)):
+            if quote not in lines[index]:
+                continue
+            cells, rest = self._leading_cells(lines[index] if index == first else quote + lines[index])
+            count += len(cells) - (rest is None)
+            if count > cells_max or (rest is not None and not self._open_cell.fullmatch(rest)):
+                return first + 1
+            if rest is None:
+                return index + 1
+        return None
+
+    def _leading_cells(self, row: str) -> tuple[list[str], str | None]:
+        """The valid cells, and the text after them unless they are all."""
+        cells, at, quote = [], 0, self.quote
+        while cell := self._cell.match(row, at):
+            if cell[1] is not None:
+                cells.append(cell[1].replace(quote * 2, quote))
+            else:
+                cells.append(cell[2].rstrip(" ") if self._is_padded else cell[2])
+            if not cell[3]:
+                return cells, None
+            at = cell.end()
+        return cells, row[at:]

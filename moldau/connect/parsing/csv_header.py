@@ -1,0 +1,127 @@
+"""Finds the header in the first lines of a CSV file, as people and spreadsheets save it.
+
+    sep=;                    names the delimiter
+    Orders of March;;        a title
+    ;;
+    id; user; price          the header: the first row that is no title, and that the rows after it fit
+
+In doubt, the header is the first line that is not blank.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from itertools import pairwise
+from typing import NamedTuple
+
+from moldau.connect.parsing.csv_cells import CsvDialect
+
+DEFAULT_DELIMITER = ","
+_OTHER_DELIMITERS = ";\t|"
+_SEPARATOR_LINE = re.compile(r'"?sep=(.)"?[,;]*', re.IGNORECASE)
+_ROWS_COMPARED = 5
+_CELLS_MAX = 65_536
+_NUMBER_OR_TIME = re.compile(r"[+-]?[0-9][0-9 .,:/TZ+-]*")
+
+
+class CsvHeader(NamedTuple):
+    dialect: CsvDialect
+    cells: list[str]
+    line_count: int  # of the header and all before it
+    title_count: int = 0
+    row_width: int = 0  # differs from the header's if only one of them ends with a delimiter
+
+
+class _Row(NamedTuple):
+    text: str
+    cells: list[str]
+    end: int  # the index of the line after it
+    is_before_blank: bool
+
+
+def find_header(lines: Sequence[str], delimiter: str, quote: str) -> CsvHeader:
+    """The header of a file that begins with `lines`. The default delimiter gives way to the file's own."""
+    first = next((index for index, line in enumerate(lines) if line.strip()), len(lines))
+    delimiters = delimiter + _OTHER_DELIMITERS if delimiter == DEFAULT_DELIMITER else delimiter
+    if first < len(lines) and (named := _SEPARATOR_LINE.fullmatch(lines[first])) and named[1] != quote:
+        first, delimiters = first + 1, named[1] if delimiter == DEFAULT_DELIMITER else delimiter
+    choices = []
+    for candidate in delimiters.replace(quote, ""):
+        rows = _rows(lines, first, CsvDialect(candidate, quote, is_padded=candidate != " "))
+        index = _header_index(rows, is_guess=candidate != delimiters[0])
+        if index is not None:
+            fits_all = all(_fits(rows[index], row) for row in _rows_after(rows, index))
+            choices.append(((fits_all, -index, len(rows[index].cells)), candidate, rows, index))
+        elif candidate == delimiters[0]:
+            choices.append(((False, -len(lines), 0), candidate, rows, 0))
+    _, delimiter, rows, index = max(choices, key=lambda choice: choice[0])
+    if not rows:
+        return CsvHeader(CsvDialect(delimiter, quote), [], len(lines))
+    header = rows[index]
+    dialect = CsvDialect(delimiter, quote, is_padded=_is_padded(header.text, delimiter, quote))
+    return CsvHeader(dialect, header.cells, header.end, index, _row_width(header, _rows_after(rows, index)))
+
+
+def _rows(lines: Sequence[str], first: int, dialect: CsvDialect) -> list[_Row]:
+    rows = []
+    while first < len(lines):
+        end = dialect.row_end(lines, first, _CELLS_MAX) or first + 1
+        if not dialect.is_blank(text := "\n".join(lines[first:end])):
+            is_before_blank = end < len(lines) and dialect.is_blank(lines[end])
+            rows.append(_Row(text, dialect.cells(text) or [], end, is_before_blank))
+        first = end
+    return rows
+
+
+def _rows_after(rows: Sequence[_Row], index: int) -> Sequence[_Row]:
+    return rows[index + 1 : index + 1 + _ROWS_COMPARED]
+
+
+def _header_index(rows: Sequence[_Row], *, is_guess: bool) -> int | None:
+    """None unless it has several columns."""
+    for index, row in enumerate(rows):
+        later = _rows_after(rows, index)
+        is_fitted = any(_fits(row, other) for other in later)
+        if _is_title(row, is_fitted=is_fitted or not later):
+            continue
+        if not index:
+            return 0
+        # The cells of a file with one column may contain any delimiter, so its name must not pass for a title.
+        is_one_name = len(rows[0].cells) == 1 and not rows[0].is_before_blank and " " not in rows[0].text
+        is_sure = is_fitted and not (is_guess and is_one_name) if later else not is_one_name
+        return index if is_sure and _has_names(row) else None
+    return None
+
+
+def _is_title(row: _Row, *, is_fitted: bool) -> bool:
+    if not any(row.cells[1:]):
+        return True
+    if is_fitted and row.cells[-1]:
+        return False
+    if is_fitted:  # a spreadsheet fills each row up to the table's width
+        return row.is_before_blank or not _has_names(row) or row.cells[0].endswith(":")
+    is_text = row.text.startswith("#") or " " in row.text or not _has_names(row)
+    return row.is_before_blank or (is_text and (len(row.cells) <= 2 or row.text.startswith("#")))
+
+
+def _has_names(row: _Row) -> bool:
+    return not any(map(_NUMBER_OR_TIME.fullmatch, row.cells))
+
+
+def _fits(header: _Row, row: _Row) -> bool:
+    shorter, longer = sorted((header.cells, row.cells), key=len)
+    return len(longer) == len(shorter) or (len(longer) == len(shorter) + 1 > 2 and not longer[-1])
+
+
+def _row_width(header: _Row, rows: Sequence[_Row]) -> int:
+    """One row with a further, empty cell proves nothing: it may have a delimiter in a cell without quotes."""
+    widths = {len(row.cells) if _fits(header, row) else 0 for row in rows}
+    is_agreed = len(widths) == 1 and 0 not in widths and (len(rows) > 1 or not header.cells[-1])
+    return widths.pop() if is_agreed else len(header.cells)
+
+
+def _is_padded(header: str, delimiter: str, quote: str) -> bool:
+    """Whether each delimiter of the header has a space next to it."""
+    parts = ("x".join(header.split(quote)[::2]) if quote else header).split(delimiter)
+    return len(parts) > 1 and all(left.endswith(" ") or right.startswith(" ") for left, right in pairwise(parts))
