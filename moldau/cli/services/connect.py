@@ -80,6 +80,12 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
         message(f"ignored worker settings: {', '.join(settings.ignored)}")
     validated_connectors(found.connectors, settings)
     connection = worker_connection(settings, connection)
+    if settings.config_topic and not once:
+        from moldau.connect.cluster.admission import reason_to_stay_alone
+
+        if reason := reason_to_stay_alone(settings, connection, [each["name"] for each in found.connectors]):
+            message(f"warning: this worker runs alone, and ignores config.storage.topic: {reason}")
+            settings = WorkerSettings({**found.worker, "config.storage.topic": ""})
     is_alone = not once and not settings.config_topic
     kept = _connector_file(settings, connection, contents) if is_alone else None
     worker = ConnectWorker(settings, connection, once=once, file=kept)

@@ -19,6 +19,7 @@ from moldau.core.base.errors import ConfigError
 
 logger = logging.getLogger("moldau.connect")
 
+FIRST_READ_S = 120.0  # to read a topic from its start
 _TRACE_MAX = 16_000  # characters; its end names the error
 # Kafka Connect does not report a failure over a status of a later generation. Ours name their writer instead.
 _GENERATION = 0

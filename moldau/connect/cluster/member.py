@@ -10,7 +10,7 @@ from contextlib import suppress
 
 from moldau.client.errors import Unreachable
 from moldau.connect.cluster.assigned_tasks import AssignedTasks
-from moldau.connect.cluster.context import ClusterContext
+from moldau.connect.cluster.context import FIRST_READ_S, ClusterContext
 from moldau.connect.cluster.leader import Leader
 from moldau.connect.cluster.status_state import Status, StatusDetails, connector_key, task_key
 from moldau.connect.cluster.status_writer import StatusWriter
@@ -23,7 +23,6 @@ logger = logging.getLogger("moldau.connect")
 
 _UPDATE_S = 0.2  # a task reports its state to nobody, so it is polled
 _UPDATE_MIN_S = 0.01  # changes that come faster are handled together
-_FIRST_READ_S = 120.0
 _JOIN_S = 60.0
 _FLUSH_S = 3.0
 
@@ -48,8 +47,8 @@ class ClusterMember:
         context.prepare()
         context.configs.start()
         context.statuses.start()
-        state = context.configs.read_to_end(_FIRST_READ_S)
-        context.statuses.read_to_end(_FIRST_READ_S)
+        state = context.configs.read_to_end(FIRST_READ_S)
+        context.statuses.read_to_end(FIRST_READ_S)
         with suppress(KafkaError):  # the coordinator of a new cluster is not ready, and so has no members
             membership.describe()
         if both := sorted(state.connectors.keys() & set(files)):

@@ -1,0 +1,66 @@
+"""Decides whether a worker with connectors in its own files stays alone, although it has `config.storage.topic`.
+
+Release e7dcdba1 ignored that setting, so that a file written for Kafka Connect could be used. Such a worker may lack
+the rights of a cluster, or name the topic and group that Kafka Connect used. Its connectors need no cluster.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from contextlib import ExitStack, suppress
+
+from confluent_kafka import KafkaException
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.client.diagnostics.permission_check import TOPIC, RequiredAcl, is_authorization_error, missing_permissions
+from moldau.connect.cluster.config_state import ConfigState
+from moldau.connect.cluster.context import FIRST_READ_S, ClusterContext
+from moldau.connect.runtime.worker_settings import WorkerSettings
+from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError
+
+_TOPIC_DENIED = (ErrorCode.INVALID_REPLICATION_FACTOR, ErrorCode.POLICY_VIOLATION)
+
+
+def reason_to_stay_alone(settings: WorkerSettings, connection: Connection, files: Collection[str]) -> str:
+    """Return what keeps the worker out of a cluster that Moldau has never run; empty if it should try to join.
+
+    `files` are the names of its own connectors. Raises KafkaException and Unreachable if the brokers do not respond.
+    """
+    if not files:
+        return ""
+    context = ClusterContext(settings, connection, "")
+    with ExitStack() as stack:
+        for part in (context.configs, context.statuses, context.membership):
+            stack.callback(part.close)
+        state = _stored_state(context)
+        if state.group or state.assignment:
+            return ""
+        shared = sorted(state.connectors.keys() & set(files))
+        try:
+            context.prepare()
+            with suppress(KafkaError):  # the coordinator of a new cluster is not ready, and so has no members
+                context.membership.describe()
+        except ConfigError as error:
+            return "" if shared else str(error)  # Kafka Connect may be running that connector right now
+        except KafkaException as error:
+            if not is_authorization_error(error) and error.args[0].code() not in _TOPIC_DENIED:
+                raise
+            return str(error.args[0].str())
+    return f"topic {settings.config_topic} has another connector named {shared[0]}" if shared else ""
+
+
+def _stored_state(context: ClusterContext) -> ConfigState:
+    """The content of the config topic; empty if it is missing or hidden."""
+    connection, topic = context.connection, context.settings.config_topic
+    try:
+        if missing_permissions(connection, [RequiredAcl("read", TOPIC, topic)]) or not Admin(connection).has_topic(
+            topic
+        ):
+            return ConfigState()
+    except KafkaException as error:
+        if not is_authorization_error(error):
+            raise
+        return ConfigState()
+    context.configs.start()
+    return context.configs.read_to_end(FIRST_READ_S)
