@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import ipaddress
 import logging
+import re
 import socket
 import ssl
 import threading
@@ -49,6 +50,7 @@ INACTIVITY_S = 30
 SHUTDOWN_S = 3.0  # for requests in progress
 BACKLOG = 2048
 METHODS = ("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE")
+_HEAD_END = re.compile(rb"\n(\r?\n)")
 
 # uvicorn warns of every malformed request and of every HTTP/2 upgrade offer, which Java's client always sends.
 _uvicorn_logger = logging.Logger(logger.name, logging.ERROR)
@@ -165,6 +167,16 @@ class RestServer:
 
 class _StrictParser(h11.Connection):
     """Also rejects what a proxy might read differently, and large headers that arrive in one piece."""
+
+    def receive_data(self, data: bytes) -> None:
+        """Give a request without Host an empty one. h11 would reject it, but health checks and scripts send such."""
+        if self.their_state is h11.IDLE:
+            earlier = self.trailing_data[0]
+            end = _HEAD_END.search(earlier + data)
+            if end and end.start(1) >= len(earlier) and b"\nhost:" not in end.string[: end.start()].lower():
+                place = end.start(1) - len(earlier)
+                data = data[:place] + b"Host: \r\n" + data[place:]
+        super().receive_data(data)
 
     def next_event(self) -> Any:
         event = super().next_event()

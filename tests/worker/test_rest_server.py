@@ -217,6 +217,8 @@ def test_connections_under_tls(tmp_path: Path) -> None:
     [
         ("GET /refuse HTTP/1.1\r\nHOST: localhost\r\nAccept: a\r\nAccept: b", 409),
         ("GET /refuse HTTP/1.0\r\nHost: localhost", 409),
+        ("GET /refuse HTTP/1.1", 409),
+        ("GET /refuse HTTP/1.1\r\nX-Host: a", 409),
         ("POST /echo HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\nContent-Length: 2", 400),
         ("GET /refuse HTTP/1.1\r\nHost : localhost", 400),
         ("GET /refuse HTTP/1.1\r\nHost: localhost\r\n folded", 400),
