@@ -17,6 +17,7 @@ from moldau.registry.store.state import RegistryState, SchemaVersion, digest_of
 from moldau.registry.subjects import context_of
 from moldau.serialization.registry_client import SchemaReference
 from moldau.serialization.schemas import ParsedSchema
+from moldau.serialization.schemas.avro import AvroSchema
 from moldau.serialization.schemas.errors import SchemaError
 
 INT32_MAX = 2**31 - 1
@@ -61,7 +62,20 @@ def canonical(
     )
     config = state.effective_setting(KeyType.CONFIG, subject)
     validates = strict and config.get("validateNewSchemas") is not False
-    schema = parser.parse(subject, given.kind, given.text, references, strict=validates)
+    try:
+        schema = parser.parse(subject, given.kind, given.text, references, strict=validates)
+    except errors.RegistryError:
+        latest = state.latest(subject)
+        if latest is None or not given.kind == latest.kind == "AVRO":
+            raise
+        # Earlier releases accepted any namespace, and a subject cannot change it without breaking its readers.
+        schema, previous = parser.parse(subject, given.kind, given.text, references, strict=False), parser.of(latest)
+        assert isinstance(schema, AvroSchema)
+        assert isinstance(previous, AvroSchema)
+        try:
+            schema.validate_as_successor(previous)
+        except SchemaError as error:
+            raise errors.invalid_schema(error) from None
     if given.normalize or config.get("normalize"):
         try:
             text = schema.normalized()

@@ -194,6 +194,21 @@ def test_refusals(topic: MemoryTopic, attempt: Any, code: int) -> None:
     assert topic.records == []
 
 
+def test_a_subject_keeps_the_invalid_namespace_that_it_already_has(topic: MemoryTopic) -> None:
+    def order(*fields: dict[str, Any]) -> str:
+        return json.dumps({"type": "record", "name": "Order", "namespace": "my-shop", "fields": fields})
+
+    done(topic, config_changes.set_level(topic.state, "a", {"validateNewSchemas": False}))
+    register(topic, "a", order())
+    done(topic, config_changes.delete_level(topic.state, "a"))
+    assert register(topic, "a", order({"name": "n", "type": "int", "default": 0})).version == 2
+    with pytest.raises(RegistryError, match="default"):
+        register(topic, "a", order({"name": "m", "type": "int", "default": "none"}))
+    state = {"type": "enum", "name": "State", "namespace": "your-shop", "symbols": ["A"]}
+    with pytest.raises(RegistryError, match="namespace"):
+        register(topic, "a", order({"name": "state", "type": state, "default": "A"}))
+
+
 def test_validate_new_schemas(topic: MemoryTopic) -> None:
     text = json.dumps({"type": "enum", "name": "E", "namespace": "my-shop", "symbols": ["A"]})
     with pytest.raises(RegistryError, match="namespace"):

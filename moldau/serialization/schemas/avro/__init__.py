@@ -40,6 +40,15 @@ class AvroSchema:
         parser.strict = strict
         self.type = parser.parse(json_text.read(text))
         self.text = json_text.write(as_json(self.type, self._referred))
+        self._named = parser.named
+
+    @limit_recursion
+    def validate_as_successor(self, previous: AvroSchema) -> None:
+        """Check it as `strict` does, but accept the namespaces of the previous version. Raises SchemaError."""
+        parser = AvroParser()
+        parser.named = {name: self._named[name] for name in self._referred}
+        parser.accepted_namespaces = frozenset(named.name.space for named in previous._named.values())
+        parser.parse(json_text.read(self.text))
 
     @property
     def name(self) -> str:

@@ -40,6 +40,7 @@ class AvroParser:
     def __init__(self, *, strict: bool = True) -> None:
         self.named: dict[str, NamedType] = {}
         self.strict = strict
+        self.accepted_namespaces: frozenset[str] = frozenset()  # even if they are invalid
 
     def parse(self, node: Any, space: str = "", where: str = "the schema") -> AvroType:
         if isinstance(node, str):
@@ -98,7 +99,7 @@ class AvroParser:
 
     def _checked_name(self, node: dict[str, Any], space: str, where: str) -> AvroName:
         name = _name(node, space, where)
-        if self.strict and name.space:
+        if self.strict and name.space and name.space not in self.accepted_namespaces:
             for part in name.space.split("."):
                 _check_name(part, f"the namespace of {excerpt(name.full)}")
         return name
