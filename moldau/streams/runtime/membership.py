@@ -27,7 +27,7 @@ from moldau.client.groups.group_admin import CLASSIC, describe_group
 from moldau.client.pipeline.reports import RestoreProgress
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.streams.engine.engine import Partition, StreamEngine
-from moldau.streams.runtime.assignors import EAGER, STRATEGY, TaskAssignor
+from moldau.streams.runtime.assignors import STRATEGY, TaskAssignor
 from moldau.streams.runtime.config import StreamsConfig
 from moldau.streams.runtime.input_partitions import PartitionWatch, keyed_topics, more_partitions
 from moldau.streams.runtime.offset_metadata import OffsetMetadataCodec
@@ -197,8 +197,8 @@ class GroupMembership:
             self._rejected_s = time.monotonic()
             self.problem = (
                 f"group {self._app} has members that do not use {STRATEGY}={self._assignor.strategy}: "
-                "this process starts when they have stopped. To run beside them, set their strategy; "
-                f"earlier releases use {EAGER}"
+                "this process starts when they have stopped. To run beside them, set their strategy, unless they "
+                "are of release e7dcdba1"
             )
             logger.warning("%s", self.problem)
         elif time.monotonic() - self._rejected_s > _REJECTED_S:
