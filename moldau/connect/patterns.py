@@ -16,6 +16,7 @@ from collections.abc import Callable, Sequence
 from functools import cache, lru_cache
 from typing import Any
 
+from moldau.connect.onigmo.character_sets import members, posix_class
 from moldau.connect.pattern_cost import safe_length
 from moldau.connect.settings import BadSettings, Setting
 from moldau.core.base.extras import install_command
@@ -29,6 +30,8 @@ _WITH_GIL_S = 0.002
 _LEAST_TIMEOUT_S = 0.01
 _RECOVERY_S = 10.0
 _TOKEN = re.compile(r"\\.|\[\^?\]?(?:\\.|[^\]\\])*\]|\(\?<(?![=!])", re.DOTALL)
+_CLASS_WITH_POSIX = re.compile(r"\\.|(\[\^?+\]?)((?:\[:\^?[a-z]+:\]|\\.|[^\]\\])*)\]", re.DOTALL)
+_POSIX_CLASS = re.compile(r"\\.|\[:(\^?[a-z]+):\]", re.DOTALL)
 _BACKREFERENCE = re.compile(r"\\k<(\w+)>|\\.", re.DOTALL)
 # What `re` reads as plain characters, and `regex` as a POSIX class or as fuzzy matching.
 _AMBIGUOUS = re.compile(r"\\N\{[^}]*\}|\\.|\[\^?\]?(?:\\.|[^\]\\])*\]|\{(?![0-9,]*\})", re.DOTALL)
@@ -47,7 +50,7 @@ def timeout_setting(name: str = "regex.timeout.ms") -> Setting[int]:
 
 
 class Pattern:
-    """A regular expression in the syntax of `re`, plus `(?<name>...)` and `\\k<name>`. For one thread.
+    """A regular expression in the syntax of `re`, plus `(?<name>...)`, `\\k<name>` and `[[:alpha:]]`. For one thread.
 
     Each method that matches raises PatternTimeout. A timeout halves the limit, down to 10 ms, so that a batch of slow
     texts ends soon. Ten seconds without a timeout restore it.
@@ -123,11 +126,19 @@ class Pattern:
 
 @lru_cache(maxsize=256)
 def _compiled(source: str, flags: int) -> tuple[re.Pattern[str], int, int]:
+    source = _CLASS_WITH_POSIX.sub(_without_posix_classes, source)
     source = _TOKEN.sub(lambda token: "(?P<" if token[0] == "(?<" else token[0], source)
     source = _BACKREFERENCE.sub(lambda token: f"(?P={token[1]})" if token[1] else token[0], source)
     with warnings.catch_warnings(action="ignore", category=FutureWarning):
         plain = re.compile(source, flags)
         return plain, safe_length(plain, _SAFE_STEPS, searching=False), safe_length(plain, _SAFE_STEPS, searching=True)
+
+
+def _without_posix_classes(token: Match) -> str:
+    if token[1] is None:
+        return token[0]
+    inside = _POSIX_CLASS.sub(lambda part: members(posix_class(part[1])) if part[1] else part[0], token[2])
+    return f"{token[1]}{inside}]"
 
 
 def _escaped(token: Match) -> str:

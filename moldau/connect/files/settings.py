@@ -8,6 +8,7 @@ from moldau.connect.files.globs import alternatives, rejoin_braces
 from moldau.connect.files.records.containers import FORMATS
 from moldau.connect.files.records.stack_traces import LANGUAGES
 from moldau.connect.files.watched_files import MAX_WATCHES
+from moldau.connect.parsing.expressions import line_pattern
 from moldau.connect.parsing.settings import ParserSettings
 from moldau.connect.patterns import Pattern, timeout_setting
 from moldau.connect.records import TOPIC_NAME
@@ -60,6 +61,10 @@ class FileSettings(ParserSettings):
         doc="A larger value is split into several records.",
     )
 
+    def start_pattern(self) -> Pattern:
+        """The pattern of `multiline.start`. Raises BadSettings."""
+        return line_pattern("multiline.start", self.begins or "", self.grok_patterns(), self.begins_timeout_ms)
+
     def file_problems(self) -> dict[str, str]:
         """What is wrong with these settings, by name."""
         problems = self.parser_problems()
@@ -68,7 +73,7 @@ class FileSettings(ParserSettings):
                 f"{self.topic!r} is not a valid topic name: use up to 249 letters, digits, '.', '_' and '-'"
             )
         try:
-            Pattern("multiline.start", self.begins or "")
+            self.start_pattern()
         except BadSettings as error:
             problems |= error.problems
         if not self.has_log_fields and (self.parser not in ("csv", "json") or self.container_format is not None):

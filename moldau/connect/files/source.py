@@ -28,7 +28,7 @@ from moldau.connect.files.records.stack_traces import MultilineRule, StackTraces
 from moldau.connect.files.records.values import FileValues
 from moldau.connect.files.settings import FileSettings, file_encoding
 from moldau.connect.files.watched_files import WatchedFiles
-from moldau.connect.patterns import Pattern, PatternTimeout
+from moldau.connect.patterns import PatternTimeout
 from moldau.connect.records import Positions, SameKeyRecords, SourceBatch, SourceRecord
 from moldau.connect.settings import BadSettings
 from moldau.core.base.file_descriptors import soft_limit
@@ -144,7 +144,7 @@ class FileSource(FileSettings, SourceConnector):
             as_json=writes_plain_json(self.converters),
             as_data=not self.has_log_fields,
         )
-        self._begins = Pattern("multiline.start", self.begins or "", self.begins_timeout_ms)
+        self._begins = self.start_pattern()
         self._events: Assembler | None = None
         self._joiner: RecordJoiner | None = None
         if is_container or self.languages:

@@ -1,124 +1,186 @@
-"""Parses lines with a user's regular expressions or grok patterns. The first one that matches counts."""
+"""Parses records with a user's regular expressions or grok patterns. The first one that matches counts.
+
+A pattern may have been written for Python, or for Logstash or Fluent Bit, and mostly its text does not tell which. So
+it has up to two readings. Python's gets a record's first line; Onigmo's gets all lines. Where both match, Python's
+counts, unless Onigmo's only adds what is in later lines.
+"""
 
 from __future__ import annotations
 
-import difflib
 import re
 from collections.abc import Callable, Mapping, Sequence
+from functools import cached_property
 from typing import Any, NamedTuple
 
-from moldau.connect.parsing.common_fields import TYPES, CommonFields, typed
-from moldau.connect.parsing.grok_library import LIBRARY
-from moldau.connect.parsing.parsed_line import LineParser, ParsedLine
+from moldau.connect.onigmo.translation import NotOnigmo, has_nested_classes, without_delimiters
+from moldau.connect.parsing.common_fields import CommonFields, has_message
+from moldau.connect.parsing.grok import Expansion
+from moldau.connect.parsing.parsed_line import ParsedLine, renamed
 from moldau.connect.parsing.severity import without_colours
 from moldau.connect.patterns import Match, Pattern
 from moldau.connect.settings import BadSettings
 
-_GROK, _DEFINITIONS = "parser.grok", "parser.grok.definitions"
-_LONGEST_EXPANSION = 200_000  # definitions that each use the previous one twice would fill the memory
-_DEEPEST_EXPANSION = 50
-_GROK_TOKEN = re.compile(
-    r"%\{(?P<pattern>\w+)(?::(?P<field>[^:{}]*)(?::(?P<type>[^{}]*))?)?\}"
-    r"|\(\?P?<(?![=!])(?P<group>[^<>]+)>|(?:\\k<|\(\?P=)(?P<reference>[^<>()]+)[>)]"
-    r"|\\.|\[\^?\]?(?:\\.|[^\]\\])*\]|(?P<malformed>%\{)"
-)
+SYNTAXES = ("auto", "python", "onigmo")
+
+_ASKS_FOR_LINES = re.compile(r"\(\?[ix]*m")
+# Without any of these, both readings of a pattern match the same in a line of printable ASCII.
+_READ_DIFFERENTLY = re.compile(r"\{[0-9,]+\}[+?]|\{,\}|\(\?[imx-]")
+_GROK_NAME = re.compile(r"%\{[A-Za-z_]")
+_DELIMITED_START = re.compile(r"/[\^(\\\[]")  # unlike /api/, which is part of a path
 
 
-class Expression(NamedTuple):
-    """`fields` raises ValueError for a text that does not have its field's type."""
+class _Capture(NamedTuple):
+    fields: dict[str, Any]
+    match: Match
 
+
+class _Reading(NamedTuple):
+    pattern: Pattern
     find: Callable[[str], Match | None]
-    fields: Callable[[Match], dict[str, Any]]
+    fields_of: Callable[[Match], dict[str, Any]]
+
+    def capture(self, text: str) -> _Capture | None:
+        """None also if a text does not have its field's type."""
+        if (match := self.find(text)) is None:
+            return None
+        try:
+            return _Capture(self.fields_of(match), match)
+        except ValueError:
+            return None
 
 
-def expression_parser(expressions: Sequence[Expression], common: CommonFields) -> LineParser:
-    """The parser raises PatternTimeout."""
+class Expression:
+    """A grok pattern with the `known` named patterns, or without them a regular expression."""
 
-    def parse(line: str) -> ParsedLine | None:
-        for find, fields_of in expressions:
-            if (found := find(line)) is not None:
-                try:
-                    fields = fields_of(found)
-                except ValueError:
-                    continue
-                return common.extract(fields, line)
+    def __init__(
+        self, setting: str, source: str, known: Mapping[str, str] | None, syntax: str, timeout_ms: int
+    ) -> None:
+        """`syntax` is one of SYNTAXES. Raises BadSettings."""
+        self.is_grok = known is not None
+        self.names_fields = True
+        self._setting = setting
+        self._source = source
+        self._bare_source = source if self.is_grok else without_delimiters(source)
+        self._known = known
+        self._syntax = syntax
+        self._timeout_ms = timeout_ms
+        self._own_sources = [source]
+        self.python: _Reading | None = None
+        self._read()
+        self._asks_for_lines = _ASKS_FOR_LINES.search(self._bare_source) is not None
+        is_found_alike = self.is_grok or (source.startswith("^") and "|" not in source)
+        self._reads_alike = is_found_alike and not any(map(_READ_DIFFERENTLY.search, self._own_sources))
+
+    @cached_property
+    def onigmo(self) -> _Reading | None:
+        """Compiled when it is first needed, which for most patterns and logs is never."""
+        try:
+            return None if self._syntax == "python" else self._onigmo_reading()
+        except (ValueError, RecursionError, BadSettings):
+            return None
+
+    def in_first_line(self, text: str, first_line: str) -> _Capture | None:
+        """Python's reading of the first line, or the better one of Onigmo. That of Onigmo if it is the only one."""
+        if self.python is None:
+            return self.onigmo and self.onigmo.capture(text)
+        capture = self.python.capture(first_line)
+        if capture is None or len(text) <= len(first_line) + 1 or self.onigmo is None:
+            return capture
+        whole = self.onigmo.capture(text)
+        return whole if whole and (self._asks_for_lines or _continues(whole.fields, capture.fields)) else capture
+
+    def in_all_lines(self, text: str, first_line: str) -> _Capture | None:
+        """Onigmo's reading, once `in_first_line` has found nothing."""
+        if self.python is None or (self._reads_alike and text == first_line and text.isascii() and text.isprintable()):
+            return None
+        return self.onigmo and self.onigmo.capture(text)
+
+    def in_all_lines_as_python(self, text: str, first_line: str) -> _Capture | None:
+        return None if self.python is None or text == first_line else self.python.capture(text)
+
+    def _read(self) -> None:
+        python_error = None
+        if self._syntax != "onigmo":
+            try:
+                self.python = self._python_reading()
+            except BadSettings as error:
+                python_error = error
+        if self.python and (self._syntax == "python" or not any(map(has_nested_classes, self._own_sources))):
+            return
+        if python_error and self._syntax == "python":
+            raise python_error
+        try:
+            self.python, self.onigmo = None, self._onigmo_reading()
+        except (ValueError, RecursionError) as error:
+            if python_error and isinstance(error, NotOnigmo):
+                raise python_error from None
+            raise BadSettings({self._setting: f"invalid regular expression: {error}"}) from None
+
+    def _python_reading(self) -> _Reading:
+        if not self.is_grok:
+            pattern = Pattern(self._setting, self._source, self._timeout_ms, re.DOTALL)
+            return _Reading(pattern, pattern.match, lambda match: match.groupdict())
+        expansion = Expansion(self._setting, self._source, self._known, is_onigmo=False)
+        self._own_sources = expansion.own_sources
+        return self._searching(expansion, 0)
+
+    def _onigmo_reading(self) -> _Reading:
+        expansion = Expansion(self._setting, self._bare_source, self._known, is_onigmo=True)
+        # In Logstash a dot always matches a line feed; in Fluent Bit only after (?m).
+        return self._searching(expansion, re.MULTILINE | (re.DOTALL if self.is_grok else 0))
+
+    def _searching(self, expansion: Expansion, flags: int) -> _Reading:
+        pattern = Pattern(self._setting, expansion.text, self._timeout_ms, flags)
+        self.names_fields = bool(expansion.fields)
+        return _Reading(pattern, pattern.search, expansion.fields_of)
+
+
+class ExpressionParser:
+    """Tries expressions in turn."""
+
+    def __init__(self, expressions: Sequence[Expression], common: CommonFields) -> None:
+        self._common = common
+        self._is_grok = expressions[0].is_grok
+        if self._is_grok:
+            attempts = [attempt for grok in expressions for attempt in (grok.in_first_line, grok.in_all_lines)]
+        else:  # an alternative that matches from the start of the line comes before one that matches anywhere
+            attempts = [regex.in_first_line for regex in expressions] + [regex.in_all_lines for regex in expressions]
+        self._attempts = attempts + [expression.in_all_lines_as_python for expression in expressions]
+
+    def parse(self, text: str) -> ParsedLine | None:
+        """Parse a record. Lines that the match does not reach are added to the message. Raises PatternTimeout."""
+        return self._parse(without_colours(text)) or self._parse(text) if "\x1b" in text else self._parse(text)
+
+    def _parse(self, text: str) -> ParsedLine | None:
+        first_line = text.partition("\n")[0]
+        for attempt in self._attempts:
+            if (capture := attempt(text, first_line)) is None:
+                continue
+            fields, match = capture
+            start, end = 0, len(first_line)
+            if has_more_lines := len(text) > end + 1:
+                start = text.rfind("\n", 0, match.start()) + 1
+                end = f"{text}\n".index("\n", max(match.start(), match.end() - 1))
+            if match.start() > start and not self._is_grok and has_message(fields):
+                fields |= renamed({"rest": text[start : match.start()]}, fields)
+            parsed = self._common.extract(fields, text[start:end])
+            return parsed._replace(message=text[:start] + parsed.message + text[end:]) if has_more_lines else parsed
         return None
 
-    return lambda line: parse(without_colours(line)) or parse(line) if "\x1b" in line else parse(line)
+
+def line_pattern(setting: str, source: str, known: Mapping[str, str], timeout_ms: int) -> Pattern:
+    """A pattern to search single lines for, in the syntax of Python, Logstash or Fluent Bit. Raises BadSettings."""
+    if _DELIMITED_START.match(source):
+        source = without_delimiters(source)
+    expression = Expression(setting, source, known if _GROK_NAME.search(source) else None, "auto", timeout_ms)
+    reading = expression.python or expression.onigmo
+    assert reading is not None
+    return reading.pattern
 
 
-def regular_expression(setting: str, source: str, timeout_ms: int) -> Expression:
-    """It matches from the start of the line. Raises BadSettings."""
-    return Expression(Pattern(setting, source, timeout_ms, re.DOTALL).match, lambda found: found.groupdict())
-
-
-def grok_definitions(lines: Sequence[str]) -> dict[str, str]:
-    """The library, plus lines of the form `NAME pattern`. Raises BadSettings."""
-    known = dict(LIBRARY)
-    for line in lines:
-        if found := re.fullmatch(r"(\w+)\s+(.+)", line):
-            known[found[1]] = found[2]
-        elif not line.startswith("#"):
-            raise BadSettings({_DEFINITIONS: f"each line must be a name, a space and a pattern, but one is {line!r}"})
-    return known
-
-
-def grok_expression(source: str, known: Mapping[str, str], timeout_ms: int) -> Expression:
-    """It matches anywhere in the line, as in Logstash. Raises BadSettings."""
-    expansion = _Expansion(known)
-    pattern = Pattern(_GROK, expansion.of(source, ()), timeout_ms)
-    captures = [(pattern.groupindex[group] - 1, *field) for group, field in expansion.fields.items()]
-    if not captures:
-        raise BadSettings({_GROK: f"{source} names no field; an example is %{{IP:client}} %{{GREEDYDATA:message}}"})
-
-    def fields_of(found: Match) -> dict[str, Any]:
-        texts, fields = found.groups(), dict[str, Any]()
-        for index, name, kind in captures:
-            if fields.get(name) is None:  # alternatives may name the same field
-                fields[name] = typed(texts[index], kind)
-        return fields
-
-    return Expression(pattern.search, fields_of)
-
-
-class _Expansion:
-    """Turns grok into a regular expression. Groups get generated names, because those of fields need not be valid."""
-
-    def __init__(self, known: Mapping[str, str]) -> None:
-        self.fields: dict[str, tuple[str, str]] = {}  # the name and the type, by group
-        self._known = known
-        self._size = 0
-
-    def of(self, source: str, within: tuple[str, ...]) -> str:
-        self._size += len(source)
-        if self._size > _LONGEST_EXPANSION or len(within) > _DEEPEST_EXPANSION:
-            raise BadSettings({_GROK: "the pattern is too large once its definitions are inserted; simplify them"})
-        return _GROK_TOKEN.sub(lambda token: self._token(token, within), source)
-
-    def _token(self, token: re.Match[str], within: tuple[str, ...]) -> str:
-        if token["malformed"]:
-            raise BadSettings({_GROK: f"expected %{{NAME:field:type}} at {token.string[token.start() :][:40]!r}"})
-        if token["group"]:
-            name, _, kind = token["group"].partition(":")
-            return self._opening(name, kind)
-        if token["reference"]:
-            groups = [group for group, (name, _) in self.fields.items() if name == token["reference"]]
-            return f"(?P={groups[-1]})" if groups else token[0]
-        name = token["pattern"]
-        if name is None:
-            return token[0]
-        if name in within:
-            raise BadSettings({_DEFINITIONS: f"{name} is defined by itself: {' -> '.join((*within, name))}"})
-        if name not in self._known:
-            close = difflib.get_close_matches(name.upper(), self._known, 1)
-            hint = f"did you mean {close[0]}? Otherwise define" if close else "define"
-            raise BadSettings({_GROK: f"unknown pattern {name}; {hint} it in {_DEFINITIONS}"})
-        opening = self._opening(token["field"], token["type"]) if token["field"] else "(?:"
-        return f"{opening}{self.of(self._known[name], (*within, name))})"
-
-    def _opening(self, name: str, kind: str | None) -> str:
-        if kind and kind not in TYPES:
-            raise BadSettings({_GROK: f"unknown type {kind} of the field {name}; use one of {', '.join(TYPES)}"})
-        group = f"g{len(self.fields)}"
-        self.fields[group] = name.strip("[]").replace("][", "."), kind or "string"
-        return f"(?P<{group}>"
+def _continues(whole: Mapping[str, Any], of_first_line: Mapping[str, Any]) -> bool:
+    """Whether each field of the first line is the same in all lines, or goes on into the next line."""
+    return all(
+        value is None or whole.get(name) == value or str(whole.get(name)).startswith(f"{value}\n")
+        for name, value in of_first_line.items()
+    )

@@ -8,11 +8,13 @@ from collections.abc import Callable, Mapping
 from typing import Any, ClassVar, TypeVar
 from zoneinfo import ZoneInfo
 
-from moldau.connect.parsing import expressions, parsers
+from moldau.connect.parsing import parsers
 from moldau.connect.parsing.access_batches import AccessBatches
 from moldau.connect.parsing.common_fields import CommonFields
 from moldau.connect.parsing.csv_header import DEFAULT_DELIMITER
 from moldau.connect.parsing.csv_lines import CsvFormat
+from moldau.connect.parsing.expressions import SYNTAXES, Expression, ExpressionParser
+from moldau.connect.parsing.grok import grok_definitions
 from moldau.connect.parsing.nginx_format import NginxFormat
 from moldau.connect.parsing.time_formats import time_reader
 from moldau.connect.parsing.timestamps import TimestampParser
@@ -25,7 +27,7 @@ T = TypeVar("T")
 NAMES = (*parsers.NAMES, "regex", "grok", "csv")
 # The parsers that the settings with each prefix apply to. The first prefix that fits counts.
 _APPLIES_TO = {
-    "parser.regex.timeout.ms": ("regex", "grok"),
+    **dict.fromkeys(("parser.regex.timeout.ms", "parser.regex.syntax"), ("regex", "grok")),
     **dict.fromkeys(("parser.timestamp.", "parser.level."), ("auto", "json", "logfmt", "regex", "grok", "csv")),
     **{f"parser.{name}": (name,) for name in ("regex", "grok", "csv", "nginx")},
 }
@@ -41,6 +43,13 @@ class ParserSettings:
     parser_regex = Setting("parser.regex", str, None, doc="For parser=regex: (?<name>...) gives the field `name`.")
     parser_alternatives = Setting(
         "parser.regex.alternatives", str, None, doc="More regular expressions to try in turn, one per line."
+    )
+    parser_syntax = Setting(
+        "parser.regex.syntax",
+        str,
+        "auto",
+        allowed=SYNTAXES,
+        doc="Whether regex and grok patterns match as in Python, as in Logstash and Fluent Bit (onigmo), or either.",
     )
     parser_timeout_ms = timeout_setting("parser.regex.timeout.ms")
     parser_grok = Setting("parser.grok", str, None, doc="For parser=grok: the patterns to try in turn, one per line.")
@@ -94,6 +103,10 @@ class ParserSettings:
             return bad.problems | problems
         return problems
 
+    def grok_patterns(self) -> dict[str, str]:
+        """The named patterns of grok, with the user's own. Raises BadSettings."""
+        return grok_definitions(_lines(self.parser_definitions))
+
     def timestamp_parser(self) -> TimestampParser:
         """A parser of times in `timezone`."""
         return TimestampParser(None if self.timezone is None else ZoneInfo(self.timezone), _now_ms)
@@ -115,24 +128,30 @@ class ParserSettings:
         if self.parser == "csv":
             return self._csv_parser(common, counts)
         if self.parser in ("regex", "grok"):
-            parse = expressions.expression_parser(self._parser_expressions(), common)
-            return ValueParser(parse, counts, spans_lines=self.parser == "grok")
+            return ValueParser(ExpressionParser(self._parser_expressions(), common).parse, counts, takes_records=True)
         parse = parsers.LineParsers(times, common).get(self.parser)
         if self.parser == "json":
             return JsonValueParser(parse, counts)
         batches = AccessBatches(times) if self.parser in ("auto", "nginx", "apache") else None
         return ValueParser(parse, counts, spans_lines=self.parser == "auto", batches=batches)
 
-    def _parser_expressions(self) -> list[expressions.Expression]:
-        limit_ms = self.parser_timeout_ms
+    def _parser_expressions(self) -> list[Expression]:
+        limit_ms, syntax = self.parser_timeout_ms, self.parser_syntax
         if self.parser == "regex":
             sources = [("parser.regex", self.parser_regex or "")]
             sources += [("parser.regex.alternatives", line) for line in _lines(self.parser_alternatives)]
-            return [expressions.regular_expression(setting, source, limit_ms) for setting, source in sources]
-        known = expressions.grok_definitions(_lines(self.parser_definitions))
+            if syntax == "auto" and any("(?P<" in source for _, source in sources):
+                syntax = "python"  # Onigmo rejects such a group, so the list is not from Fluent Bit
+            return [Expression(setting, source, None, syntax, limit_ms) for setting, source in sources]
+        known = self.grok_patterns()
         if not _lines(self.parser_grok):
             raise BadSettings({"parser.grok": "must not be empty"})
-        return [expressions.grok_expression(line, known, limit_ms) for line in _lines(self.parser_grok)]
+        patterns = {line: Expression("parser.grok", line, known, syntax, limit_ms) for line in _lines(self.parser_grok)}
+        for line, pattern in patterns.items():
+            if not pattern.names_fields:
+                example = "%{IP:client} %{GREEDYDATA:message}"
+                raise BadSettings({"parser.grok": f"{line} names no field; an example is {example}"})
+        return list(patterns.values())
 
     def _csv_parser(self, common: CommonFields, counts: Counter[str]) -> ValueParser:
         has_header = self.parser_header or self.parser_columns is None

@@ -34,12 +34,17 @@ class ValueParser:
         counts: Counter[str],
         *,
         spans_lines: bool = False,
+        takes_records: bool = False,
         batches: AccessBatches | None = None,
     ) -> None:
-        """`spans_lines`: whether a text is parsed as a whole if its first line has another format."""
+        """`spans_lines`: whether a text is parsed as a whole if its first line has another format.
+
+        `takes_records`: whether `parse` itself deals with a text of several lines.
+        """
         self._parse = parse
         self._counts = counts
         self._spans_lines = spans_lines
+        self._takes_records = takes_records
         self._batches = batches
         self._batches_to_skip = 0
         self._has_warned = False
@@ -52,7 +57,7 @@ class ValueParser:
         """Parse the first line, and add the others to its message. None, and counted, if it has another format."""
         if self._parse is None:
             return ParsedLine(None, None, text, {})
-        first, _, more = text.partition("\n")
+        first, _, more = (text, "", "") if self._takes_records else text.partition("\n")
         try:
             found = self._parse(first)
             if more and found is not None:

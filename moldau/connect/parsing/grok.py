@@ -1,0 +1,105 @@
+"""Expands grok's named patterns, and gives the groups of an expression the names and types of their fields."""
+
+from __future__ import annotations
+
+import difflib
+import re
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from moldau.connect.onigmo.translation import translated
+from moldau.connect.parsing.common_fields import TYPES, typed
+from moldau.connect.parsing.grok_library import LIBRARY
+from moldau.connect.patterns import Match
+from moldau.connect.settings import BadSettings
+
+_DEFINITIONS = "parser.grok.definitions"
+_LONGEST_EXPANSION = 200_000  # definitions that each use the previous one twice would fill the memory
+_DEEPEST_EXPANSION = 50
+_GROK_TOKEN = re.compile(
+    r"%\{(?P<pattern>\w+)(?::(?P<field>[^:{}]*)(?::(?P<type>[^{}]*))?)?\}"
+    r"|\(\?P?<(?![=!])(?P<group>[^<>]+)>|(?:\\k<|\(\?P=)(?P<reference>[^<>()]+)[>)]"
+    r"|\\.|\[\^?\]?(?:\\.|[^\]\\])*\]|(?P<malformed>%\{)"
+)
+
+
+def grok_definitions(lines: Sequence[str]) -> dict[str, str]:
+    """The library, plus lines of the form `NAME pattern`. Raises BadSettings."""
+    known = dict(LIBRARY)
+    for line in lines:
+        if found := re.fullmatch(r"(\w+)\s+(.+)", line):
+            known[found[1]] = found[2]
+        elif not line.startswith("#"):
+            raise BadSettings({_DEFINITIONS: f"each line must be a name, a space and a pattern, but one is {line!r}"})
+    return known
+
+
+class Expansion:
+    """Turns grok into a regular expression. Groups get generated names, because those of fields need not be valid.
+
+    Without `known` the source is a plain expression. `is_onigmo` tells the syntax of all that is not from the library.
+    Raises BadSettings, and the errors of `translated`.
+    """
+
+    def __init__(self, setting: str, source: str, known: Mapping[str, str] | None, *, is_onigmo: bool) -> None:
+        self.own_sources: list[str] = []  # the source, and the user's definitions that it uses
+        self.fields: dict[str, tuple[str, str]] = {}  # the name and the type, by group
+        self._setting = setting
+        self._known = known
+        self._is_onigmo = is_onigmo
+        self._size = 0
+        self.text = self._expanded(source, ())
+
+    def fields_of(self, match: Match) -> dict[str, Any]:
+        """Raises ValueError for a text that does not have its field's type."""
+        texts, fields = match.groupdict(), dict[str, Any]()
+        for group, (name, kind) in self.fields.items():
+            if fields.get(name) is None:  # alternatives may name the same field
+                fields[name] = typed(texts[group], kind)
+        return fields
+
+    def _expanded(self, source: str, within: tuple[str, ...]) -> str:
+        self._size += len(source)
+        if self._size > _LONGEST_EXPANSION or len(within) > _DEEPEST_EXPANSION:
+            raise BadSettings(
+                {self._setting: "the pattern is too large once its definitions are inserted; simplify them"}
+            )
+        if not within or LIBRARY.get(within[-1]) != source:
+            self.own_sources.append(source)
+            if self._is_onigmo:
+                source = translated(source, is_grok=self._known is not None)
+        return _GROK_TOKEN.sub(lambda token: self._token(token, within), source)
+
+    def _token(self, token: re.Match[str], within: tuple[str, ...]) -> str:
+        if self._known is None and token[0].startswith("%"):
+            return token[0]
+        if token["malformed"]:
+            raise BadSettings(
+                {self._setting: f"expected %{{NAME:field:type}} at {token.string[token.start() :][:40]!r}"}
+            )
+        if token["group"]:
+            name, _, kind = token["group"].partition(":")
+            return self._opening(name, kind)
+        if token["reference"]:
+            groups = [group for group, (name, _) in self.fields.items() if name == token["reference"]]
+            return f"(?P={groups[-1]})" if groups else token[0]
+        name = token["pattern"]
+        if name is None or self._known is None:
+            return token[0]
+        if name in within:
+            raise BadSettings({_DEFINITIONS: f"{name} is defined by itself: {' -> '.join((*within, name))}"})
+        if name not in self._known:
+            close = difflib.get_close_matches(name.upper(), self._known, 1)
+            hint = f"did you mean {close[0]}? Otherwise define" if close else "define"
+            raise BadSettings({self._setting: f"unknown pattern {name}; {hint} it in {_DEFINITIONS}"})
+        opening = self._opening(token["field"], token["type"]) if token["field"] else "(?:"
+        return f"{opening}{self._expanded(self._known[name], (*within, name))})"
+
+    def _opening(self, name: str, kind: str | None) -> str:
+        if kind and kind not in TYPES:
+            raise BadSettings(
+                {self._setting: f"unknown type {kind} of the field {name}; use one of {', '.join(TYPES)}"}
+            )
+        group = f"g{len(self.fields)}"
+        self.fields[group] = name.strip("[]").replace("][", "."), kind or "string"
+        return f"(?P<{group}>"
