@@ -51,7 +51,8 @@ class Store:
     next start. `conflict_timeout`: for how many seconds a call retries after conflicts. `cache_bytes`: memory for
     snapshots, and for the events of mutable states. `log`: a `MemoryLog`, in tests. `keys_cache_size`: how many keys
     are kept in memory. `keys_timeout`: how many seconds a call of the key database may take. `concurrent_commits`: how
-    many transactions across partitions commit at the same time.
+    many transactions across partitions commit at the same time. `command_receipts`: whether the id of a command
+    without events is stored, in a record that other consumers of the topic must skip.
     """
 
     def __init__(
@@ -69,6 +70,7 @@ class Store:
         partitions: int = 1,
         replication_factor: int | None = None,
         conflict_timeout: float = 30.0,
+        command_receipts: bool = True,
         concurrent_commits: int = 16,
         cache_bytes: int = 64 << 20,
         log: EventLog | None = None,
@@ -90,6 +92,7 @@ class Store:
         self._replication_factor = replication_factor
         self._index_path = "" if index is None else os.fspath(index)
         self._conflict_timeout_s = conflict_timeout
+        self._command_receipts = command_receipts
         self._cache_bytes = cache_bytes
         if log is None:
             given = from_java(dict(settings or {}))
@@ -110,7 +113,9 @@ class Store:
         self._queues = WriteQueues()
         self._transactions = TransactionCache()
         self._loader = StateLoader(self.parts, self._cache_bytes)
-        self._writer = StreamWriter(self.parts, self._loader, self._queues, self._conflict_timeout_s)
+        self._writer = StreamWriter(
+            self.parts, self._loader, self._queues, self._conflict_timeout_s, writes_receipts=self._command_receipts
+        )
 
     @property
     def tracer(self) -> Tracer | None:

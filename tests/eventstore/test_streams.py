@@ -33,6 +33,18 @@ def test_a_command_without_events_is_not_carried_out_later(run: Run) -> None:
     run(case)
 
 
+def test_without_command_receipts_a_command_without_events_writes_nothing(run: Run) -> None:
+    idle = Decider[Any, Account](Account, lambda *_: [], ACCOUNTS.evolve)
+
+    async def case(logs: Logs) -> None:
+        async with Store("t", EVENTS, log=logs(), command_receipts=False) as store:
+            before = await store.end()
+            assert (await store.handle(idle, "a", None, id="idle")).version == 0
+            assert await store.end() == before
+
+    run(case)
+
+
 def test_a_repeated_command_needs_no_state(run: Run) -> None:
     async def case(logs: Logs) -> None:
         async with Store("t", EVENTS, log=logs()) as store, Store("t", [Deposited], log=logs()) as older:

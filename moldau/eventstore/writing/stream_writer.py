@@ -24,7 +24,16 @@ T = TypeVar("T")
 class StreamWriter:
     """The methods are those of `Store`, with checked arguments. An empty `id` means that the caller gave none."""
 
-    def __init__(self, parts: StoreParts, loader: StateLoader, queues: WriteQueues, conflict_timeout_s: float) -> None:
+    def __init__(
+        self,
+        parts: StoreParts,
+        loader: StateLoader,
+        queues: WriteQueues,
+        conflict_timeout_s: float,
+        *,
+        writes_receipts: bool,
+    ) -> None:
+        self._writes_receipts = writes_receipts
         self._parts = parts
         self._loader = loader
         self._queues = queues
@@ -93,7 +102,7 @@ class StreamWriter:
     ) -> Appended:
         """Remember the id, so that a repeated command is not decided on a later state."""
         parts, end = self._parts, loaded.page.end_offset
-        if receipt:
+        if receipt and self._writes_receipts:
             versions = {stream: loaded.version}
             (end,) = (await parts.log.commit([receipt_write(receipt[0].stream, versions)], versions, id)).values()
         return Appended(loaded.version, parts.position_after(stream, end))
