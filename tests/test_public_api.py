@@ -30,7 +30,7 @@ def today():
     return surface(ROOT)
 
 
-@pytest.fixture(scope="module", params=["e63c651", "e7dcdba1"])
+@pytest.fixture(scope="module", params=earlier_releases.RELEASES)
 def released(request, tmp_path_factory):
     return surface(earlier_releases.source_of(request.param, tmp_path_factory.mktemp("released")))
 

@@ -1,0 +1,298 @@
+"""Each example of each release runs with that release. Then its files and its data continue with today's code."""
+
+from __future__ import annotations
+
+import json
+import re
+import sqlite3
+import subprocess
+import time
+import uuid
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
+from typing import Any
+from urllib.request import Request, urlopen
+
+import duckdb
+import pytest
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from tests.examples.test_orders import ANN, Service
+from tests.examples.test_syslog_archive import is_open
+from tests.support.apps.connect_cluster import committed_values
+from tests.support.apps.fake_s3 import FakeS3
+from tests.support.apps.fake_search import FakeSearch
+from tests.support.apps.postgres_capture import SERVER_SETTINGS, Database
+from tests.support.apps.postgresql import PostgreSQL
+from tests.support.apps.released_examples import Version, versions_of
+from tests.support.apps.s3_server import ACCESS_KEY, BUCKET, SECRET_KEY, client_for, download
+from tests.support.apps.web_server import WebServer
+from tests.support.brokers.earlier_releases import RELEASES, REPOSITORY, source_of
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.ports import free_port
+from tests.support.clients.group_members import wait_until
+from tests.support.requirements import need
+
+pytestmark = [pytest.mark.prove, pytest.mark.timeout(900)]
+
+PATIENCE_S = 120
+
+
+def query(database: Path, statement: str) -> list[tuple[Any, ...]]:
+    with closing(sqlite3.connect(database)) as connection:
+        return connection.execute(statement).fetchall()
+
+
+def append(path: Path, text: str) -> None:
+    with path.open("a") as file:
+        file.write(text)
+
+
+def announced(log: Path, process: subprocess.Popen[bytes], pattern: str) -> str:
+    """Wait until a process has written `pattern`, and return its first group."""
+
+    def is_written() -> bool:
+        assert process.poll() is None, log.read_text()
+        return re.search(pattern, log.read_text()) is not None
+
+    wait_until(pattern, is_written, PATIENCE_S)
+    return re.findall(pattern, log.read_text())[0]
+
+
+def ask(url: str, body: bytes | None = None, method: str | None = None, **headers: str) -> Any:
+    with urlopen(Request(url, body, headers, method=method), timeout=60) as response:
+        return json.loads(response.read() or "null")
+
+
+def secured_broker(old: Version, today: Version, directory: Path) -> None:
+    old.run_and_keep_data()
+    log, files = directory / "broker.log", ["-c", "server.properties", "-c", old.data / "own.properties"]
+    with today.process(log, "-m", "moldau", "serve", *files) as broker:
+        address = announced(log, broker, r"moldau is ready: SASL_SSL://(\S+)\s")
+        red = ["-b", address, "--command-config", old.data / "red.properties"]
+        assert today.moldau("consume", "red.orders", "--exit", *red) == "an order of red\n"
+        assert today.moldau("topic", "list", "--output", "name", *red).split() == ["red.orders"]
+        broker.terminate()
+        assert broker.wait(PATIENCE_S) == 0
+    today.moldau("audit", "verify", old.data / "audit")
+    today.python("run.py")
+
+
+def secured_tenants(old: Version, today: Version, directory: Path) -> None:
+    old.run_and_keep_data()
+    admin = dict(line.split("=", 1) for line in (old.data / "admin.properties").read_text().splitlines())
+    append(old.folder / "orders" / "red.jsonl", '{"product": "apple", "amount": 100}\n')
+    listener = f"--set=broker.listener=SASL_SSL://{admin['bootstrap.servers']}"  # the teams' saved logins name it
+    with today.up(listener, "--without=console", ADMIN_PASSWORD=admin["sasl.password"]):
+        today.moldau("up", "team.toml", "--once", TEAM="red")
+        shared = today.moldau("consume", "red-orders", "--exit", "--command-config", old.data / "blue.properties")
+    assert len(shared.splitlines()) == 4
+    rows = map(json.loads, (old.data / "red" / "totals.jsonl").read_text().splitlines())
+    assert max(row["total"] for row in rows if row["product"] == "apple") == 107
+
+
+def clickstream(old: Version, today: Version, directory: Path) -> None:
+    """The broker is upgraded in an open window. Then today's process starts beside the old one, which is stopped."""
+    minute_ms = int(time.time()) // 60 * 60_000 - 600_000
+    broker = MoldauBroker(directory / "broker")
+    connection = Connection.build(broker.bootstrap, "")
+    users = [f"visitor-{number}" for number in range(20)]
+
+    def produce(topic: str, value: Callable[[str], dict[str, Any]]) -> None:
+        producer = connection.producer({"partitioner": "murmur2_random"})
+        for user in users:
+            producer.produce(topic, json.dumps(value(user)), user)
+        assert producer.flush(60) == 0
+
+    def view(second: int) -> None:
+        produce("views", lambda user: {"user": user, "page": "/", "at": minute_ms + second * 1000})
+
+    def counts() -> dict[int, int]:
+        rows = map(json.loads, committed_values(connection, "views-per-minute"))
+        return {(row["window_start"] - minute_ms) // 60_000: row["n"] for row in rows}  # a revision counts more
+
+    @contextmanager
+    def program(version: Version, name: str) -> Iterator[subprocess.Popen[bytes]]:
+        flags = ["-b", broker.bootstrap, "--http", f"127.0.0.1:{free_port()}", "-X", f"state.dir={directory / name}"]
+        with version.process(directory / f"{name}.log", "-m", "moldau", "streams", "run", "pages:app", *flags) as run:
+            announced(directory / f"{name}.log", run, "clickstream")
+            yield run
+            run.terminate()
+            assert run.wait(PATIENCE_S) == 0
+
+    broker.source = old.source
+    with broker:
+        for topic in ("views", "users", "views-per-minute"):
+            Admin(connection).create_topic(topic, 4, 1, {})
+        produce("users", lambda _: {"country": "cz"})
+        view(1)
+        view(70)
+        old.moldau(
+            "streams", "run", "pages:app", "--once", "-b", broker.bootstrap, "--http", f"127.0.0.1:{free_port()}"
+        )
+    broker.source = None
+    with broker, ExitStack() as todays:
+        with program(old, "old"):
+            wait_until("the first minute", lambda: counts().get(0) == 20, PATIENCE_S)
+            todays.enter_context(program(today, "today"))
+        view(71)
+        view(130)
+        wait_until("the second minute", lambda: counts().get(1, 0) >= 40, PATIENCE_S)
+        assert (counts()[0], counts()[1]) == (20, 40)
+    assert "views of a page" in today.python("run.py", "--once", "--http", f"127.0.0.1:{free_port()}")
+
+
+def log_pipeline(old: Version, today: Version, directory: Path) -> None:
+    log = directory / "app.log"
+    lines = '2026-11-01 10:00:00,000 [main] ERROR a.Cart - failed\n{"level": "info", "msg": "without a time"}\n'
+    todays_example = REPOSITORY / "examples" / "log_pipeline" / "run.py"
+    for runs, (version, script) in enumerate([(old, "run.py"), (today, "run.py"), (today, todays_example)], 1):
+        append(log, lines)
+        version.python(script, "--once", "--data-dir", old.data, "--http", f"127.0.0.1:{free_port()}", log)
+        for statement in ("count(*) FROM log_events", "sum(n) FROM log_counts"):
+            totals = query(old.data / "logs.db", f"SELECT severity, {statement} GROUP BY 1")
+            assert dict(totals) == {"error": runs, "info": runs}
+
+
+def orders_service(old: Version, today: Version, directory: Path) -> None:
+    log, payment = directory / "service.log", {"Idempotency-Key": "p-1"}
+    for number, version in enumerate((old, today)):
+        with version.process(log, "run.py", "--port", 0, "--data-dir", old.data) as service:
+            orders = announced(log, service, r"orders at (\S+),")
+            assert ask(f"{orders}/{number}", b'{"customer": "Ann", "cents": 500}')["version"] == 1
+            assert ask(f"{orders}/0/payments", b'{"cents": 200}', **payment)["version"] == 2
+            wait_until("the view", lambda orders=orders: [row["due"] for row in ask(orders)][:1] == [300], PATIENCE_S)
+    rows = map(json.loads, today.python("run.py", "--once", "--data-dir", old.data).splitlines())
+    assert [(row["id"], row["due"]) for row in rows] == [("0", 300), ("1", 500)]
+
+
+def orders_platform(old: Version, today: Version, directory: Path) -> None:
+    key = str(uuid.uuid4())
+    for number, version in enumerate((old, today), 1):
+        service = Service()
+        with version.up("--without=console", ORDERS_PORT=str(service.port)):
+            wait_until("the service responds", service.is_up, PATIENCE_S)
+            assert service("POST", "/stock/tea", {"quantity": 3})[0] == 200
+            assert service("POST", "/orders/1", ANN, key)[0] == 200  # repeated after the upgrade, without effect
+            assert version is old or service("POST", "/orders/2", ANN)[0] == 200
+            position = service("POST", f"/orders/{number}/payment", {"reference": "p"})[1]["position"]
+            rows = service("GET", f"/customers/c1/orders?after={position}")[1]
+            assert [(row["status"], row["email"]) for row in rows] == [("paid", ANN["email"])] * number
+            assert service.available() == number
+            wait_until("the mail", (old.data / "outbox" / f"c1.order-{number}@1.txt").exists, PATIENCE_S)
+
+
+def flask_accounts(old: Version, today: Version, directory: Path) -> None:
+    for number, version in enumerate((old, today), 1):
+        port = free_port()
+        with version.up(ACCOUNTS_PORT=str(port)):
+            wait_until("the service listens", lambda port=port: is_open(port), PATIENCE_S)
+            for transfer in ("first", f"run-{number}"):
+                ask(f"http://127.0.0.1:{port}/transfers/{transfer}", b"from=bank&to=ann&cents=100", "PUT")
+            assert ask(f"http://127.0.0.1:{port}/accounts/ann")["balance"] == 100 + 100 * number
+
+
+def nginx_alerts(old: Version, today: Version, directory: Path) -> None:
+    log, lines = directory / "access.log", old.python("sample.py").splitlines(keepends=True)
+    with WebServer() as webhook:
+        for version, part in ((old, lines[:130]), (today, lines[130:])):  # the upgrade is within the bad minute
+            append(log, "".join(part))
+            version.up_once(ACCESS_LOG=str(log), WEBHOOK_URL=webhook.url)
+    alert = json.loads(webhook.accepted[-1].body)
+    assert (alert["requests"], alert["errors"]) == (60, 15)
+
+
+def container_search(old: Version, today: Version, directory: Path) -> None:
+    pods = directory / "pods"
+    with FakeSearch() as search:
+        for version in (old, today):
+            version.python("sample.py", pods)
+            version.up_once(POD_LOGS=str(pods), OPENSEARCH_URL=search.url, NODE_NAME="worker-3")
+        days = {line[:10].replace("-", ".") for log in pods.rglob("*.log") for line in log.read_text().splitlines()}
+        documents = [document for day in days for document in search.documents(f"containers-{day}").values()]
+    assert list(Counter(document["message"] for document in documents).values()) == [2] * 22
+
+
+def syslog_archive(old: Version, today: Version, directory: Path) -> None:
+    with FakeS3() as store:
+        variables = {"AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY}
+        variables |= {"S3_URL": store.url, "S3_BUCKET": BUCKET}
+        for version in (old, today):
+            port = free_port()
+            with version.up("--set=up.drain.timeout.ms=40000", SYSLOG_ADDRESS=f"127.0.0.1:{port}", **variables):
+                wait_until("the listener", lambda port=port: is_open(port), PATIENCE_S)
+                logger = [need("logger"), "--tcp", "--server", "127.0.0.1", "--port", str(port), "--prio-prefix"]
+                subprocess.run(logger, input=old.python("sample.py"), text=True, check=True)
+        files = [str(path) for path in download(client_for(store.url), "topics/syslog", directory / "files")]
+    with duckdb.connect() as database:
+        statement = "SELECT count(*) FROM read_parquet(?, union_by_name = true) GROUP BY split_part(message, ' ', 2)"
+        assert database.execute(statement, [files]).fetchall() == [(2,)] * 100
+
+
+def database_replica(old: Version, today: Version, directory: Path) -> None:
+    server, replica = PostgreSQL(settings=SERVER_SETTINGS), directory / "replica.db"
+    variables = {"PGHOST": "127.0.0.1", "PGPORT": str(server.port), "PGUSER": "postgres", "PGDATABASE": "postgres"}
+    try:
+        source = Database(server)
+        with source.connection:
+            source.run(
+                "CREATE TABLE t (id int PRIMARY KEY, total numeric(8, 2))", "INSERT INTO t VALUES (1, 1), (2, 2)"
+            )
+            old.up_once(REPLICA_URL=f"jdbc:sqlite:{replica}", **variables)
+            assert query(replica, "SELECT * FROM t") == [(1, 1), (2, 2)]
+            source.run("DELETE FROM t WHERE id = 1", "UPDATE t SET total = 2.5", "INSERT INTO t VALUES (3, 3)")
+            today.up_once(REPLICA_URL=f"jdbc:sqlite:{replica}", **variables)
+            assert query(replica, "SELECT * FROM t ORDER BY id") == [(2, 2.5), (3, 3)]
+    finally:
+        server.stop()
+
+
+SCENARIOS: dict[tuple[str, str], Callable[[Version, Version, Path], None]] = {
+    ("e63c651", "secured"): secured_broker,
+    ("e7dcdba1", "clickstream"): clickstream,
+    ("e7dcdba1", "log_pipeline"): log_pipeline,
+    ("e7dcdba1", "orders"): orders_service,
+    ("e7dcdba1", "secured"): secured_broker,
+    ("bfc23334", "clickstream"): clickstream,
+    ("bfc23334", "container_search"): container_search,
+    ("bfc23334", "database_replica"): database_replica,
+    ("bfc23334", "flask_accounts"): flask_accounts,
+    ("bfc23334", "log_pipeline"): log_pipeline,
+    ("bfc23334", "nginx_alerts"): nginx_alerts,
+    ("bfc23334", "orders"): orders_platform,
+    ("bfc23334", "secured"): secured_tenants,
+    ("bfc23334", "syslog_archive"): syslog_archive,
+}
+
+
+@pytest.mark.parametrize(("release", "example"), SCENARIOS)
+def test_a_released_example_continues_with_todays_code(tmp_path: Path, release: str, example: str) -> None:
+    SCENARIOS[release, example](*versions_of(release, example, tmp_path), tmp_path)
+
+
+def test_every_example_of_every_release_has_a_scenario(tmp_path: Path) -> None:
+    folders = {release: source_of(release, tmp_path, "examples") / "examples" for release in RELEASES}
+    examples = {(release, path.name) for release in RELEASES for path in folders[release].iterdir() if path.is_dir()}
+    assert examples == SCENARIOS.keys()
+
+
+@pytest.mark.parametrize("release", RELEASES[1:])  # the first had no connectors
+@pytest.mark.parametrize("evolve", [{}, {"auto.evolve": "false"}], ids=["default", "never"])
+def test_a_table_of_parsed_lines_takes_todays_records(tmp_path: Path, release: str, evolve: dict[str, str]) -> None:
+    log, database, broker = tmp_path / "app.log", tmp_path / "logs.db", MoldauBroker(tmp_path / "broker")
+    source = {"connector.class": "FileStreamSource", "file": str(log), "topic": "logs", "parser": "json"}
+    sink = {"connector.class": "JdbcSink", "topics": "logs", "connection.url": f"jdbc:sqlite:{database}"}
+    (tmp_path / "worker.properties").write_text("listeners=http://127.0.0.1:0\n")
+    for name, settings in (("source", source), ("sink", sink | {"auto.create": "true"} | evolve)):
+        (tmp_path / f"{name}.json").write_text(json.dumps({"name": name, "config": settings}))
+    for number, version in enumerate(versions_of(release, "log_pipeline", tmp_path)):
+        append(log, f'{{"level": "error", "msg": "failed", "order": {number}}}\n')
+        broker.source = version.source
+        with broker:
+            for name in ("source", "sink"):
+                files = [tmp_path / "worker.properties", tmp_path / f"{name}.json"]
+                version.moldau("connect", "run", *files, "--once", "-b", broker.bootstrap)
+    assert query(database, 'SELECT "order", severity FROM logs') == [(0, "error"), (1, "error")]
