@@ -92,6 +92,18 @@ class SourceTopicRecreated(MoldauError):
         )
 
 
+class RepartitionedRecordsLost(MoldauError):
+    """Records of a repartition topic were deleted before they were processed. Their sources are not read again."""
+
+    def __init__(self, topic: str, partition: int, offset: int, log_start: int) -> None:
+        super().__init__(
+            f"offsets {offset} to {log_start - 1} of {topic}-{partition} were deleted before the program processed "
+            "them, so its results would be incomplete. That topic needs unlimited retention.ms and retention.bytes, "
+            "or enough for the longest stop of the program; a tenant's topic.max.retention.ms or "
+            "topic.max.retention.bytes limits them. Start from the beginning with `moldau streams reset PACKAGE:APP`"
+        )
+
+
 class RegistryTimeout(MoldauError):
     """A run with `once` has given up on the schema registry."""
 

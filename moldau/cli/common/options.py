@@ -117,15 +117,17 @@ def connection_options_without_x(command: Callable[..., Any]) -> Callable[..., A
         except Exception as error:
             _explain_address(error, connection.bootstrap, from_file.get("bootstrap.servers"), command_config)
             if not needs_diagnosis(error):
-                if connection.tenant and (hinted := describe_tenant_error(error, connection.tenant)):
+                if hinted := describe_tenant_error(error, connection):
                     raise hinted from None
                 raise
             from moldau.client.diagnostics.connectivity import find_cause
 
             cause = find_cause(connection)
             if cause is None:
+                if hinted := describe_tenant_error(error, connection):
+                    raise hinted from None
                 raise
-            raise (describe_tenant_error(cause, connection.tenant) if connection.tenant else None) or cause from None
+            raise (describe_tenant_error(cause, connection) if connection.tenant else None) or cause from None
 
     return with_connection
 

@@ -29,6 +29,7 @@ from confluent_kafka.admin import (
 )
 
 from moldau.client.admin.replication_factor import BROKER_DEFAULT, FACTOR_REJECTED, PREFERRED, factors_to_try
+from moldau.client.admin.topic_bounds import within_bound
 from moldau.client.config import Connection
 from moldau.client.diagnostics.authorization_errors import CLUSTER, GROUP, TOPIC, explain_authorization
 from moldau.client.diagnostics.connectivity import FailureWatch
@@ -139,7 +140,23 @@ class Admin:
     def create_replicated_topic(
         self, name: str, partitions: int, replication_factor: int, configs: Mapping[str, str]
     ) -> None:
-        """Create a topic of our own layers. -1 replicas: three or the cluster's higher default, brokers permitting."""
+        """Create a topic of our own layers. -1 replicas: three or the cluster's higher default, brokers permitting.
+
+        A config outside the bounds of the topic's tenant gets the nearest value inside them.
+        """
+        while True:
+            try:
+                self._create_with_best_factor(name, partitions, replication_factor, configs)
+                return
+            except KafkaException as error:
+                bounded = within_bound(name, configs, error.args[0].str())
+                if bounded is None:
+                    raise
+                configs = bounded
+
+    def _create_with_best_factor(
+        self, name: str, partitions: int, replication_factor: int, configs: Mapping[str, str]
+    ) -> None:
         factors = [replication_factor]
         if replication_factor == BROKER_DEFAULT:
             factors = factors_to_try(self._default_factor(name))

@@ -12,11 +12,11 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 
 from moldau.client.declarative.items import SETTING, TENANT_SETTING, TOPIC, ItemKey, ItemValue, TopicSize
+from moldau.security.tenants.limit_reached import limit_in
 from moldau.security.tenants.settings import TOPIC_MAX, TOPIC_MIN
 from moldau.security.tenants.tenant import NAME_SEPARATOR
 
 _MAX_PARTITIONS = "max.partitions"
-_LIMIT_REACHED = re.compile(r"Tenant (\S+) is limited by ([^=]+)=")  # `LimitReached.message`
 _WHOLE_NUMBER = re.compile(r"\s*-?[0-9]{1,19}\s*")
 
 Items = Mapping[ItemKey, ItemValue]
@@ -36,8 +36,8 @@ def limit_problems(changed: Items, current: Items, pruned: Collection[ItemKey]) 
 
 def reached_limit(rejection: str) -> ItemKey | None:
     """The tenant's setting that a broker's error text names."""
-    found = _LIMIT_REACHED.search(rejection)
-    return ItemKey(TENANT_SETTING, found[1], found[2]) if found else None
+    limit = limit_in(rejection)
+    return None if limit is None else ItemKey(TENANT_SETTING, limit.tenant, limit.setting)
 
 
 def _owner(topic: str) -> str:

@@ -19,6 +19,7 @@ from typing import Any
 from confluent_kafka import Consumer, KafkaError, KafkaException
 
 from moldau.client.config import Connection
+from moldau.client.diagnostics.tenant_limits import with_limit_note
 from moldau.client.errors import Unreachable, raise_for_error
 from moldau.client.groups.group_admin import coordinator_of
 from moldau.client.model import CONNECT_WORKER
@@ -164,9 +165,10 @@ class Membership:
             try:
                 self._stay_in_group()
             except (KafkaException, MoldauError) as error:
-                if summary(error) != self.problem:
-                    logger.warning("cannot join group %s: %s", self._settings.group, summary(error))
-                self.problem = summary(error)
+                problem = with_limit_note(self._connection, summary(error))
+                if problem != self.problem:
+                    logger.warning("cannot join group %s: %s", self._settings.group, problem)
+                self.problem = problem
             except Exception:
                 logger.exception("unexpected error; rejoining group %s", self._settings.group)
             self._stops.wait(_RETRY_S)
@@ -178,7 +180,7 @@ class Membership:
             while not self._stops.is_set() and not certificates.is_outdated():
                 message = consumer.poll(0)
                 error = None if message is None else message.error()
-                if error is not None and error.fatal():
+                if error is not None and (error.fatal() or error.code() == ErrorCode.GROUP_MAX_SIZE_REACHED):
                     raise KafkaException(error)
                 if error is not None and error.code() != KafkaError._PARTITION_EOF:
                     self.problem = error.str()

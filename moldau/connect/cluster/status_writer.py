@@ -15,6 +15,7 @@ from confluent_kafka import KafkaError, KafkaException, Message
 from msgspec import structs
 
 from moldau.client.config import Connection
+from moldau.client.diagnostics.tenant_limits import with_limit_note
 from moldau.client.net.tls_renewal import RenewedClient
 from moldau.connect.cluster.config_state import TopicRecord
 from moldau.connect.cluster.status_state import Status, StatusDetails, StatusState
@@ -31,6 +32,7 @@ class StatusWriter:
     """`publish` and `send` are for one thread; `send_and_wait` is for any."""
 
     def __init__(self, connection: Connection, topic: str, member: str) -> None:
+        self._connection = connection
         self._topic = topic
         self._member = member
         self._timeout_s = connection.timeout_s
@@ -118,7 +120,7 @@ class StatusWriter:
 
     def _report(self, why: str) -> None:
         if not self._is_failing:
-            logger.warning("cannot write to topic %s: %s", self._topic, why)
+            logger.warning("cannot write to topic %s: %s", self._topic, with_limit_note(self._connection, why))
         self._is_failing = True
 
 

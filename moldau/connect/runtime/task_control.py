@@ -7,11 +7,12 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 
 from moldau.client.config import Connection
+from moldau.client.diagnostics.tenant_limits import limit_note
 from moldau.connect.connector import SourceConnector
 from moldau.connect.runtime.config import ConnectorConfig, SourceSettings, validate_config
 from moldau.connect.runtime.sink.sink_task import SinkTask
 from moldau.connect.runtime.source.bulk_source_task import run_source
-from moldau.connect.runtime.tasks import WorkerTask
+from moldau.connect.runtime.tasks import WorkerTask, summary
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.worker.backoff import Backoff
 from moldau.worker.tracing import tracer_from_environment
@@ -57,8 +58,18 @@ class TaskControl:
                 else:
                     SinkTask(config, settings, connection, task, self._tracer).run()
 
+        def run_naming_limits(task: WorkerTask) -> None:
+            try:
+                run(task)
+            except Exception as error:
+                if note := limit_note(connection, summary(error)):
+                    error.add_note(note)
+                raise
+
         backoff = Backoff(settings.restart_ms / 1000, settings.restart_max_ms / 1000)
-        task = WorkerTask(f"{name}-{index}", run, backoff, once=self._once, stable_s=settings.restart_reset_ms / 1000)
+        task = WorkerTask(
+            f"{name}-{index}", run_naming_limits, backoff, once=self._once, stable_s=settings.restart_reset_ms / 1000
+        )
         task.index = index
         return task
 

@@ -239,6 +239,15 @@ class WorkerTask:
 
 def summary(error: BaseException) -> str:
     """One line for the log. Errors other than Moldau's own include their type."""
+    return _with_notes(_own_summary(error), error)
+
+
+def _with_notes(text: str, error: BaseException) -> str:
+    notes = " ".join(" ".join(getattr(error, "__notes__", ())).split()).removesuffix(".")
+    return f"{text.rstrip('.')}. {notes}" if notes else text
+
+
+def _own_summary(error: BaseException) -> str:
     from confluent_kafka import KafkaException
 
     if isinstance(error, KafkaException):
@@ -250,5 +259,5 @@ def summary(error: BaseException) -> str:
 def trace_of(error: BaseException) -> str:
     """The `trace` of a failed task in the REST API."""
     if isinstance(error, ConfigError | ConnectorTaskFailed):
-        return str(error)
+        return _with_notes(str(error), error)
     return "".join(traceback.format_exception(error))

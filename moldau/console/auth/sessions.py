@@ -18,13 +18,13 @@ from functools import cached_property
 from typing import Any, TypeVar
 
 from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.tenancy import own_tenant, visible_tenants
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
 from moldau.client.net.authentication import for_librdkafka
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.console.auth.cache import CachedValue, Clock, RefreshingCache
 from moldau.console.auth.clusters import ConsoleCluster
-from moldau.console.auth.tenancy import own_tenant, visible_tenants
 from moldau.security.tenants.tenant import NAME_SEPARATOR, tenant_name_problem
 
 T = TypeVar("T")

@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from moldau.client.config import Connection
+from moldau.client.diagnostics.tenant_limits import with_limit_note
 from moldau.client.errors import Unreachable
 from moldau.console.errors import PageError
 from moldau.serialization.errors import InvalidData
@@ -41,7 +42,7 @@ def send(
     connection: Connection, topic: str, key: bytes | None, value: bytes | None, headers: Headers, partition: int = -1
 ) -> ProducedAt:
     """Write a record and wait until it is acknowledged. Raises KafkaException, Unreachable."""
-    from confluent_kafka import KafkaException
+    from confluent_kafka import KafkaError, KafkaException
 
     told: list[tuple[Any, Any]] = []
     timeout_ms = str(int(connection.timeout_s * 1000))
@@ -62,7 +63,7 @@ def send(
         raise Unreachable("the broker did not acknowledge the record in time: it may have been written")
     error, message = told[0]
     if error is not None:
-        raise KafkaException(error)
+        raise KafkaException(KafkaError(error.code(), with_limit_note(connection, error.str())))
     return ProducedAt(message.partition(), message.offset())
 
 

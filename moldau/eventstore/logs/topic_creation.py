@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from moldau.client.admin.replication_factor import BROKER_DEFAULT, FACTOR_REJECTED, factors_to_try
+from moldau.client.admin.topic_bounds import within_bound
 from moldau.client.events.async_topic import AsyncTopic
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.messages.create_topics import (
@@ -14,11 +15,35 @@ from moldau.core.protocol.messages.create_topics import (
     CreateTopicsRequest,
     CreateTopicsResponse,
 )
+from moldau.security.tenants.limit_reached import limit_in
+from moldau.security.tenants.settings import TOPIC_MAX
 
 
 async def create_topic(topic: AsyncTopic, partitions: int, factor: int | None, configs: Mapping[str, str]) -> None:
-    """Create a topic unless it exists; without a replication `factor`, with the best that fits. Raises KafkaError."""
+    """Create a topic unless it exists; without a replication `factor`, with the best that fits. Raises KafkaError.
 
+    A topic whose records expire anyway is fitted to the bounds of its tenant. One that keeps them for ever is not.
+    """
+    is_permanent = configs.get("retention.ms") == "-1"
+    while True:
+        try:
+            await _create(topic, partitions, factor, configs)
+            return
+        except KafkaError as error:
+            limit = limit_in(str(error))
+            if is_permanent and limit is not None and limit.setting.startswith(TOPIC_MAX + "retention."):
+                raise KafkaError(
+                    error.code,
+                    f"{error} The store's topic {topic.name} must keep its records for ever: ask for the bound to be "
+                    "lifted until the topic is created",
+                ) from None
+            bounded = within_bound(topic.name, configs, str(error))
+            if bounded is None:
+                raise
+            configs = bounded
+
+
+async def _create(topic: AsyncTopic, partitions: int, factor: int | None, configs: Mapping[str, str]) -> None:
     async def request(replication_factor: int, *, validate_only: bool) -> CreatableTopicResult:
         wanted = CreatableTopic(topic.name, partitions, replication_factor)
         wanted.configs = [CreatableTopicConfig(key, value) for key, value in configs.items()]

@@ -19,6 +19,7 @@ from typing import Any, TypeVar
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 
 from moldau.client.config import Connection
+from moldau.client.diagnostics.tenant_limits import with_limit_note
 from moldau.client.errors import Unreachable
 from moldau.client.net.tls_renewal import RenewedClient
 from moldau.eventstore.errors import StoreError
@@ -165,7 +166,7 @@ class KafkaGroup:
             consumer.pause(consumer.assignment())
         if message is not None and (error := message.error()) is not None:
             if fatal := self._fatal(error):
-                raise fatal
+                raise StoreError(with_limit_note(self._connection, str(fatal)))
             logger.warning("group %s: %s", self._group, error.str())
 
     def _serve_call(self, consumer: Consumer, wait_s: float) -> None:

@@ -17,8 +17,9 @@ from typing import Any
 from confluent_kafka import Consumer, KafkaException
 
 from moldau.client.config import Connection
+from moldau.client.diagnostics.tenant_limits import with_limit_note
 from moldau.client.net.tls_renewal import TlsWatch
-from moldau.core.base.errors import MoldauError
+from moldau.core.base.errors import ErrorCode, MoldauError
 from moldau.registry import errors
 from moldau.registry.changes.schema_changes import RegistryDecision, leader_record
 from moldau.registry.errors import RegistryError
@@ -94,7 +95,7 @@ class LeaderElection:
             except NotWritten as error:
                 self._resign(str(error))
                 if not self._is_assigned:
-                    raise _not_stored(error) from None
+                    raise self._not_stored(error) from None
             return self._retry_write(decide)
 
     def _retry_write(self, decide: Callable[[RegistryView], RegistryDecision]) -> Any:
@@ -105,7 +106,7 @@ class LeaderElection:
             raise
         except (KafkaException, MoldauError) as error:
             self._resign(_text(error))
-            raise _not_stored(error) from None
+            raise self._not_stored(error) from None
 
     def _decide_and_store(self, writer: SchemasWriter, decide: Callable[[RegistryView], RegistryDecision]) -> Any:
         """Raises NotWritten, RegistryError."""
@@ -168,12 +169,12 @@ class LeaderElection:
                 certificates = TlsWatch(self._connection.settings)
                 consumer = self._join()
                 while not self._stops.is_set() and not certificates.is_outdated():
-                    consumer.poll(POLL_S)
+                    self._poll(consumer)
                     self._lead_if_assigned()
                 if not self._stops.is_set():
                     self._revoked("its certificates were renewed")
             except (KafkaException, MoldauError) as error:
-                logger.warning("cannot join group %s: %s", self.group, _text(error))
+                logger.warning("cannot join group %s: %s", self.group, self._explained(error))
                 self._stops.wait(self._backoff.failed())
             except Exception:
                 logger.exception("unexpected error; rejoining group %s", self.group)
@@ -182,6 +183,12 @@ class LeaderElection:
                 self._revoked()
                 if consumer is not None:
                     consumer.close()
+
+    def _poll(self, consumer: Consumer) -> None:
+        message = consumer.poll(POLL_S)
+        error = None if message is None else message.error()
+        if error is not None and error.code() == ErrorCode.GROUP_MAX_SIZE_REACHED:
+            raise KafkaException(error)
 
     def _join(self) -> Consumer:
         settings = {
@@ -227,7 +234,7 @@ class LeaderElection:
             except RegistryError:
                 self._retry_at_s = now_s + CONFLUENT_CHECK_S  # `read_only` says why
             except (KafkaException, MoldauError) as error:
-                logger.warning("cannot lead yet: %s", _text(error))
+                logger.warning("cannot lead yet: %s", self._explained(error))
                 self._retry_at_s = time.monotonic() + self._backoff.failed()
 
     def _become_leader(self) -> SchemasWriter:
@@ -240,9 +247,11 @@ class LeaderElection:
         logger.info("leading the registries of group %s", self.group)
         return writer
 
+    def _not_stored(self, error: BaseException) -> RegistryError:
+        return errors.store_error(f"Writing to the schemas topic failed: {self._explained(error)}")
 
-def _not_stored(error: BaseException) -> RegistryError:
-    return errors.store_error(f"Writing to the schemas topic failed: {_text(error)}")
+    def _explained(self, error: BaseException) -> str:
+        return with_limit_note(self._connection, _text(error))
 
 
 def _text(error: BaseException) -> str:

@@ -134,7 +134,7 @@ class _Reader:
     def _named_after_records(self) -> Iterator[tuple[str, SchemaContent]]:
         """Other tenants' schemas with the id that are not shared, but that a readable topic's records may use."""
         for name, version in self._wanted_of_others():
-            if topic_named_by(version.subject) is not None:
+            if topic_named_by(version.subject) is not None or subjects.context_of(version.subject) != self._own.context:
                 continue
             if self._tenant is None:
                 topics = [name + NAME_SEPARATOR + subjects.parse(version.subject).topic]

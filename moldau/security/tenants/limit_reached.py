@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
+
+_MESSAGE = re.compile(r"Tenant (\S+) is limited by (\S+?)=(-?[0-9]+): (.*)", re.DOTALL)
 
 
 class LimitReached(NamedTuple):
@@ -21,3 +24,9 @@ class LimitReached(NamedTuple):
 
     def refusal(self, code: ErrorCode = ErrorCode.POLICY_VIOLATION) -> Refusal:
         return Refusal(code, self.message)
+
+
+def limit_in(text: str) -> LimitReached | None:
+    """The limit that an error's text names, if any."""
+    match = _MESSAGE.search(text)
+    return match and LimitReached(match[1], match[2], int(match[3]), match[4].removesuffix("."))

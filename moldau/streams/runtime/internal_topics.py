@@ -19,6 +19,7 @@ logger = logging.getLogger("moldau.streams")
 # The active segment is neither compacted nor deleted, so small segments keep the topics small.
 _SEGMENT_BYTES = str(50 << 20)
 # Unlimited retention, because a program may be stopped for long. Consumed records are purged.
+# A tenant's bounds may shorten it: the program then stops if it finds that unprocessed records were deleted.
 _REPARTITION = {"cleanup.policy": "delete", "retention.ms": "-1", "segment.bytes": _SEGMENT_BYTES}
 _CHANGELOG = {"cleanup.policy": "compact", "segment.bytes": _SEGMENT_BYTES}
 

@@ -188,7 +188,10 @@ class GroupMembership:
         denied = message and authorization_error(message.error(), "read", GROUP, self._app)
         if denied:
             raise denied
-        if message is not None and (error := message.error()) and error.code() == ErrorCode.INCONSISTENT_GROUP_PROTOCOL:
+        error = None if message is None else message.error()
+        if error is not None and error.code() == ErrorCode.GROUP_MAX_SIZE_REACHED:  # also a tenant's limit on groups
+            raise KafkaError(ErrorCode.GROUP_MAX_SIZE_REACHED, f"cannot join group {self._app}: {error.str()}")
+        if error is not None and error.code() == ErrorCode.INCONSISTENT_GROUP_PROTOCOL:
             self._wait_for_admission()
 
     def _wait_for_admission(self) -> None:

@@ -1,6 +1,6 @@
 """Deletes consumed records from repartition topics.
 
-These topics have unlimited retention, because a program may be stopped for a long time.
+These topics have as much retention as they may, because a program may be stopped for a long time.
 """
 
 from __future__ import annotations

@@ -24,6 +24,7 @@ from moldau.core.base.errors import ErrorCode
 from moldau.streams.columnar.records import RecordColumns, columns
 from moldau.streams.dsl.topology import calls_functions
 from moldau.streams.engine.engine import Partition, StreamEngine
+from moldau.streams.errors import RepartitionedRecordsLost
 from moldau.streams.runtime.assignors import TaskAssignor
 from moldau.streams.runtime.config import StreamsConfig
 from moldau.streams.runtime.membership import GroupMembership
@@ -105,6 +106,7 @@ class WorkerSession:
         self._barrier: TableBarrier
         self._global_tables: GlobalTableReader
         self._waiting: dict[Partition, int] = {}  # next offsets of the partitions that are not ready
+        self._log_starts: dict[Partition, int] = {}  # of the partitions that are being opened
         self._fed = False
         self._tracer = tracer
         self.committed: dict[Partition, int] = {}  # the offsets of the last commit
@@ -196,6 +198,8 @@ class WorkerSession:
                 self._parts.extend(piece for part in parts for piece in pieces(part, most))
             except OffsetOutOfRange as gone:
                 ((key, first),) = self._reader.offsets([gone.key], EARLIEST).items()
+                if gone.offset < first and key in self._engine.repartition_partitions():
+                    raise  # the next session tells a loss from a purge by the partition's new owner
                 logger.warning(
                     "%s-%d: offsets %d to %d were deleted before they were read", *key, gone.offset, first - 1
                 )
@@ -309,10 +313,14 @@ class WorkerSession:
         self._parts = deque(part for part in self._parts if part[:2] not in gone)
 
     def earliest(self, places: Iterable[Partition]) -> dict[Partition, int]:
-        return self._reader.offsets(places, EARLIEST)
+        self._log_starts = self._reader.offsets(places, EARLIEST)
+        return self._log_starts
 
     def start_reading(self, place: Partition, offset: int) -> None:
-        """As soon as its task is ready."""
+        """As soon as its task is ready. Raises RepartitionedRecordsLost."""
+        log_start = self._log_starts.get(place, 0)
+        if offset < log_start and place in self._engine.repartition_partitions():
+            raise RepartitionedRecordsLost(*place, offset, log_start)
         self._waiting[place] = offset
 
     def stop_reading(self, gone: set[Partition]) -> None:

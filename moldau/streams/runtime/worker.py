@@ -19,6 +19,7 @@ from moldau.client.diagnostics.authorization_errors import (
     TOPIC,
 )
 from moldau.client.diagnostics.permission_check import RequiredAcl, require_permissions
+from moldau.client.diagnostics.tenant_limits import with_limit_note
 from moldau.client.errors import TlsFailed, Unreachable
 from moldau.client.pipeline.model import PipelineError
 from moldau.core.base.errors import ErrorCode, KafkaError
@@ -195,7 +196,8 @@ class StreamWorker:
                 wait_s = backoff.failed()
                 if self._once and backoff.tries == _ONCE_TRIES:
                     raise
-                text = error.args[0].str() if isinstance(error, KafkaException) else error
+                text = error.args[0].str() if isinstance(error, KafkaException) else str(error)
+                text = with_limit_note(self.connection, text)
                 self.retried_error = reported_error(f"{text}; trying again")
                 logger.warning("%s; trying again in %.1f s", text, wait_s)
                 self._stopping.wait(wait_s)

@@ -3,7 +3,8 @@
 Any member of the group can advertise any address, so a forwarded query carries no password, neither the caller's nor
 the program's. Its signature is valid for one path at one member. Kafka Connect's workers do the same (KIP-507).
 
-    topic  APP-query-key, one partition, unlimited retention
+    topic  APP-query-key, one partition, compacted: unlike an unlimited retention, no bound of a tenant forbids that
+    key    random, so that compaction keeps every record
     value  32 random bytes. The first record counts, so processes that write at the same time agree.
 """
 
@@ -27,7 +28,7 @@ from moldau.worker.rest import RestError
 
 KEY_BYTES = 32
 _KNOWN_S = 60.0  # then it is read again, so that deleting the topic replaces the key
-_CONFIGS = {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
+_CONFIGS = {"cleanup.policy": "compact"}
 
 
 class QueryKey:
@@ -84,7 +85,9 @@ class QueryKey:
         failures: list[object] = []
         producer = self._connection.producer({"acks": "all", "linger.ms": 0})
         key = secrets.token_bytes(KEY_BYTES)
-        producer.produce(self._topic, key, partition=0, on_delivery=lambda error, _: failures.append(error))
+        producer.produce(
+            self._topic, key, secrets.token_hex(8), partition=0, on_delivery=lambda error, _: failures.append(error)
+        )
         producer.flush(self._connection.timeout_s)
         if first := self._read():
             return first

@@ -1,0 +1,79 @@
+"""Names the limit of a tenant that an error may stand for.
+
+librdkafka shows only the code of a rejected Produce, and some responses have no field for a text. A tenant's users
+cannot read the broker's log, so the tenant's usage is looked up instead.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from moldau.client.admin.tenancy import own_tenant
+from moldau.client.admin.tenants import TenantDescription, describe_tenant
+from moldau.client.config import Connection
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import MoldauError
+from moldau.security.tenants.limit_reached import LimitReached, limit_in
+
+_LOOKUP_S = 5.0  # at most, per request: it delays the report of the error
+_NEXT_STEP = "Free some, or ask for a higher limit"
+
+_STORAGE, _GROUPS, _PRODUCER_IDS, _PARTITIONS = "max.storage.bytes", "max.groups", "max.producer.ids", "max.partitions"
+# By a part of librdkafka's text or of an error's name, which is all that is left of an error that a layer has wrapped.
+_SUSPECTS = {
+    "policy violation": (_STORAGE, _GROUPS, _PRODUCER_IDS),
+    "group has reached maximum size": (_GROUPS,),
+    "group max size reached": (_GROUPS,),
+    "group authorization failed": (_GROUPS,),
+    "cluster authorization failed": (_PRODUCER_IDS,),
+    "transactional id authorization failed": (_PRODUCER_IDS,),
+    "unknown topic": (_PARTITIONS,),  # one that cannot be created automatically
+    "does not auto-create": (_PARTITIONS,),
+    "message timed out": (_PARTITIONS,),
+}
+
+
+def limit_note(connection: Connection, error_text: str) -> str:
+    """A sentence about the limits that may have caused an error; empty if there are none, or if the text names one.
+
+    It asks the cluster only for the errors that limits cause, and never raises.
+    """
+    words = error_text.lower().replace("_", " ")
+    suspects = list(dict.fromkeys(limit for part, limits in _SUSPECTS.items() if part in words for limit in limits))
+    if not suspects or limit_in(error_text) is not None:
+        return ""
+    quick, name = replace(connection, timeout_s=min(connection.timeout_s, _LOOKUP_S)), connection.tenant
+    try:
+        with BrokerPool(quick) as brokers:
+            name = own_tenant(brokers)
+        if not name:
+            return ""
+        has_other_causes = "authorization" in words or "timed out" in words
+        return " ".join(_reached(describe_tenant(quick, name), suspects, by_rejections=not has_other_causes))
+    except MoldauError:  # the login lacks DESCRIBE_CONFIGS, or the tenant has no connection left
+        if not name or "message timed out" in words:
+            return ""
+        limits = " or ".join(suspects)
+        return f"Tenant {name} may have reached its {limits}: `moldau tenant describe {name}` shows the usage."
+
+
+def with_limit_note(connection: Connection, error_text: str) -> str:
+    """The text of an error, followed by its `limit_note`. Like most such texts, it ends without a period."""
+    note = limit_note(connection, error_text)
+    return f"{error_text.rstrip('.')}. {note.removesuffix('.')}" if note else error_text
+
+
+def _reached(tenant: TenantDescription, suspects: Sequence[str], *, by_rejections: bool) -> list[str]:
+    """`by_rejections`: if no limit is used up, name those that have rejected requests. The reported usage lags, and a
+    topic is rejected below the limit if not all its partitions fit.
+    """
+    full, rejecting = [], []
+    for setting in suspects:
+        if setting in tenant.settings:
+            limit, used = int(tenant.settings[setting]), int(tenant.usage.get(setting.removeprefix("max."), 0))
+            if used >= limit:
+                full.append(LimitReached(tenant.name, setting, limit, f"it uses {used}. {_NEXT_STEP}"))
+            elif by_rejections and f"rejections.{setting}" in tenant.usage:
+                rejecting.append(LimitReached(tenant.name, setting, limit, f"requests were rejected. {_NEXT_STEP}"))
+    return [reached.message for reached in full or rejecting]

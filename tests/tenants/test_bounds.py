@@ -1,0 +1,218 @@
+"""Our programs run within a tenant's bounds, and name the limit that stops them."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Iterator, Mapping
+from contextlib import closing, contextmanager
+from dataclasses import replace
+from pathlib import Path
+from threading import Thread
+
+import pytest
+from confluent_kafka import KafkaException
+
+from moldau.client.admin import tenants
+from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.offsets import delete_records
+from moldau.client.config import Connection
+from moldau.client.diagnostics.tenant_limits import limit_note
+from moldau.console.forms import produce_form
+from moldau.core.base.errors import KafkaError
+from moldau.eventstore import Recorded, Snapshots, Store, StoreError, Subscription
+from moldau.registry.server import RegistryServer, RegistrySettings
+from moldau.serialization.registry_client import RegistryClient, RegistryRejected
+from moldau.streams import App, count
+from moldau.streams.errors import RepartitionedRecordsLost
+from moldau.streams.runtime.queries.query_key import QueryKey
+from moldau.streams.runtime.worker import StreamWorker
+from moldau.worker.shutdown import ShutdownFlag
+from tests.support.apps.accounts import ACCOUNTS, EVENTS, Account, Deposit, Deposited, Opened
+from tests.support.apps.connect_cluster import committed_values
+from tests.support.clients.group_members import wait_until
+from tests.support.tenants import PASSWORD, Site, tenant_broker
+from tests.tenants.test_layers import SETTINGS, file_source, worker_of
+
+pytestmark = pytest.mark.slow
+
+WEEK_MS = "604800000"
+BOUNDS = {
+    "topic.max.retention.ms": WEEK_MS,
+    "topic.max.retention.bytes": "1000000000",
+    "topic.max.segment.bytes": "2000000",
+}
+CLUSTER = {
+    "group.id": "connect",
+    **{f"{kind}.storage.topic": kind for kind in ("config", "status", "offset")},
+    "offset.storage.partitions": "1",
+    "status.storage.partitions": "1",
+}
+
+
+@pytest.fixture
+def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    with tenant_broker(tmp_path / "data", SETTINGS, ["red"]) as running:
+        yield running
+
+
+@pytest.fixture
+def red(site: Site) -> Connection:
+    return site.connection("red/admin")
+
+
+def limit(site: Site, settings: Mapping[str, str]) -> None:
+    tenants.alter_tenant(site.root, "red", settings)
+
+
+def write(connection: Connection, topic: str, value: bytes) -> None:
+    produce_form.send(connection, topic, None, value, [], 0)
+
+
+def config_of(connection: Connection, topic: str, key: str) -> str | None:
+    return next(config.value for config in Admin(connection).topic_configs(topic) if config.name == key)
+
+
+def counting(connection: Connection, stopping: ShutdownFlag | None = None) -> StreamWorker:
+    """Without `stopping`, it ends with its input."""
+    app = App("counting")
+    app.stream("words", value=str).group_by("value").aggregate("counts", n=count()).to("counts")
+    return StreamWorker(app.plan(), connection, stopping or ShutdownFlag(), once=stopping is None)
+
+
+@contextmanager
+def running(connection: Connection) -> Iterator[StreamWorker]:
+    stopping = ShutdownFlag()
+    worker = counting(connection, stopping)
+    thread = Thread(target=worker.run)
+    thread.start()
+    try:
+        yield worker
+    finally:
+        stopping.request()
+        thread.join()
+
+
+def test_a_stream_program_runs_within_bounds_and_stops_if_they_cost_it_records(site: Site, red: Connection) -> None:
+    limit(site, BOUNDS)
+    write(red, "words", b"nut")
+    counting(red).run()
+    assert [json.loads(row)["n"] for row in committed_values(red, "counts")] == [1]
+    (repartition,) = (topic.name for topic in Admin(red).topics() if "repartition" in topic.name)
+    assert config_of(red, repartition, "retention.ms") == WEEK_MS
+
+    end = produce_form.send(red, repartition, b"key", b"unprocessed", [], 0).offset + 1
+    delete_records(red, {(repartition, 0): end})  # as retention does while the program is stopped
+    for _ in range(2):
+        with pytest.raises(RepartitionedRecordsLost, match=r"topic\.max\.retention\.ms"):
+            counting(red).run()
+
+
+def test_the_key_for_queries_does_not_expire_under_a_bound(site: Site, red: Connection) -> None:
+    limit(site, BOUNDS)
+    assert QueryKey(red, "app").is_valid(QueryKey(red, "app").sign("member", "/"), "member", "/")
+    assert config_of(red, "app-query-key", "cleanup.policy") == "compact"
+
+
+@pytest.mark.parametrize("setting", ["max.storage.bytes", "max.groups", "max.producer.ids"])
+def test_a_stream_program_names_its_limit(site: Site, red: Connection, setting: str) -> None:
+    write(red, "words", b"nut")
+    limit(site, {setting: "0"})
+    with running(red) as worker:
+        wait_until("it is named", lambda: f"limited by {setting}=0" in str(worker.retried_error))
+
+
+@pytest.mark.parametrize(
+    ("worker_settings", "setting"), [({}, "max.storage.bytes"), (CLUSTER, "max.storage.bytes"), ({}, "max.groups")]
+)
+def test_connectors_run_within_bounds_and_name_their_limit(
+    site: Site, red: Connection, tmp_path: Path, worker_settings: dict[str, str], setting: str
+) -> None:
+    limit(site, BOUNDS)
+    lines = tmp_path / "in.log"
+    lines.write_text("one\n")
+    with worker_of(site, "red", tmp_path, {"offset.storage.partitions": "1", **worker_settings}) as worker:
+        worker.await_ready()
+        assert worker.put(file_source(lines, "lines")) == 201
+        wait_until("it is copied", lambda: Admin(red).has_topic("lines") and bool(committed_values(red, "lines")))
+        limit(site, {setting: "0"})
+        lines.write_text("one\ntwo\n")
+        sink = {"connector.class": "FileStreamSink", "topics": "lines", "file": str(tmp_path / "out")}
+        response = worker("PUT", "/connectors/out/config", sink)
+        if not worker_settings:  # a cluster can store neither the new connector nor a status
+            name = "out" if setting == "max.groups" else "logs"
+            wait_until("it fails", lambda: "FAILED" in worker.states(name))
+            response = worker("GET", f"/connectors/{name}/status")
+        assert f"limited by {setting}=0" in str(response)
+
+
+def test_the_event_store_shortens_only_the_retention_of_snapshots(site: Site, red: Connection) -> None:
+    accounts = replace(ACCOUNTS, snapshots=Snapshots("accounts", Account, every=1, timeout=60))
+
+    async def use(topic: str) -> None:
+        async with Store(topic, events=EVENTS, settings=red.settings, partitions=1) as store:
+            limit(site, BOUNDS)
+            await store.append("a", [Opened("ann")], expected=0)
+            await store.handle(accounts, "a", Deposit(5))
+            assert await store.load(accounts, "a") == (Account("ann", 5), 2)
+
+    asyncio.run(use("accounts"))
+    assert config_of(red, "accounts-snapshots", "retention.ms") == WEEK_MS
+    assert config_of(red, "accounts", "retention.ms") == "-1"
+    with pytest.raises(KafkaError, match=r"limited by topic\.max\.retention.* later must keep its records for ever"):
+        asyncio.run(use("later"))
+
+
+def test_a_subscription_names_the_limit_on_groups(site: Site, red: Connection) -> None:
+    limit(site, {"max.groups": "0"})
+    emails = Subscription("emails", start="beginning")
+
+    @emails.on(Deposited)
+    async def deposited(_: Recorded[Deposited]) -> None:
+        pass
+
+    async def subscribe() -> None:
+        async with Store("accounts", events=EVENTS, settings=red.settings, partitions=1) as store:
+            await emails.run(store, once=True)
+
+    with pytest.raises(StoreError, match=r"limited by max\.groups=0"):
+        asyncio.run(subscribe())
+
+
+def test_a_tenants_registry_runs_within_bounds_and_names_its_limit(site: Site, red: Connection) -> None:
+    limit(site, BOUNDS)
+    with closing(RegistryServer(red, RegistrySettings(port=0))) as registry:
+        registry.start()
+        wait_until("it leads", lambda: registry.leads)
+        with RegistryClient(registry.url, user="red/admin", password=PASSWORD, timeout_s=60) as client:
+            client.register("first", '"int"')
+            limit(site, {"max.storage.bytes": "0"})
+            with pytest.raises(RegistryRejected, match=r"limited by max\.storage\.bytes=0"):
+                client.register("second", '"long"')
+
+
+def test_the_console_names_the_limit_on_storage(site: Site, red: Connection) -> None:
+    write(red, "words", b"nut")
+    limit(site, {"max.storage.bytes": "1"})
+    with pytest.raises(KafkaException, match=r"limited by max\.storage\.bytes=1"):
+        write(red, "words", b"bolt")
+
+
+def test_only_limits_that_are_reached_are_named(site: Site, red: Connection) -> None:
+    limit(site, {"max.storage.bytes": "1000000", "max.groups": "0", "max.partitions": "0"})
+    assert "storage" not in limit_note(red, "Broker: Policy violation")
+    assert "max.partitions=0" in limit_note(red, "Broker: Unknown topic or partition")
+    assert limit_note(red, "Broker: Message size too large") == ""
+    assert limit_note(site.root, "Broker: Policy violation") == ""
+
+
+def test_a_user_who_may_not_see_the_usage_gets_the_possible_limits(site: Site) -> None:
+    site.add_user("red/app")
+    assert "may have reached its max.storage.bytes or" in limit_note(site.connection("red/app"), "POLICY_VIOLATION")
+
+
+def test_a_worker_of_a_cluster_says_why_it_cannot_join_its_group(site: Site, tmp_path: Path) -> None:
+    limit(site, {"max.groups": "0"})
+    with worker_of(site, "red", tmp_path, CLUSTER) as worker:
+        wait_until("it is named", lambda: "limited by max.groups=0" in worker.log.read_text())
