@@ -1,48 +1,136 @@
-"""Record values from what HTTP, OTLP and Forward senders send: lines of text, and objects."""
+"""Record values from what HTTP, OTLP and Forward senders send: lines of text, and objects.
+
+A sender drops or resends a rejected request as a whole, so no event may fail its request. One that is irregular is
+repaired or kept as text. One that exceeds the memory limits is rejected alone. Both are counted.
+"""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Iterable, Mapping
+from typing import Any, NamedTuple
 
-from moldau.connect.listeners.limits import DEPTH_MAX, Malformed, too_deep
+import msgspec
+
+from moldau.connect.listeners.event_counters import EventCounters
+from moldau.connect.listeners.lenient_json import repaired
+from moldau.connect.listeners.limits import DEPTH_MAX, TooLarge, ValueBudget, event_too_large
+from moldau.connect.listeners.queue import ITEM_BYTES
 from moldau.connect.parsing.parsed_line import ParsedLine, value_of
 from moldau.connect.parsing.parsers import LineParsers, is_deeper
 from moldau.connect.parsing.settings import ParserSettings
 
+EVENT_COUNTERS = ("irregular_events", "rejected_events")
+_ENCODE = msgspec.json.Encoder().encode
+
+
+class Items(NamedTuple):
+    """The record values of a request in JSON, and its rejected events with the reason for the last."""
+
+    accepted: list[bytes]
+    rejected: int
+    reason: str
+
 
 class EventValues:
-    """For one thread. `own` are the listener's fields. The setting `parser` applies to lines and to messages."""
+    """For one thread. The methods `of_...` return a record value in JSON, or None if the event is rejected.
 
-    def __init__(self, settings: ParserSettings, counts: Counter[str]) -> None:
+    `own` are the listener's fields, with `sender`. The setting `parser` applies to lines and to messages.
+    """
+
+    def __init__(self, settings: ParserSettings, counts: Counter[str], counters: EventCounters, most: int) -> None:
+        self.most_bytes = most  # of an event
+        self._counters = counters
         self._parser = settings.value_parser(counts)
         self._has_parser = settings.parser is not None
-        self._json = LineParsers(settings.timestamp_parser()).get("json")
+        times = settings.timestamp_parser()
+        self.read_time = times.read
+        self._json = LineParsers(times).get("json")
+        self._budget = ValueBudget(most)
+        self._rejected, self._reason = 0, ""
 
-    def of_line(self, line: str, own: Mapping[str, Any], received_ms: int) -> dict[str, Any]:
-        return self._parser.value(line, own, received_ms)
+    def of_line(self, line: str, own: Mapping[str, Any], received_ms: int) -> bytes | None:
+        return self._item(self._parser.value(line, own, received_ms), own)
 
     def of_json(
         self, text: bytes, own: Mapping[str, Any], received_ms: int, time_ms: int | None = None
-    ) -> dict[str, Any]:
-        """An object is read as by parser=json. Raises Malformed."""
+    ) -> bytes | None:
+        """An object is read as by parser=json, and a string as a line. Any other text is a line as it is."""
+        if not self.admits_json(text, own):
+            return None
         line = text.decode(errors="backslashreplace")
-        event = self._json(line)
+        if text.startswith(b'"') and (string := self._string(text, own)) is not None:
+            return self.of_line(string, own, received_ms)
+        event = self._object(line)
+        if event is None and text.startswith(b"{"):
+            valid = repaired(text, DEPTH_MAX).decode(errors="backslashreplace")
+            if (event := self._object(valid)) is not None:
+                line = valid
+                self.note_irregular(own, "it has a value that is invalid or nested too deeply, which is kept as text")
         if event is None:
-            raise Malformed("it is not a valid JSON object, or is nested too deeply")
-        if is_deeper(event.fields, line, DEPTH_MAX):
-            raise too_deep()
+            self.note_irregular(own, "it is not a JSON object, and becomes the message")
+            return self._item(self._parser.value(line, own, received_ms, time_ms), own)
         if event.message == line:  # it has no message to parse
-            return value_of(event, own, received_ms, time_ms)
+            return self._item(value_of(event, own, received_ms, time_ms), own)
         return self.of_event(event, own, received_ms, time_ms)
 
     def of_event(
         self, event: ParsedLine, own: Mapping[str, Any], received_ms: int, time_ms: int | None = None
-    ) -> dict[str, Any]:
+    ) -> bytes | None:
         value = value_of(event, own, received_ms, time_ms)
-        if not self._has_parser:
-            return value
-        timestamp = None if value.pop("timestamp_missing", False) else value["timestamp"]
-        del value["timestamp"], value["severity"], value["message"]
-        return self._parser.value(event.message, value, received_ms, timestamp, event.severity)
+        if self._has_parser:
+            timestamp = None if value.pop("timestamp_missing", False) else value["timestamp"]
+            del value["timestamp"], value["severity"], value["message"]
+            value = self._parser.value(event.message, value, received_ms, timestamp, event.severity)
+        return self._item(value, own)
+
+    def collect(self, items: Iterable[bytes | None], most: int) -> Items:
+        """The items of a request that is stored as a whole. Raises TooLarge, also if all its events are rejected."""
+        accepted, room, self._rejected = [], most, 0
+        for item in filter(None, items):
+            room -= len(item) + ITEM_BYTES
+            if room < 0:
+                raise TooLarge(f"its records take more than {most} bytes; send less at once, or raise queue.max.bytes")
+            accepted.append(item)
+        if self._rejected and not accepted:
+            raise TooLarge(self._reason)
+        return Items(accepted, self._rejected, self._reason if self._rejected else "")
+
+    def admits_json(self, text: bytes, own: Mapping[str, Any]) -> bool:
+        """Rejects an event that has too many values to be decoded."""
+        try:
+            if not self._budget.covers_json(text):
+                ValueBudget(self.most_bytes).spend_on_json(text)
+        except TooLarge as error:
+            self.reject(own, error)
+            return False
+        return True
+
+    def note_irregular(self, own: Mapping[str, Any], what: str) -> None:
+        self._counters.report("irregular_events", f"an event of {own['sender']} is irregular: {what}")
+
+    def reject(self, own: Mapping[str, Any], error: TooLarge) -> None:
+        self._rejected, self._reason = self._rejected + 1, f"an event is rejected: {error}"
+        self._counters.report("rejected_events", f"an event of {own['sender']} is rejected: {error}")
+
+    def _object(self, line: str) -> ParsedLine | None:
+        event = self._json(line)
+        return None if event is None or is_deeper(event.fields, line, DEPTH_MAX) else event
+
+    def _string(self, text: bytes, own: Mapping[str, Any]) -> str | None:
+        for is_repaired in (False, True):
+            try:
+                string = msgspec.json.decode(repaired(text, 0) if is_repaired else text, type=str)
+            except ValueError:
+                continue
+            if is_repaired:
+                self.note_irregular(own, "it has a character that is not valid, which is spelled out")
+            return string
+        return None
+
+    def _item(self, value: dict[str, Any], own: Mapping[str, Any]) -> bytes | None:
+        item = _ENCODE(value)
+        if len(item) <= self.most_bytes:
+            return item
+        self.reject(own, event_too_large(self.most_bytes))
+        return None

@@ -1,78 +1,74 @@
-"""HttpSource: JSON and lines of text, POSTed to any path. A request is accepted or rejected as a whole."""
+"""HttpSource: JSON, lines of text and Fluent Bit's MessagePack, POSTed to any path."""
 
 from __future__ import annotations
 
+import io
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
 import msgspec
 
-from moldau.connect.listeners.event_values import EventValues
+from moldau.connect.listeners import lenient_json
+from moldau.connect.listeners.event_values import EventValues, Items
+from moldau.connect.listeners.fluent_events import FluentEvents
 from moldau.connect.listeners.http_base import HttpListenerSource
 from moldau.connect.listeners.http_protocol import BodyFormat, Rejected, Request
-from moldau.connect.listeners.limits import Malformed, ValueBudget, as_items, too_deep
+from moldau.connect.listeners.limits import Malformed, ValueBudget
+from moldau.connect.listeners.message_pack import Reader
 from moldau.connect.listeners.source import listeners_setting
 
 _JSON = "application/json"
+_MESSAGE_PACK = ("application/msgpack", "application/x-msgpack")
 _UNDECLARED = ("", "application/x-www-form-urlencoded", "application/octet-stream")  # curl sends the second
 _BYTE_ORDER_MARK = b"\xef\xbb\xbf"
 
 
 class HttpSource(HttpListenerSource):
-    """Receives JSON objects and lines of text over HTTP."""
+    """Receives JSON objects, lines of text and Fluent Bit's MessagePack over HTTP."""
 
     listeners = listeners_setting("http://127.0.0.1:8088")
 
     def _format(self) -> BodyFormat:
-        return _JsonOrLines(EventValues(self, self.counts), self._own_fields, self.request_bytes, self.queue_bytes)
+        return _Events(self._event_values(), self._own_fields, self.request_bytes, self._records_bytes)
 
 
 @dataclass(frozen=True)
-class _JsonOrLines:
+class _Events:
     values: EventValues
     own_fields: Callable[[str], dict[str, Any]]
     request_bytes: int
-    queue_bytes: int
+    records_bytes: int
 
     def check_request(self, request: Request) -> None:
         media_type = request.media_type
-        if "json" not in media_type and not media_type.startswith("text/") and media_type not in _UNDECLARED:
-            raise Rejected(415, "its Content-Type must be application/json, application/x-ndjson or text/plain")
+        if not ("json" in media_type or media_type.startswith("text/") or media_type in _UNDECLARED + _MESSAGE_PACK):
+            known = "application/json, application/x-ndjson, application/msgpack or text/plain"
+            raise Rejected(415, f"its Content-Type must be {known}")
 
-    def items_of(self, request: Request, body: bytes) -> list[bytes]:
-        body = body.removeprefix(_BYTE_ORDER_MARK)
-        own, now_ms = self.own_fields(request.sender), time.time_ns() // 1_000_000
-        budget = ValueBudget(self.request_bytes)
-        budget.spend(body.count(b"\n"))
-        if "json" in request.media_type or (request.media_type in _UNDECLARED and _looks_like_json(body)):
-            budget.spend_on_json(body)
-            return as_items(self._json_values(body, own, now_ms), self.queue_bytes)
-        lines = (text for line in body.split(b"\n") if (text := line.rstrip(b"\r").decode(errors="backslashreplace")))
-        return as_items((self.values.of_line(line, own, now_ms) for line in lines), self.queue_bytes)
+    def items_of(self, request: Request, body: bytes) -> Items:
+        return self.values.collect(self._items(request, body.removeprefix(_BYTE_ORDER_MARK)), self.records_bytes)
 
-    def success(self, _request: Request, records: int, /) -> tuple[str, bytes]:
-        return _JSON, msgspec.json.encode({"accepted": records})
+    def success(self, _request: Request, items: Items, /) -> tuple[str, bytes]:
+        rejected = {"rejected": items.rejected, "message": items.reason} if items.rejected else {}
+        return _JSON, msgspec.json.encode({"accepted": len(items.accepted), **rejected})
 
     def failure(self, _request: Request, why: str, /) -> tuple[str, bytes]:
         return _JSON, msgspec.json.encode({"message": why})
 
-    def _json_values(self, body: bytes, own: dict[str, Any], now_ms: int) -> Iterator[dict[str, Any]]:
-        for number, record in enumerate(_json_records(body), 1):
-            try:
-                yield self._value(record, own, now_ms)
-            except Malformed as error:
-                raise Malformed(f"record {number}: {error}") from None
-
-    def _value(self, record: bytes, own: dict[str, Any], now_ms: int) -> dict[str, Any]:
-        if not record.startswith(b'"'):
-            return self.values.of_json(record, own, now_ms)
-        try:
-            line = msgspec.json.decode(record)
-        except ValueError as error:
-            raise Malformed(f"it is not a valid JSON string: {error}") from None
-        return self.values.of_line(line, own, now_ms)
+    def _items(self, request: Request, body: bytes) -> Iterator[bytes | None]:
+        own, now_ms = self.own_fields(request.sender), time.time_ns() // 1_000_000
+        if request.media_type in _MESSAGE_PACK:
+            events = FluentEvents(self.values)
+            entries = events.of_entries(Reader(body, self.values.most_bytes), own)
+            return (events.item(event, now_ms) for event in entries)
+        if "json" in request.media_type or (request.media_type in _UNDECLARED and _looks_like_json(body)):
+            records = _json_records(body.strip(), ValueBudget(self.request_bytes))
+            return (self.values.of_json(record, own, now_ms) for record in records)
+        lines = (text for line in io.BytesIO(body) if (text := line.rstrip(b"\r\n").decode(errors="backslashreplace")))
+        return (self.values.of_line(line, own, now_ms) for line in lines)
 
 
 def _looks_like_json(body: bytes) -> bool:
@@ -81,16 +77,38 @@ def _looks_like_json(body: bytes) -> bool:
     return start.startswith((b'{"', b"{}", b"[{", b'["')) or start == b"[]"
 
 
-def _json_records(body: bytes) -> Iterator[bytes]:
-    """The elements of an array, one value, or a value per line. Raises Malformed."""
-    try:
-        if body.lstrip().startswith(b"["):
+def _json_records(body: bytes, budget: ValueBudget) -> Iterable[bytes]:
+    """The elements of an array, a value per line, or consecutive objects. Raises Malformed if it is none of these."""
+    is_array = body.startswith(b"[")
+    if is_array and budget.covers_json(body):
+        with suppress(ValueError, RecursionError):
             return map(bytes, msgspec.json.decode(body, type=list[msgspec.Raw]))
-    except RecursionError:
-        raise too_deep() from None
-    except ValueError as error:
-        raise Malformed(f"it is not valid JSON: {error}") from None
+    if not is_array and (not body or _is_json(io.BytesIO(body).readline())):
+        return _lines(body)
+    if not is_array and _is_json(body):
+        return [body]
     try:
-        return iter([bytes(msgspec.json.decode(body, type=msgspec.Raw)).strip()])
+        count = sum(1 for _ in lenient_json.values(body))
+    except Malformed as error:
+        # A truncated array is not taken for lines, although some of its lines may be objects.
+        is_lines = not is_array or io.BytesIO(body).readline().rstrip().endswith(b"]")
+        if is_lines and any(line.startswith((b"{", b'"')) and _is_event(line) for line in _lines(body)):
+            return _lines(body)
+        raise Malformed(f"it is not valid JSON: {error}") from None
+    return lenient_json.elements(body) if is_array and count == 1 else lenient_json.values(body)
+
+
+def _lines(body: bytes) -> Iterator[bytes]:
+    return filter(None, map(bytes.strip, io.BytesIO(body)))
+
+
+def _is_event(line: bytes) -> bool:
+    return _is_json(line) or _is_json(lenient_json.repaired(line, 1))
+
+
+def _is_json(text: bytes) -> bool:
+    try:
+        msgspec.json.decode(text, type=msgspec.Raw)
     except (ValueError, RecursionError):
-        return filter(None, map(bytes.strip, body.split(b"\n")))
+        return False
+    return True

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from abc import abstractmethod
 
+from moldau.connect.listeners.event_counters import EventCounters
+from moldau.connect.listeners.event_values import EVENT_COUNTERS, EventValues
 from moldau.connect.listeners.http_protocol import BodyFormat, HttpProtocol
 from moldau.connect.listeners.server import Handlers
 from moldau.connect.listeners.source import ListenerSource, request_bytes_setting
 from moldau.connect.settings import Secret, Setting
+
+_RECORDS_PER_REQUEST_BYTE = 4  # small events grow most, because each gets the common fields
 
 
 class HttpListenerSource(ListenerSource):
@@ -15,7 +19,7 @@ class HttpListenerSource(ListenerSource):
 
     schemes = ("http", "https")
     credential = "tokens"
-    events = ("rejected_requests", "deferred_requests")
+    events = ("rejected_requests", "deferred_requests", *EVENT_COUNTERS)
 
     tokens = Setting("tokens", Secret, None, doc="The accepted bearer tokens, separated by commas.")
     request_bytes = request_bytes_setting()
@@ -25,6 +29,14 @@ class HttpListenerSource(ListenerSource):
 
     @abstractmethod
     def _format(self) -> BodyFormat: ...
+
+    def _event_values(self) -> EventValues:
+        return EventValues(self, self.counts, EventCounters(self.name, self.counts), self.queue_bytes)
+
+    @property
+    def _records_bytes(self) -> int:
+        """The most that the records of one request may take."""
+        return self.queue_bytes + _RECORDS_PER_REQUEST_BYTE * self.request_bytes
 
     def _handlers(self) -> Handlers:
         protocol = HttpProtocol(self._format(), self._tokens(), self.request_bytes, self.ack_timeout_ms / 1000)

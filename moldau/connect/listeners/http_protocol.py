@@ -13,6 +13,7 @@ from typing import NamedTuple, Protocol
 import h11
 
 from moldau.connect.listeners.connection import Connection
+from moldau.connect.listeners.event_values import Items
 from moldau.connect.listeners.limits import Malformed, TooLarge, gunzip, too_large
 from moldau.connect.listeners.server import Server
 
@@ -45,10 +46,10 @@ class BodyFormat(Protocol):
     def check_request(self, request: Request) -> None:
         """Raises Rejected, before the body is read."""
 
-    def items_of(self, request: Request, body: bytes) -> list[bytes]:
+    def items_of(self, request: Request, body: bytes) -> Items:
         """Raises Malformed."""
 
-    def success(self, request: Request, records: int, /) -> tuple[str, bytes]: ...
+    def success(self, request: Request, items: Items, /) -> tuple[str, bytes]: ...
 
     def failure(self, request: Request, why: str, /) -> tuple[str, bytes]: ...
 
@@ -82,8 +83,8 @@ class HttpProtocol:
             request = Request(head.target.decode("latin-1").partition("?")[0], media_type, connection.sender)
             self._check(server, head.method, request, given)
             is_gzip = given.get("content-encoding", "").lower() in _GZIP
-            records = await self._store(server, connection, request, await self._body(connection, parser), is_gzip)
-            media_type, body = self.format.success(request, records)
+            items = await self._store(server, connection, request, await self._body(connection, parser), is_gzip)
+            media_type, body = self.format.success(request, items)
         except (Rejected, Malformed, h11.RemoteProtocolError) as error:
             status, headers = _status_of(error), getattr(error, "headers", ())
             why = "it is not a valid HTTP/1.1 request" if isinstance(error, h11.RemoteProtocolError) else str(error)
@@ -139,17 +140,17 @@ class HttpProtocol:
 
     async def _store(
         self, server: Server, connection: Connection, request: Request, body: bytearray, is_gzip: bool
-    ) -> int:
-        def decode() -> list[bytes]:
+    ) -> Items:
+        def decode() -> Items:
             data = bytes(body)
             body.clear()
-            return self.format.items_of(request, gunzip(data, self.request_bytes) if is_gzip else data)
+            return self.format.items_of(request, bytes(gunzip(data, self.request_bytes)) if is_gzip else data)
 
         async with server.decoding:
             _require_room(server)
-            if not (items := await server.decoded(decode)):
-                return 0
-            entry, committed = server.put_awaited(items, request.sender)
+            if not (items := await server.decoded(decode)).accepted:
+                return items
+            entry, committed = server.put_awaited(items.accepted, request.sender)
         connection.hold(0)
         try:
             async with asyncio.timeout(self.ack_timeout_s):
@@ -158,7 +159,7 @@ class HttpProtocol:
             if server.queue.withdraw(entry):
                 why = f"its records were not committed within ack.timeout.ms={self.ack_timeout_s * 1000:.0f}"
                 raise Rejected(503, f"{why}; send it again", _RETRY_AFTER) from None
-        return len(items)
+        return items
 
 
 def _require_room(server: Server) -> None:

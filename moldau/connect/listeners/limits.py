@@ -1,16 +1,15 @@
-"""The limits on what a request may expand to, and decompression within them."""
+"""The limits on what a request or an event may expand to, and decompression within them."""
 
 from __future__ import annotations
 
+import re
 import zlib
-from collections.abc import Iterable
-from typing import Any
-
-import msgspec
-
-from moldau.connect.listeners.queue import ITEM_BYTES
 
 DEPTH_MAX = 64
+TOO_DEEP = f"what is nested more than {DEPTH_MAX} levels deep is kept as text"
+# The closing quote is optional, or each escaped quote of an unterminated string would start another scan to the end.
+JSON_STRING = rb'"(?:[^"\\]++|\\.)*+"?'
+_JSON_STRINGS = re.compile(JSON_STRING, re.DOTALL)
 _BYTES_PER_VALUE = 16  # a decoded value takes up to 100 bytes of memory, however short it was
 _FEWEST_VALUES = 10_000
 _GZIP = 16 + zlib.MAX_WBITS
@@ -22,34 +21,46 @@ class Malformed(ValueError):
 
 
 class TooLarge(Malformed):
-    """A request that can be accepted in smaller parts."""
+    """A request or an event that can be accepted in smaller parts."""
 
 
 class ValueBudget:
-    """Bounds the values of a request, and so the time and memory that decoding takes."""
+    """Bounds the values that are decoded at once, and so their memory. `most_bytes` is the value of `setting`."""
 
-    def __init__(self, request_bytes: int) -> None:
-        self._left = self._most = max(_FEWEST_VALUES, request_bytes // _BYTES_PER_VALUE)
+    def __init__(self, most_bytes: int, setting: str = "queue.max.bytes") -> None:
+        self._left = self._most = max(_FEWEST_VALUES, most_bytes // _BYTES_PER_VALUE)
+        self._setting = setting
+
+    def renew(self) -> None:
+        self._left = self._most
 
     def spend(self, values: int) -> None:
         self._left -= values
         if self._left < 0:
-            raise TooLarge(f"it has more than {self._most} values; send smaller requests, or raise request.max.bytes")
+            raise TooLarge(f"it has more than {self._most} values; send less at once, or raise {self._setting}")
+
+    def covers_json(self, text: bytes) -> bool:
+        """By an upper bound that needs no parsing."""
+        return len(text) <= self._left or _separators(text) <= self._left
 
     def spend_on_json(self, text: bytes) -> None:
-        """An upper bound that needs no parsing."""
-        self.spend(text.count(b",") + text.count(b"[") + text.count(b"{"))
+        """Slower than `covers_json`, because commas and brackets within strings do not count."""
+        self.spend(_separators(_JSON_STRINGS.sub(b"", text)))
+
+
+def _separators(text: bytes) -> int:
+    return text.count(b",") + text.count(b"[") + text.count(b"{")
 
 
 def too_large(most: int) -> TooLarge:
     return TooLarge(f"it is larger than request.max.bytes={most}")
 
 
-def too_deep() -> Malformed:
-    return Malformed(f"it is nested more than {DEPTH_MAX} levels deep")
+def event_too_large(most: int) -> TooLarge:
+    return TooLarge(f"it is larger than queue.max.bytes={most}")
 
 
-def gunzip(data: bytes, most: int) -> bytes:
+def gunzip(data: bytes | memoryview, most: int) -> bytearray:
     """Decompress one or more gzip members. Raises Malformed."""
     found, member, is_inside = bytearray(), zlib.decompressobj(_GZIP), False
     try:
@@ -66,15 +77,4 @@ def gunzip(data: bytes, most: int) -> bytes:
         raise Malformed(f"it is not valid gzip: {error}") from None
     if is_inside:
         raise Malformed("its gzip data is incomplete")
-    return bytes(found)
-
-
-def as_items(values: Iterable[dict[str, Any]], most: int) -> list[bytes]:
-    """Record values as JSON, for the queue. They can be far larger than their request. Raises TooLarge."""
-    items, room = [], most
-    for item in map(msgspec.json.encode, values):
-        room -= len(item) + ITEM_BYTES
-        if room < 0:
-            raise TooLarge(f"its records are larger than queue.max.bytes={most}; send smaller requests")
-        items.append(item)
-    return items
+    return found

@@ -11,10 +11,10 @@ import struct
 from typing import Any, NamedTuple
 
 from moldau.connect.json_numbers import non_finite_text
-from moldau.connect.listeners.limits import DEPTH_MAX, Malformed, ValueBudget, too_deep, too_large
+from moldau.connect.listeners.limits import DEPTH_MAX, Malformed, TooLarge, ValueBudget, event_too_large, too_large
 
 _CONSTANT, _NUMBER, _BYTES, _EXTENSION, _ARRAY, _MAP, _INVALID = range(7)
-_PROTOCOL_DEPTH = 3  # the arrays around a record
+_SHORT_BYTES = 64
 
 
 class Extension(NamedTuple):
@@ -55,52 +55,67 @@ class StreamSplitter:
         self._most = most
         self._at = 0  # may be after the buffer's end, within a string
         self._missing = 1  # values until the outermost is complete
-        self._budget = ValueBudget(most)
 
     @property
     def may_have_value(self) -> bool:
         return bool(self.buffer) and len(self.buffer) >= self._at + self._missing
 
-    def next_value(self) -> bytes | None:
+    def next_value(self) -> bytearray | None:
         """Remove the first value from `buffer`; None if it is incomplete. Raises Malformed."""
-        data, at, missing, seen = self.buffer, self._at, self._missing, 0
-        while missing and at < len(data):
-            kind, size, number = _FORMATS[data[at]]
-            if number is not None:
-                if at + number.size >= len(data):
-                    break
-                (size,) = number.unpack_from(data, at + 1)
-                at += number.size
-            at, missing, seen = at + 1, missing - 1, seen + 1
-            if kind in (_BYTES, _EXTENSION):
-                at += size + (kind == _EXTENSION)
-            elif kind in (_ARRAY, _MAP):
-                missing += size * (1 + (kind == _MAP))
-            elif kind == _INVALID:
-                raise Malformed("it is not valid MessagePack")
+        data = self.buffer
+        at, missing = _skip(data, self._at, len(data), self._missing)
         if at + missing > self._most:
             raise too_large(self._most)
-        self._budget.spend(seen)
         if missing or at > len(data):
             self._at, self._missing = at, missing
             return None
-        value = bytes(data[:at])
-        del data[:at]
+        if 2 * at > len(data):  # the smaller part is copied
+            value, self.buffer = data, data[at:]
+            del value[at:]
+        else:
+            value = data[:at]
+            del data[:at]
         self.reset(self._most)
         return value
 
 
-class Reader:
-    """Reads consecutive values. Strings and binary values are both text, and NaN and the infinities too."""
+def _skip(data: bytes | bytearray, at: int, end: int, missing: int) -> tuple[int, int]:
+    """Skip values up to `end`. Returns the position, which may be after it, and the values that are still missing."""
+    while missing and at < end:
+        kind, size, number = _FORMATS[data[at]]
+        if number is not None:
+            if at + number.size >= end:
+                break
+            (size,) = number.unpack_from(data, at + 1)
+            at += number.size
+        at, missing = at + 1, missing - 1
+        if kind in (_BYTES, _EXTENSION):
+            at += size + (kind == _EXTENSION)
+        elif kind in (_ARRAY, _MAP):
+            missing += size * (1 + (kind == _MAP))
+        elif kind == _INVALID:
+            raise Malformed("it is not valid MessagePack")
+    return at, missing
 
-    def __init__(self, data: bytes, budget: ValueBudget) -> None:
+
+class Reader:
+    """Reads consecutive values, each of at most `most` bytes. Its methods raise Malformed.
+
+    Strings and binary values are both text, and so are NaN, the infinities, keys, and what is nested too deeply.
+    """
+
+    def __init__(self, data: bytes | bytearray, most: int, start: int = 0, end: int | None = None) -> None:
+        self.was_too_deep = False  # of the last value
         self._data = data
-        self._at = 0
-        self._budget = budget
+        self._most = most
+        self._at = self._start = start
+        self._end = self._stop = len(data) if end is None else end
+        self._budget = ValueBudget(most)
+        self._undecoded: dict[str, bytes] = {}
 
     @property
     def has_more(self) -> bool:
-        return self._at < len(self._data)
+        return self._at < self._end
 
     @property
     def is_at_array(self) -> bool:
@@ -111,45 +126,125 @@ class Reader:
         return self.has_more and _FORMATS[self._data[self._at]][0] == _BYTES
 
     def array_size(self) -> int:
-        """Enter an array. Like the other methods, it raises Malformed."""
+        """Enter an array."""
         kind, size = self._head()
         if kind != _ARRAY:
             raise Malformed("it has another value where the Forward protocol has an array")
         return int(size)
 
-    def raw(self) -> bytes:
-        """A string or a binary value, as it is."""
+    def within_bytes(self) -> Reader:
+        """Skip a string or a binary value, and return a reader of its content."""
         kind, size = self._head()
         if kind != _BYTES:
             raise Malformed("it has another value where the Forward protocol has a string")
-        return self._take(size)
+        start, self._at = self._at, self._at + size
+        if self._at > self._end:
+            raise _incomplete()
+        return Reader(self._data, self._most, start, self._at)
 
-    def value(self, depth: int = 0) -> Any:
+    def raw(self) -> bytes:
+        """A string or a binary value, as it is."""
+        return bytes(self.within_bytes().rest())
+
+    def short_bytes(self) -> bytes:
+        """The beginning of the next string or binary value, which stays unread."""
+        start = self._at
+        content, self._at = self.within_bytes().rest(), start
+        return bytes(content[:_SHORT_BYTES])
+
+    def rest(self) -> memoryview:
+        return memoryview(self._data)[self._at : self._end]
+
+    def rest_as_text(self) -> str:
+        """Everything from the beginning of the last value on. If that exceeds the limit, so does the text."""
+        self._at = self._end
+        return self._text(self._start, min(self._end, self._start + self._most + 1))
+
+    def undecoded(self, text: str) -> bytes:
+        """The bytes of a string in the last value."""
+        return self._undecoded.get(text) or text.encode()
+
+    def next_value(self, bare_size: int | None = None) -> Any:
+        """One value, or a list of the next `bare_size`. After TooLarge, the reader is at the value that follows."""
+        self._start, self._stop, self.was_too_deep = self._at, min(self._end, self._at + self._most), False
+        self._budget.renew()
+        self._undecoded.clear()
+        try:
+            return self._value(0) if bare_size is None else [self._value(1) for _ in range(bare_size)]
+        except TooLarge:
+            self._skip_from(self._start, bare_size or 1)
+            raise
+        finally:
+            self._stop = self._end
+
+    def _value(self, depth: int) -> Any:
+        start = self._at
         kind, size = self._head()
         if kind == _BYTES:
-            return self._take(size).decode(errors="backslashreplace")
+            data = self._take(size)
+            try:
+                return data.decode()
+            except UnicodeDecodeError:
+                text = data.decode(errors="backslashreplace")
+                self._undecoded[text] = bytes(data)
+                return text
         if kind in (_CONSTANT, _NUMBER):
             return non_finite_text(size) if type(size) is float and not math.isfinite(size) else size
         if kind == _EXTENSION:
-            return Extension(self._take(1)[0], self._take(size))
+            return Extension(self._take(1)[0], bytes(self._take(size)))
         if kind == _INVALID:
             raise Malformed("it is not valid MessagePack")
-        if depth >= DEPTH_MAX + _PROTOCOL_DEPTH:
-            raise too_deep()
+        if depth > DEPTH_MAX:
+            self._skip_from(start, 1)
+            self._take(0)
+            self.was_too_deep = True
+            return self._text(start, self._at)
         self._budget.spend(size)
         if kind == _ARRAY:
-            return [self.value(depth + 1) for _ in range(size)]
-        return {str(self.value(depth + 1)): self.value(depth + 1) for _ in range(size)}
+            return [self._value(depth + 1) for _ in range(size)]
+        return self._map(size, depth + 1)
+
+    def _map(self, size: int, depth: int) -> dict[str, Any]:
+        """Of two equal strings as keys the last counts, as in JSON. 1 and "1" are different keys, so both are kept."""
+        fields: dict[str, Any] = {}
+        others = []
+        for _ in range(size):
+            start, key = self._at, self._value(depth)
+            if type(key) is str:
+                fields[key] = self._value(depth)
+                continue
+            # With keys within keys, each level of `str` would double the backslashes.
+            name = str(key)
+            name = self._text(start, self._at) if "\\" in name else name
+            others.append((name, self._value(depth)))
+        for wanted, value in others:
+            name = wanted
+            while name in fields:
+                name += f"_{len(fields)}" if name.endswith("_") else "_"
+            fields[name] = value
+        return fields
+
+    def _skip_from(self, start: int, count: int) -> None:
+        self._at, missing = _skip(self._data, start, self._end, count)
+        if missing or self._at > self._end:
+            raise _incomplete()
+
+    def _text(self, start: int, end: int) -> str:
+        return self._data[start:end].decode(errors="backslashreplace")
 
     def _head(self) -> tuple[int, Any]:
-        if self._at >= len(self._data):
-            raise Malformed("it ends within a MessagePack value")
+        if self._at >= self._end:
+            raise _incomplete()
         kind, size, number = _FORMATS[self._data[self._at]]
         self._at += 1
         return kind, size if number is None else number.unpack(self._take(number.size))[0]
 
-    def _take(self, size: int) -> bytes:
+    def _take(self, size: int) -> bytes | bytearray:
         start, self._at = self._at, self._at + size
-        if self._at > len(self._data):
-            raise Malformed("it ends within a MessagePack value")
+        if self._at > self._stop:
+            raise _incomplete() if self._at > self._end else event_too_large(self._most)
         return self._data[start : self._at]
+
+
+def _incomplete() -> Malformed:
+    return Malformed("it ends within a MessagePack value")

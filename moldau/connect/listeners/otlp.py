@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import math
-import re
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -13,12 +12,21 @@ from typing import Any
 import msgspec
 
 from moldau.connect.json_numbers import non_finite_text
-from moldau.connect.listeners import otlp_messages
-from moldau.connect.listeners.event_values import EventValues
+from moldau.connect.listeners import otlp_json
+from moldau.connect.listeners.event_values import EventValues, Items
 from moldau.connect.listeners.http_base import HttpListenerSource
 from moldau.connect.listeners.http_protocol import BodyFormat, Rejected, Request
-from moldau.connect.listeners.limits import DEPTH_MAX, Malformed, ValueBudget, as_items, too_deep
-from moldau.connect.listeners.otlp_messages import AnyValue, ExportRequest, KeyValue, LogRecord, Scope
+from moldau.connect.listeners.limits import DEPTH_MAX, TOO_DEEP, Malformed, TooLarge, ValueBudget
+from moldau.connect.listeners.otlp_messages import (
+    AnyValue,
+    ExportRequest,
+    KeyValue,
+    LogRecord,
+    Scope,
+    from_protobuf,
+    partial_success_protobuf,
+    status_protobuf,
+)
 from moldau.connect.listeners.source import listeners_setting
 from moldau.connect.parsing.parsed_line import ParsedLine
 from moldau.connect.parsing.severity import CRITICAL, DEBUG, ERROR, INFO, WARNING, severity_of_level
@@ -31,7 +39,7 @@ _NUMBERS: dict[Any, int] = {
     key: number for number, name in enumerate(_NUMBER_NAMES, 1) for key in (name, number, str(number))
 }
 _SEVERITIES = {number: list(_LEVELS.values())[(number - 1) // 4] for number in _NUMBERS.values()}
-_HEXADECIMAL = re.compile(r"[0-9a-fA-F]*")
+_HEXADECIMAL = "0123456789abcdefABCDEF"
 
 
 class OtlpSource(HttpListenerSource):
@@ -40,7 +48,7 @@ class OtlpSource(HttpListenerSource):
     listeners = listeners_setting("http://127.0.0.1:4318")
 
     def _format(self) -> BodyFormat:
-        return _OtlpLogs(EventValues(self, self.counts), self._own_fields, self.request_bytes, self.queue_bytes)
+        return _OtlpLogs(self._event_values(), self._own_fields, self.request_bytes, self._records_bytes)
 
 
 @dataclass(frozen=True)
@@ -48,7 +56,7 @@ class _OtlpLogs:
     values: EventValues
     own_fields: Callable[[str], dict[str, Any]]
     request_bytes: int
-    queue_bytes: int
+    records_bytes: int
 
     def check_request(self, request: Request) -> None:
         if request.path != _PATH:
@@ -56,58 +64,109 @@ class _OtlpLogs:
         if request.media_type not in (_PROTOBUF, _JSON):
             raise Rejected(415, f"its Content-Type must be {_PROTOBUF} or {_JSON}")
 
-    def items_of(self, request: Request, body: bytes) -> list[bytes]:
-        decode = otlp_messages.from_json if request.media_type == _JSON else otlp_messages.from_protobuf
-        own, now_ms = self.own_fields(request.sender), time.time_ns() // 1_000_000
-        events = _events(decode(body, ValueBudget(self.request_bytes)))
-        return as_items((self.values.of_event(event, own, now_ms) for event in events), self.queue_bytes)
+    def items_of(self, request: Request, body: bytes) -> Items:
+        is_json, budget = request.media_type == _JSON, ValueBudget(self.request_bytes, "request.max.bytes")
+        export = otlp_json.request_of(body, budget) if is_json else from_protobuf(ExportRequest, body, budget)
+        events = _Events(self.values, self.own_fields(request.sender), is_json=is_json)
+        return self.values.collect(events.items(export), self.records_bytes)
 
-    def success(self, request: Request, _records: int, /) -> tuple[str, bytes]:
-        """An ExportLogsServiceResponse without `partial_success`."""
-        return (_JSON, b"{}") if request.media_type == _JSON else (_PROTOBUF, b"")
+    def success(self, request: Request, items: Items, /) -> tuple[str, bytes]:
+        """An ExportLogsServiceResponse, with `partial_success` if log records were rejected."""
+        if request.media_type == _JSON:
+            partial = {"rejectedLogRecords": str(items.rejected), "errorMessage": items.reason}
+            return _JSON, msgspec.json.encode({"partialSuccess": partial} if items.rejected else {})
+        return _PROTOBUF, partial_success_protobuf(items.rejected, items.reason) if items.rejected else b""
 
     def failure(self, request: Request, why: str, /) -> tuple[str, bytes]:
         if request.media_type == _JSON:
             return _JSON, msgspec.json.encode({"message": why})
-        return _PROTOBUF, otlp_messages.status_protobuf(why)
+        return _PROTOBUF, status_protobuf(why)
 
 
-def _events(request: ExportRequest) -> Iterator[ParsedLine]:
-    for of_resource in request.resource_logs or ():
-        resource = _attributes(of_resource.resource.attributes if of_resource.resource else None, "resource.")
-        for of_scope in of_resource.scope_logs or ():
-            if of_scope.log_records:
-                shared = resource | _scope_fields(of_scope.scope or Scope())
-                yield from (_event(record, shared) for record in of_scope.log_records)
+class _Events:
+    """The log records of one request."""
 
+    def __init__(self, values: EventValues, own: dict[str, Any], *, is_json: bool) -> None:
+        self._values = values
+        self._own = own
+        self._is_json = is_json
+        self._budget = ValueBudget(values.most_bytes)
 
-def _scope_fields(scope: Scope) -> dict[str, Any]:
-    named = {name: text for name, text in (("scope.name", scope.name), ("scope.version", scope.version)) if text}
-    return _joined(named, _attributes(scope.attributes, "scope."))
+    def items(self, request: ExportRequest) -> Iterator[bytes | None]:
+        now_ms = time.time_ns() // 1_000_000
+        for of_resource in request.resource_logs or ():
+            resource = self._attributes(of_resource.resource.attributes if of_resource.resource else None, "resource.")
+            for of_scope in of_resource.scope_logs or ():
+                if not of_scope.log_records:
+                    continue
+                shared = resource | self._scope_fields(of_scope.scope or Scope())
+                for record in map(self._record, map(bytes, of_scope.log_records)):
+                    if record is not None:
+                        yield self._values.of_event(self._event(record, shared), self._own, now_ms)
 
+    def _record(self, data: bytes) -> LogRecord | None:
+        """None if it is rejected."""
+        try:
+            if self._is_json:
+                return otlp_json.record_of(data) if self._values.admits_json(data, self._own) else None
+            self._budget.renew()
+            return from_protobuf(LogRecord, data, self._budget)
+        except TooLarge as error:
+            self._values.reject(self._own, error)
+            return None
+        except Malformed as error:
+            self._values.note_irregular(self._own, f"{error}; what cannot be read is kept as text")
+        record = otlp_json.salvaged(LogRecord, data) if self._is_json else None
+        return record or LogRecord(body=AnyValue(bytes_value=data))
 
-def _event(record: LogRecord, shared: dict[str, Any]) -> ParsedLine:
-    number = _NUMBERS.get(record.severity_number)
-    stated = {
-        "severity_number": number,
-        "severity_text": record.severity_text,
-        "event_name": record.event_name,
-        "trace_id": _id(record.trace_id),
-        "span_id": _id(record.span_id),
-        "trace_flags": (record.flags or 0) & 0xFF,
-    }
-    fields = _joined({name: value for name, value in stated.items() if value} | shared, _attributes(record.attributes))
-    raw = record.body.bytes_value if record.body else None  # a line whose encoding the sender did not know
-    body = _plain(record.body, 0) if raw is None else raw.decode(errors="backslashreplace")
-    nanoseconds = record.time_unix_nano or record.observed_time_unix_nano or 0
-    if not 0 <= nanoseconds < 1 << 64:
-        raise Malformed("it has a time that is not an unsigned 64-bit number")
-    return ParsedLine(
-        nanoseconds // 1_000_000 or None,
-        _SEVERITIES[number] if number else severity_of_level(record.severity_text),
-        body if isinstance(body, str) else "" if body is None else msgspec.json.encode(body).decode(),
-        fields,
-    )
+    def _scope_fields(self, scope: Scope) -> dict[str, Any]:
+        named = {name: text for name, text in (("scope.name", scope.name), ("scope.version", scope.version)) if text}
+        return _joined(named, self._attributes(scope.attributes, "scope."))
+
+    def _event(self, record: LogRecord, shared: dict[str, Any]) -> ParsedLine:
+        number = _NUMBERS.get(record.severity_number)
+        stated = {
+            "severity_number": number,
+            "severity_text": record.severity_text,
+            "event_name": record.event_name,
+            "trace_id": _id(record.trace_id),
+            "span_id": _id(record.span_id),
+            "trace_flags": (record.flags or 0) & 0xFF,
+        }
+        nanoseconds = record.time_unix_nano or record.observed_time_unix_nano or 0
+        if not 0 <= nanoseconds < 1 << 64:
+            self._values.note_irregular(self._own, "its time is not valid, and is kept in the field timestamp_")
+            stated["timestamp_"], nanoseconds = str(nanoseconds), 0
+        fields = {name: value for name, value in stated.items() if value} | shared
+        raw = record.body.bytes_value if record.body else None  # a line whose encoding the sender did not know
+        body = self._plain(record.body, 0) if raw is None else raw.decode(errors="backslashreplace")
+        return ParsedLine(
+            nanoseconds // 1_000_000 or None,
+            _SEVERITIES[number] if number else severity_of_level(record.severity_text),
+            body if isinstance(body, str) else "" if body is None else msgspec.json.encode(body).decode(),
+            _joined(fields, self._attributes(record.attributes)),
+        )
+
+    def _attributes(self, pairs: list[KeyValue] | None, prefix: str = "", depth: int = 0) -> dict[str, Any]:
+        return {prefix + (pair.key or ""): self._plain(pair.value, depth) for pair in pairs or ()}
+
+    def _plain(self, value: AnyValue | None, depth: int) -> Any:
+        if value is None:
+            return None
+        if value.string_value is not None:
+            return value.string_value
+        if depth > DEPTH_MAX:
+            self._values.note_irregular(self._own, TOO_DEEP)
+            return msgspec.json.encode(value).decode()
+        if value.array_value is not None:
+            return [self._plain(each, depth + 1) for each in value.array_value.values or ()]
+        if value.kvlist_value is not None:
+            return self._attributes(value.kvlist_value.values, "", depth + 1)
+        if value.bytes_value is not None:
+            return base64.b64encode(value.bytes_value).decode()
+        if value.double_value is not None:
+            return value.double_value if math.isfinite(value.double_value) else non_finite_text(value.double_value)
+        return value.bool_value if value.int_value is None else value.int_value
 
 
 def _joined(fields: dict[str, Any], attributes: dict[str, Any]) -> dict[str, Any]:
@@ -116,29 +175,7 @@ def _joined(fields: dict[str, Any], attributes: dict[str, Any]) -> dict[str, Any
 
 
 def _id(text: str | None) -> str | None:
-    """Zeros mean that there is none."""
-    if text and not _HEXADECIMAL.fullmatch(text):
-        raise Malformed("its traceId and spanId must be hexadecimal, not base64")
-    return text.lower() if text and text.strip("0") else None
-
-
-def _attributes(pairs: list[KeyValue] | None, prefix: str = "", depth: int = 0) -> dict[str, Any]:
-    return {prefix + (pair.key or ""): _plain(pair.value, depth) for pair in pairs or ()}
-
-
-def _plain(value: AnyValue | None, depth: int) -> Any:
-    if value is None:
+    """Zeros mean that there is none. One that is not hexadecimal is kept as it is."""
+    if not text or not text.strip("0"):
         return None
-    if value.string_value is not None:
-        return value.string_value
-    if depth > DEPTH_MAX:
-        raise too_deep()
-    if value.array_value is not None:
-        return [_plain(each, depth + 1) for each in value.array_value.values or ()]
-    if value.kvlist_value is not None:
-        return _attributes(value.kvlist_value.values, "", depth + 1)
-    if value.bytes_value is not None:
-        return base64.b64encode(value.bytes_value).decode()
-    if value.double_value is not None:
-        return value.double_value if math.isfinite(value.double_value) else non_finite_text(value.double_value)
-    return value.bool_value if value.int_value is None else value.int_value
+    return text if text.strip(_HEXADECIMAL) else text.lower()

@@ -1,24 +1,25 @@
-"""OTLP's ExportLogsServiceRequest, decoded from JSON or from protobuf.
+"""OTLP's ExportLogsServiceRequest, and how it is read from protobuf.
 
 The protobuf reader is ours because it can stop at a budget: a library expands two bytes into an object of a hundred.
-Unknown fields are skipped in both encodings.
+Unknown fields are skipped in both encodings. Log records stay encoded in a request, and are decoded one at a time, so
+that a bad one cannot fail the others.
 """
 
 from __future__ import annotations
 
 import struct
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
-from moldau.connect.listeners.limits import DEPTH_MAX, Malformed, ValueBudget, too_deep
+from moldau.connect.listeners.limits import DEPTH_MAX, Malformed, ValueBudget
 
 _VARINT, _FIXED64, _BYTES, _FIXED32 = 0, 1, 2, 5
 _MESSAGE_DEPTH_MAX = 4 + 3 * (DEPTH_MAX + 1)  # a level of a map is three messages
 
 
-class _Message(msgspec.Struct, rename="camel", gc=False):
+class _Message(msgspec.Struct, rename="camel", gc=False, omit_defaults=True):
     """In JSON any field may be null."""
 
 
@@ -70,7 +71,7 @@ class LogRecord(_Message):
 
 class ScopeLogs(_Message):
     scope: Scope | None = None
-    log_records: list[LogRecord] | None = None
+    log_records: list[msgspec.Raw] | None = None
 
 
 class ResourceLogs(_Message):
@@ -80,6 +81,9 @@ class ResourceLogs(_Message):
 
 class ExportRequest(_Message):
     resource_logs: list[ResourceLogs] | None = None
+
+
+M = TypeVar("M", bound=_Message)
 
 
 class _Field(NamedTuple):
@@ -113,7 +117,7 @@ _FIELDS: dict[Any, dict[int, _Field]] = {
     ExportRequest: {1: _many("resource_logs", ResourceLogs)},
     ResourceLogs: {1: _one("resource", Resource), 2: _many("scope_logs", ScopeLogs)},
     Resource: {1: _many("attributes", KeyValue)},
-    ScopeLogs: {1: _one("scope", Scope), 2: _many("log_records", LogRecord)},
+    ScopeLogs: {1: _one("scope", Scope), 2: _many("log_records", msgspec.Raw)},
     Scope: {1: _one("name"), 2: _one("version"), 3: _many("attributes", KeyValue)},
     LogRecord: {
         1: _Field("time_unix_nano", _FIXED64, _unsigned),
@@ -140,40 +144,40 @@ _FIELDS: dict[Any, dict[int, _Field]] = {
     ArrayValue: {1: _many("values", AnyValue)},
     KeyValueList: {1: _many("values", KeyValue)},
 }
-_JSON = msgspec.json.Decoder(ExportRequest, strict=False)  # 64-bit numbers, NaN and the infinities come as strings
 
 
-def from_json(data: bytes, budget: ValueBudget) -> ExportRequest:
-    """Raises Malformed."""
-    budget.spend_on_json(data)
+def from_protobuf(kind: type[M], data: bytes, budget: ValueBudget) -> M:
+    """An ExportRequest or a LogRecord. Raises Malformed."""
+    message = kind()
     try:
-        return _JSON.decode(data or b"{}")
-    except RecursionError:
-        raise too_deep() from None
-    except ValueError as error:
-        raise Malformed(f"it is not an OTLP logs request in JSON: {error}") from None
-
-
-def from_protobuf(data: bytes, budget: ValueBudget) -> ExportRequest:
-    """Raises Malformed."""
-    request = ExportRequest()
-    try:
-        _read_into(request, data, 0, len(data), 0, budget)
+        _read_into(message, data, 0, len(data), 0, budget)
     except IndexError:
         raise _invalid("it ends within a field") from None
-    return request
+    return message
 
 
 def status_protobuf(message: str) -> bytes:
     """A google.rpc.Status with only a message."""
-    text = message.encode()[: (1 << 14) - 1].decode(errors="ignore").encode()
-    size = [len(text)] if len(text) < 0x80 else [len(text) & 0x7F | 0x80, len(text) >> 7]
-    return bytes([2 << 3 | _BYTES, *size]) + text
+    return _delimited(2, message.encode())
+
+
+def partial_success_protobuf(rejected: int, message: str) -> bytes:
+    """An ExportLogsServiceResponse."""
+    return _delimited(1, bytes([1 << 3 | _VARINT]) + _as_varint(rejected) + _delimited(2, message.encode()))
+
+
+def _delimited(number: int, content: bytes) -> bytes:
+    return bytes([number << 3 | _BYTES]) + _as_varint(len(content)) + content
+
+
+def _as_varint(number: int) -> bytes:
+    return bytes([number]) if number < 0x80 else bytes([number & 0x7F | 0x80]) + _as_varint(number >> 7)
 
 
 def _read_into(message: Any, data: bytes, at: int, end: int, depth: int, budget: ValueBudget) -> None:
-    if depth > _MESSAGE_DEPTH_MAX:
-        raise too_deep()
+    if depth > _MESSAGE_DEPTH_MAX and type(message) is AnyValue:
+        message.string_value = _text(data[at:end])  # in a value that is too deep to be read anyway
+        return
     fields = _FIELDS[type(message)]
     while at < end:
         budget.spend(1)
@@ -195,12 +199,15 @@ def _read_into(message: Any, data: bytes, at: int, end: int, depth: int, budget:
         name, expected, read, is_repeated = field
         if wire_type != expected:
             raise _invalid(f"the field {name} has another type")
-        if read not in _FIELDS:
+        if not is_repeated and read not in _FIELDS:
             setattr(message, name, read(number if wire_type == _VARINT else data[start:at]))
             continue
         known = getattr(message, name)
-        inner = read() if is_repeated or known is None else known  # type: ignore[call-arg]
-        _read_into(inner, data, start, at, depth + 1, budget)
+        if read is msgspec.Raw:
+            inner = read(data[start:at])
+        else:
+            inner = read() if is_repeated or known is None else known  # type: ignore[call-arg]
+            _read_into(inner, data, start, at, depth + 1, budget)
         if known is None:
             setattr(message, name, [inner] if is_repeated else inner)
         elif is_repeated:
@@ -218,4 +225,4 @@ def _varint(data: bytes, at: int) -> tuple[int, int]:
 
 
 def _invalid(why: str) -> Malformed:
-    return Malformed(f"it is not an OTLP logs request in protobuf: {why}")
+    return Malformed(f"it is not OTLP's protobuf for logs: {why}")

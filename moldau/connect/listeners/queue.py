@@ -37,6 +37,7 @@ class Entry:
     received_ms: int
     size: int
     on_commit: Callable[[], None] | None
+    is_resent: bool  # by its sender, unless it is committed
 
     @property
     def end(self) -> int:
@@ -87,11 +88,18 @@ class ReceiveQueue:
             return True
         return self._taken_bytes >= self.capacity // 2 or (self._has_ended and not self._waiting)
 
-    def put(self, items: Sequence[bytes], sender: str, on_commit: Callable[[], None] | None = None) -> Entry:
+    def put(
+        self,
+        items: Sequence[bytes],
+        sender: str,
+        on_commit: Callable[[], None] | None = None,
+        *,
+        is_resent: bool = False,
+    ) -> Entry:
         assert items
         size = sum(map(len, items)) + ITEM_BYTES * len(items) + _ENTRY_BYTES
         with self._changed:
-            entry = Entry(self._next, items, sender, time.time_ns() // 1_000_000, size, on_commit)
+            entry = Entry(self._next, items, sender, time.time_ns() // 1_000_000, size, on_commit, is_resent)
             self._waiting[entry.first] = entry
             self._next = entry.end
             self.size += size
@@ -163,13 +171,13 @@ class ReceiveQueue:
             self._changed.notify()
 
     def discard(self) -> int:
-        """Empty the queue. Returns the number of uncommitted items whose senders expect no acknowledgement."""
+        """Empty the queue. Returns the number of uncommitted items that their senders will not send again."""
         with self._changed:
             entries = [*self._taken.values(), *self._waiting.values()]
             self._taken.clear()
             self._waiting.clear()
             self.size = self._taken_bytes = 0
-            return sum(each.end - max(each.first, self._committed) for each in entries if each.on_commit is None)
+            return sum(each.end - max(each.first, self._committed) for each in entries if not each.is_resent)
 
     def _release(self, size: int) -> None:
         was_full = not self.has_room

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import math
 import socket
 import ssl
 import threading
@@ -23,6 +22,7 @@ from moldau.connect.connector import TaskResource
 from moldau.connect.listeners.connection import Connection, ReceiveBudget
 from moldau.connect.listeners.datagrams import DatagramReader
 from moldau.connect.listeners.endpoints import Endpoint, ServerTls, bind
+from moldau.connect.listeners.event_counters import EventCounters
 from moldau.connect.listeners.queue import Entry, ReceiveQueue
 from moldau.core.base.errors import ConfigError
 
@@ -32,7 +32,6 @@ T = TypeVar("T")
 
 _DRAIN_S = 2.0  # at a stop, how long senders that keep sending are read
 _TICK_S = 0.5
-_WARN_EVERY_S = 60.0
 _ACCEPTS = 1024  # in one round
 
 
@@ -50,11 +49,16 @@ class ServerOptions:
 
 @dataclass(frozen=True)
 class Handlers:
-    """`serve` handles a connection. `unpack` turns datagrams into items; it is needed for UDP only."""
+    """`serve` handles a connection. `unpack` turns datagrams into items; it is needed for UDP only.
+
+    `release` queues what the protocol holds back across connections. It is called regularly with the milliseconds for
+    which senders could be read since its last call, and with None after the last connection has ended.
+    """
 
     serve: Callable[[Server, Connection], Awaitable[None]]
     unpack: Callable[[Server, list[bytes]], list[bytes]] | None = None
     udp_buffer_bytes: int = 0
+    release: Callable[[Server, int | None], Awaitable[None]] | None = None
 
 
 class Server(TaskResource):
@@ -80,7 +84,7 @@ class Server(TaskResource):
         self._budget = ReceiveBudget(options.queue_bytes)
         self._connections: dict[Connection, asyncio.Task[None]] = {}
         self._decoder = ThreadPoolExecutor(1, f"{name}-decoder")
-        self._warned_s: dict[str, float] = {}
+        self.report = EventCounters(name, counts).report
         self._drain_requested = asyncio.Event()
         self._thread = threading.Thread(target=self._run_loop, name=f"{name}-listener", daemon=True)
         self._thread.start()
@@ -110,23 +114,25 @@ class Server(TaskResource):
             self.queue.put(items, sender)
             self._note_room()
 
-    def put_awaited(self, items: Sequence[bytes], sender: str) -> tuple[Entry, asyncio.Event]:
-        """Queue at least one item. The event is set when all are committed."""
+    def put_awaited(
+        self, items: Sequence[bytes], sender: str, *, is_resent: bool = True
+    ) -> tuple[Entry, asyncio.Event]:
+        """Queue at least one item. The event is set when all are committed.
+
+        `is_resent`: whether the sender has all of them to send again, if they are not.
+        """
         committed = asyncio.Event()
-        entry = self.queue.put(items, sender, lambda: self._call(committed.set))
+        entry = self.queue.put(items, sender, lambda: self._call(committed.set), is_resent=is_resent)
         self._note_room()
         return entry, committed
+
+    async def await_room(self) -> None:
+        while not self.room.is_set():
+            await self.room.wait()
 
     async def decoded(self, decode: Callable[[], T]) -> T:
         """Call `decode` on another thread, so that a large request does not stall the sockets."""
         return await self._loop.run_in_executor(self._decoder, decode)
-
-    def report(self, event: str, what: str, number: int = 1) -> None:
-        """Count an event. It is logged at most once a minute, so that senders cannot flood the log."""
-        self._counts[event] += number
-        if time.monotonic() - self._warned_s.get(event, -math.inf) >= _WARN_EVERY_S:
-            self._warned_s[event] = time.monotonic()
-            logger.warning("%s: %s (%s: %d so far)", self._name, what, event, self._counts[event])
 
     # The loop.
 
@@ -154,6 +160,7 @@ class Server(TaskResource):
         for reader in self._readers:
             self._loop.add_reader(reader.socket, self._receive, reader)
         self._tick()
+        releasing = self._loop.create_task(self._release_regularly())
         await self._drain_requested.wait()
         self._close_sockets()
         deadline_s = time.monotonic() + _DRAIN_S
@@ -161,6 +168,18 @@ class Server(TaskResource):
             connection.end_by(deadline_s)
         if self._connections:
             await asyncio.wait(self._connections.values())
+        await releasing
+        if self._handlers.release is not None:
+            await self._handlers.release(self, None)
+
+    async def _release_regularly(self) -> None:
+        while self._handlers.release is not None and not self._drain_requested.is_set():
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._drain_requested.wait(), _TICK_S)
+            async with self.decoding:
+                # While the queue is full, what is awaited may be unread in a socket, so that time does not count.
+                if self.room.is_set() and not self._drain_requested.is_set():
+                    await self._handlers.release(self, int(_TICK_S * 1000))
 
     def _close_sockets(self) -> None:
         """First take what the kernel has already received."""

@@ -33,9 +33,9 @@ def listeners_setting(default: str) -> Setting[list[str]]:
     return Setting("listeners", list[str], default.split(","), doc="The addresses to listen on, separated by commas.")
 
 
-def request_bytes_setting() -> Setting[int]:
+def request_bytes_setting(default: int = 20 << 20) -> Setting[int]:
     doc = "The maximum size of a request, before and after decompression."
-    return Setting("request.max.bytes", int, 20 << 20, least=1024, doc=doc)
+    return Setting("request.max.bytes", int, default, least=1024, doc=doc)
 
 
 class ListenerSource(ParserSettings, SourceConnector):

@@ -17,10 +17,10 @@ from msgspec import Raw
 from msgspec.msgpack import Ext, decode, encode
 
 from moldau.connect.listeners.forward import ForwardSource
-from moldau.connect.listeners.limits import ValueBudget
 from moldau.connect.listeners.message_pack import Reader, StreamSplitter
+from moldau.connect.listeners.partial_lines import PartialLines, PartMarks
 from tests.support.apps.connect_rig import until
-from tests.support.apps.listener_rig import listening, rest_of
+from tests.support.apps.listener_rig import Listening, listening, rest_of
 from tests.support.security.certificates import Site
 
 TIME = Ext(0, struct.pack(">II", 1795531741, 123_456_789))
@@ -54,7 +54,7 @@ def test_values_survive_any_cut_of_the_stream() -> None:
         stream.buffer += data[at : at + size]
         at += size
         while stream.may_have_value and (value := stream.next_value()) is not None:
-            found.append(Reader(value, ValueBudget(1 << 20)).value())
+            found.append(Reader(value, 1 << 20).next_value())
     assert found == values
 
 
@@ -86,7 +86,7 @@ def test_a_chunk_of_each_mode_is_acknowledged_after_its_commit(middle: list[Any]
 
 def test_what_precedes_a_bad_request_is_kept() -> None:
     with listening(ForwardSource, "tcp") as listener, listener.connect() as sender:
-        sender.sendall(encode(["a", 1795531741, {"log": as_string(b"\xff"), "x": float("inf")}]) + encode(["a", 1, 2]))
+        sender.sendall(encode(["a", 1795531741, {"log": as_string(b"\xff"), "x": float("inf")}]) + encode("no array"))
         assert rest_of(sender) == b""
         (value,) = listener.awaited(1)
     assert (value["timestamp"], value["message"], value["x"]) == (1795531741000, "\\xff", "Infinity")
@@ -120,12 +120,11 @@ def test_oversized_requests_end_the_connection_at_once() -> None:
     requests = [
         b"\x92\xa1a\xdb\xff\xff\xff\xff",
         b"\xdd\xff\xff\xff\xff",
-        b"\x91" * 50_000,
-        encode(["a", b"\x92\x01\x81\xa1a" + b"\x91" * 5000 + b"\x01"]),
-        encode(["a", b"\xdd\xff\xff\xff\xff"]),
-        encode(["a", gzip.compress(bytes(1_000_000)), {"compressed": "gzip"}]),
-        encode(["a", PACKED, {"compressed": "zstd"}]),
-        encode(["a", PACKED, {"fluent_signal": 1}]),
+        b"\x91" * 100_001,
+        encode(["a", gzip.compress(bytes(1_000_000)), {"compressed": "gzip", "chunk": "1"}]),
+        encode(["a", PACKED, {"compressed": "zstd", "chunk": "1"}]),
+        encode(["a", PACKED, {"fluent_signal": 1, "chunk": "1"}]),
+        encode(["a", PACKED, {"chunk": 1}]),
     ]
     with listening(ForwardSource, "tcp", request_max_bytes="100000", request_timeout_ms="600000") as listener:
         for request in requests:
@@ -133,6 +132,112 @@ def test_oversized_requests_end_the_connection_at_once() -> None:
                 sender.sendall(request)
                 assert rest_of(sender) == b""
     assert (listener.counts["rejected_requests"], listener.values) == (len(requests), [])
+
+
+def stored(listener: Listening, *request: Any) -> list[dict[str, Any]]:
+    """Send a request with a chunk on a connection of its own, as Fluentd does."""
+    with listener.connect() as sender:
+        sender.sendall(encode([*request, {"chunk": "1"}]))
+        assert decode(sender.recv(100)) == {"ack": "1"}
+    return listener.values
+
+
+def test_metrics_without_a_chunk_do_not_cost_the_logs_on_their_connection() -> None:
+    with listening(ForwardSource, "tcp") as listener, listener.connect() as sender:
+        sender.sendall(encode(["cpu", encode({"meta": {}}), {"fluent_signal": 1}]) + encode(["a", *ENTRY]))
+        assert listener.messages(1) == ["ERROR no"]
+    assert listener.counts["rejected_requests"] == 1
+
+
+def test_the_rest_of_broken_packed_entries_is_kept_as_text() -> None:
+    with listening(ForwardSource, "tcp") as listener:
+        values = stored(listener, "a", PACKED + encode([1, {"log": "paid!"}])[:-1])
+    assert [value["message"][-4:] for value in values] == ["R no", "paid"]
+
+
+@pytest.mark.parametrize("is_packed", [False, True])
+def test_a_chunk_with_more_values_and_records_than_the_limits_is_stored_in_batches(is_packed: bool) -> None:
+    entries = [[TIME, {"log": str(number), "a": 1, "b": 2}] for number in range(3000)]
+    with listening(ForwardSource, "tcp", request_max_bytes="100000", queue_max_bytes="65536") as listener:
+        sizes, put = [], listener.server.queue.put
+        listener.server.queue.put = lambda *args, **more: (
+            put(*args, **more),
+            sizes.append(listener.server.queue.size),
+        )[0]
+        values = stored(listener, "a", b"".join(map(encode, entries)) if is_packed else entries)
+        assert [value["message"] for value in values] == list(map(str, range(3000)))
+    assert max(sizes) < 2 * 65536
+
+
+def test_by_default_a_request_may_be_a_full_chunk_of_fluentds_file_buffer() -> None:
+    stream = StreamSplitter(ForwardSource("logs", {"topic": "logs"}).request_bytes)
+    stream.buffer += b"\x93\xa1a\xdb" + struct.pack(">I", 256 << 20)
+    assert stream.next_value() is None
+
+
+@pytest.mark.parametrize("marker", [lambda seconds: Ext(0, struct.pack(">iI", seconds, 0)), int])
+def test_the_group_markers_of_fluent_bit_are_no_events_and_lend_their_fields(marker: Any) -> None:
+    group = {"resource": {"attributes": {"service.name": "shop"}}, "scope": {"name": "orders"}}
+    entries = [[[marker(-1), {"schema": "otlp"}], group], [[TIME, {}], {"log": "in"}], [[marker(-2), {}], {}], ENTRY]
+    with listening(ForwardSource, "tcp") as listener:
+        inside, outside = stored(listener, "a", entries)
+    assert (inside["resource.attributes.service.name"], inside["scope.name"]) == ("shop", "orders")
+    assert (inside["message"], "scope.name" in outside, listener.counts["irregular_events"]) == ("in", False, 0)
+
+
+def part(line: str, ordinal: int, text: bytes, *, is_last: bool = False) -> list[Any]:
+    """An entry of Docker's logging driver."""
+    marks = {"partial_message": "true", "partial_id": line, "partial_ordinal": str(ordinal)}
+    return [TIME, {"log": as_string(text), "source": "stdout", **marks, "partial_last": str(is_last).lower()}]
+
+
+def test_dockers_parts_are_joined_over_connections_and_within_a_character() -> None:
+    line = '{"msg": "5 €", "order": 7}'.encode()
+    with listening(ForwardSource, "tcp", parser="json", container_partial_wait_ms="600000") as listener:
+        for entry in (part("a", 1, line[:12]), part("b", 2, b"two", is_last=True), part("a", 1, line[:12])):
+            assert stored(listener, "web", *entry) == []
+        first, second = stored(listener, "web", [part("a", 2, line[12:], is_last=True), part("b", 1, b"one ")])
+    assert (first["message"], first["order"], first["source"], second["message"]) == ("5 €", 7, "stdout", "one two")
+    assert ("partial_id" in first, listener.counts["incomplete_lines"]) == (False, 0)
+
+
+def test_a_stop_commits_the_acknowledged_parts_of_a_line() -> None:
+    with listening(ForwardSource, "tcp", container_partial_wait_ms="600000") as listener:
+        stored(listener, "web", [part("a", 1, b"one "), part("a", 2, b"two"), part("a", 4, b"four")])
+        listener.server.drain()
+        until(lambda: not listener.server.holds_records)
+        assert [value["message"] for value in listener.values] == ["one two", "four"]
+    assert (listener.counts["incomplete_lines"], listener.counts["records_lost_at_stop"]) == (2, 0)
+
+
+def test_acknowledged_parts_that_a_stop_cannot_commit_are_counted() -> None:
+    listener_context = listening(ForwardSource, "tcp", container_partial_wait_ms="600000")
+    with listener_context as listener, listener.connect() as sender:
+        stored(listener, "web", [part("a", 1, b"one "), part("b", 1, b"one ")])
+        listener.commits.clear()
+        sender.sendall(encode(["web", *part("a", 2, b"two", is_last=True), {"chunk": "2"}]))
+        until(lambda: listener.server.queue.size > 0)
+        listener.server.close()
+    assert listener.counts["records_lost_at_stop"] == 2
+
+
+def test_a_part_whose_rest_does_not_come_is_sent_alone() -> None:
+    with listening(ForwardSource, "tcp", container_partial_wait_ms="1") as listener:
+        stored(listener, "web", *part("a", 1, b"one"))
+        assert listener.messages(1) == ["one"]
+    with listening(ForwardSource, "tcp", container_partial_wait_ms="0") as listener:
+        values = stored(listener, "web", [part("a", 1, b"one "), part("a", 2, b"two")])
+        assert [value["message"] for value in values] == ["one two"]
+
+
+def test_waiting_parts_have_bounded_memory_and_none_is_lost() -> None:
+    lines, released = PartialLines(20_000, 1000), []
+    for number in range(100):
+        released += lines.add("x", PartMarks((str(number % 7),), number // 7 + 1, is_last=False), b"a" * 1000, b"")
+        assert lines.size <= 20_000
+    assert lines.advance(999) == lines.advance(1) == []
+    assert b"".join(line.text for line in released + lines.advance(1)) == b"a" * 100_000
+    assert lines.size == 0
 
 
 @pytest.mark.slow

@@ -64,13 +64,11 @@ def test_tokens_over_https(tmp_path: Path) -> None:
 
 def test_a_bad_request_is_rejected_as_a_whole() -> None:
     cases: list[tuple[bytes, dict[str, str], int, str]] = [
-        (b'{"a":1}\n{"a":', {}, 400, "record 2: "),
-        (b'[{"a":1}, 2]', {}, 400, "not a valid JSON object"),
-        (b'[{"a":1}', {}, 400, "not valid JSON"),
-        (b'{"a":' + b"[" * 100 + b"]" * 100 + b"}", {}, 400, "nested"),
-        (b"[" * 5000, {}, 400, "nested"),
-        (b"[" + b"{}," * 20_000 + b"{}]", {}, 413, "values"),
-        (b"[" + b"{}," * 2000 + b"{}]", {}, 413, "queue.max.bytes"),
+        (b'{"a":', {}, 400, "not valid JSON"),
+        (b'[\n{"a":1},\n{"a":2}', {}, 400, "not valid JSON"),
+        (b"[" * 5000, {}, 400, "not valid JSON"),
+        (b'{"a":[' + b"{}," * 20_000 + b"{}]}", {}, 413, "values"),
+        (b"[" + b"{}," * 20_000 + b"{}]", {}, 413, "queue.max.bytes"),
         (b" " * 3_000_000, {}, 413, "request.max.bytes=100000"),
         (b"{}", {"content_encoding": "gzip"}, 400, "gzip"),
         (gzip.compress(b"{}")[:-4], {"content_encoding": "gzip"}, 400, "incomplete"),
@@ -85,6 +83,12 @@ def test_a_bad_request_is_rejected_as_a_whole() -> None:
         assert listener.post(iter([b" " * 60_000] * 2)).status == 413
         assert listener.post(b"[]").status == 200
     assert listener.values == []
+
+
+def test_a_full_request_of_small_events_may_exceed_the_queue() -> None:
+    with listening(HttpSource, "http", request_max_bytes="200000", queue_max_bytes="65536") as listener:
+        response = listener.post(b'{"a":1,"b":2,"c":3,"d":4,"message":"paid"}\n' * 3000, "application/x-ndjson")
+    assert (response.status, len(listener.values)) == (200, 3000)
 
 
 def test_a_gzip_bomb_is_not_expanded() -> None:

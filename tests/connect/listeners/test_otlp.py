@@ -107,9 +107,6 @@ def test_both_encodings_give_the_same_record() -> None:
 
 
 def test_errors_are_status_messages() -> None:
-    nested: dict[str, Any] = {}
-    for _ in range(80):
-        nested = {"arrayValue": {"values": [nested]}}
     with listening(OtlpSource, "http", request_max_bytes="200000", queue_max_bytes="1000000") as listener:
         for body, path, status, why in (
             (b"", "/v1/traces", 404, "only logs"),
@@ -119,8 +116,8 @@ def test_errors_are_status_messages() -> None:
         ):
             response = listener.post(body, PROTOBUF, path)
             assert (response.status, why in Status.FromString(response.body).message) == (status, True), response
-        for record, why in (({"body": nested}, "nested"), ({"traceId": "q80="}, "hexadecimal"), ({"body": 1}, "body")):
-            response = listener.post(json.dumps(request_of(record)), JSON, "/v1/logs")
+        for body, why in ((b'{"resourceLogs":[', "ends within"), (b'{"resourceLogs":1}', "must be arrays")):
+            response = listener.post(body, JSON, "/v1/logs")
             assert (response.status, why in json.loads(response.body)["message"]) == (400, True), response
         assert listener.post(b"", "text/plain", "/v1/logs").status == 415
     assert listener.values == []
@@ -136,5 +133,6 @@ def test_a_mutated_request_is_read_or_rejected(media_type: str) -> None:
         for _ in range(rng.randint(1, 3)):
             body[rng.randrange(len(body))] = rng.choice([rng.randrange(256), *b'09-e"'])
         with suppress(Malformed):
-            read += len(list(map(json.loads, otlp.items_of(Request("/v1/logs", media_type, "x"), bytes(body)))))
+            items = otlp.items_of(Request("/v1/logs", media_type, "x"), bytes(body))
+            read += len(list(map(json.loads, items.accepted)))
     assert 20 < read < 380

@@ -1,0 +1,99 @@
+"""The entries that Fluentd, Fluent Bit and Docker's logging driver write in MessagePack.
+
+[time, record]
+[[time, metadata], record]      Fluent Bit 2.1 and later
+[[-1, metadata], attributes]    begins a group of Fluent Bit, whose events share a resource and a scope
+[[-2, metadata], {}]            ends it
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+import msgspec
+
+from moldau.connect.listeners.event_values import EventValues
+from moldau.connect.listeners.limits import TOO_DEEP, Malformed, TooLarge
+from moldau.connect.listeners.message_pack import Extension, Reader
+from moldau.connect.parsing.parsed_line import renamed
+
+_EVENT_TIME = struct.Struct(">II")  # seconds and nanoseconds
+_SECONDS_MAX = 10**11  # the year 5138; larger numbers have another unit
+_MILLISECONDS_MAX = 1000 * _SECONDS_MAX
+_GROUP_STARTS = (-1, (1 << 32) - 1, (1 << 64) - 1)  # also as unsigned numbers
+_GROUP_ENDS = (-2, (1 << 32) - 2, (1 << 64) - 2)
+
+
+class FluentEvent(NamedTuple):
+    """`own` are the fields that do not come from the record."""
+
+    time_ms: int | None
+    own: dict[str, Any]
+    record: dict[str, Any]
+
+
+class FluentEvents:
+    """Reads the entries of one sender, in their order."""
+
+    def __init__(self, values: EventValues) -> None:
+        self._values = values
+        self._group: dict[str, Any] = {}
+
+    def of_entries(self, reader: Reader, own: dict[str, Any], count: int | None = None) -> Iterator[FluentEvent]:
+        """The events of the next `count` entries, or of all."""
+        self._group = {}
+        while reader.has_more if count is None else (count := count - 1) >= 0:
+            if (event := self.next_event(reader, own)) is not None:
+                yield event
+
+    def next_event(self, reader: Reader, own: dict[str, Any], *, is_bare: bool = False) -> FluentEvent | None:
+        """None for a group marker or a rejected event. `is_bare`: the time and the record are not in an array."""
+        try:
+            entry = reader.next_value(bare_size=2 if is_bare else None)
+        except TooLarge as error:
+            self._values.reject(own, error)
+            return None
+        except Malformed as error:
+            self._values.note_irregular(own, f"the rest of its request is kept as text, because {error}")
+            return FluentEvent(None, own, {"message": reader.rest_as_text()})
+        if reader.was_too_deep:
+            self._values.note_irregular(own, TOO_DEEP)
+        if type(entry) is not list or len(entry) != 2:
+            self._values.note_irregular(own, "an entry is not a time and a record")
+            entry = [None, entry]
+        moment, record = entry
+        metadata = None
+        if type(moment) is list and len(moment) == 2:
+            moment, metadata = moment
+        if type(record) is not dict:
+            self._values.note_irregular(own, "a record is not a map, and becomes the message")
+            record = {"message": record if type(record) is str else msgspec.json.encode(record).decode()}
+        seconds, nanoseconds = moment, 0
+        if type(moment) is Extension and moment.code == 0 and len(moment.data) == _EVENT_TIME.size:
+            seconds, nanoseconds = _EVENT_TIME.unpack(moment.data)
+        if seconds in _GROUP_STARTS and (metadata is not None or record.keys() <= {"resource", "scope"}):
+            self._group = record
+            return None
+        if seconds in _GROUP_ENDS and not record:
+            self._group = {}
+            return None
+        if self._group:
+            record |= renamed(self._group, record)
+        if metadata:
+            own = own | {"metadata": metadata}
+        if type(seconds) in (int, float) and 0 <= seconds < _SECONDS_MAX:  # 0 asks for the time of arrival
+            return FluentEvent(round(seconds * 1000) + nanoseconds // 1_000_000 or None, own, record)
+        time_ms = None if moment is None else self._values.read_time(str(moment))
+        if moment is not None and (time_ms is None or time_ms >= _MILLISECONDS_MAX):
+            self._values.note_irregular(own, "its time is not valid, and is kept in the field timestamp_")
+            time_ms, own = None, own | {"timestamp_": msgspec.json.encode(moment).decode().strip('"')}
+        return FluentEvent(time_ms, own, record)
+
+    def item(self, event: FluentEvent, received_ms: int) -> bytes | None:
+        """The record value in JSON; None if it is rejected."""
+        time_ms, own, record = event
+        if "message" not in record and isinstance(record.get("log"), str):  # Docker, and Fluent Bit's tail input
+            record["message"] = record.pop("log")
+        return self._values.of_json(msgspec.json.encode(record), own, received_ms, time_ms)

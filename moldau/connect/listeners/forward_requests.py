@@ -1,0 +1,171 @@
+"""From the requests of the Forward protocol, version 1, to batches of record values.
+
+    [tag, time, record, options?]              Message
+    [tag, [[time, record], ...], options?]     Forward
+    [tag, packed entries, options?]            PackedForward; with {"compressed": "gzip"}, CompressedPackedForward
+
+A sender cannot split a chunk, and its records can be many times larger than the queue. So it is decoded in batches.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections import defaultdict
+from collections.abc import Callable, Generator, Iterator
+from dataclasses import dataclass, field
+from typing import Any
+
+import msgspec
+
+from moldau.connect.listeners.event_counters import EventCounters
+from moldau.connect.listeners.event_values import EventValues
+from moldau.connect.listeners.fluent_events import FluentEvent, FluentEvents
+from moldau.connect.listeners.limits import Malformed, gunzip
+from moldau.connect.listeners.message_pack import Reader, StreamSplitter
+from moldau.connect.listeners.partial_lines import MARKS, JoinedLine, PartialLines, marks_of
+from moldau.connect.listeners.queue import ITEM_BYTES
+
+_HEARTBEAT = b"\xc0"
+_NAME_MAX = 1024  # of a tag and a chunk id
+_BATCHES_PER_QUEUE = 8
+_TIME_AS_TEXT = re.compile(rb"[ -~]+")  # packed entries never begin with such a byte
+
+
+@dataclass
+class Batch:
+    """Items by sender. Only the last batch of a call may have a `chunk`, or an `error` about the next request."""
+
+    items: defaultdict[str, list[bytes]] = field(default_factory=lambda: defaultdict(list))
+    size: int = 0
+    has_parts: bool = False  # of lines, which may be acknowledged already
+    is_last: bool = False
+    chunk: str | None = None
+    error: Malformed | None = None
+
+
+@dataclass(frozen=True)
+class ForwardRequests:
+    """Decodes the requests of all connections, on one thread."""
+
+    values: EventValues
+    own_fields: Callable[[str], dict[str, Any]]
+    counters: EventCounters
+    lines: PartialLines
+    request_bytes: int
+    queue_bytes: int
+
+    def batches(self, stream: StreamSplitter, sender: str, events: FluentEvents) -> Generator[Batch, None, None]:
+        """Remove complete requests from the stream, until one needs an acknowledgement or a batch is full.
+
+        The last batch is empty only if there is no other, so that its commit stands for all. Without a complete
+        request there is no batch.
+        """
+        batch, taken, most = Batch(), 0, self.queue_bytes // _BATCHES_PER_QUEUE
+        try:
+            while batch.chunk is None and max(taken, batch.size) < most and (data := stream.next_value()) is not None:
+                taken += len(data)
+                request = _Request(self, data, sender, events)
+                for owner, item, has_parts in request.items():
+                    if batch.size >= most:
+                        yield batch
+                        batch, taken = Batch(), most
+                    batch.items[owner].append(item)
+                    batch.size += len(item) + ITEM_BYTES
+                    batch.has_parts |= has_parts
+                batch.chunk = request.chunk
+        except Malformed as error:
+            batch.error = error
+        batch.is_last = True
+        if taken or batch.error is not None:
+            yield batch
+
+    def joined_items(self, lines: list[JoinedLine]) -> Iterator[tuple[str, bytes, bool]]:
+        """The sender and the item of each line."""
+        events, now_ms = FluentEvents(self.values), time.time_ns() // 1_000_000
+        for line in lines:
+            if not line.is_whole:
+                why = f"a line of {line.sender} stays in pieces: its parts did not come together"
+                self.counters.report("incomplete_lines", f"{why}; see container.partial.wait.ms and queue.max.bytes")
+            event = FluentEvent(*msgspec.json.decode(line.envelope))
+            event.record["log"] = line.text.decode(errors="backslashreplace")
+            if (item := events.item(event, now_ms)) is not None:
+                yield line.sender, item, True
+
+
+class _Request:
+    """`chunk` is known after the last item."""
+
+    def __init__(self, decoder: ForwardRequests, data: bytearray, sender: str, events: FluentEvents) -> None:
+        self.chunk: str | None = None
+        self._decoder = decoder
+        self._data = data
+        self._sender = sender
+        self._events = events
+        self._now_ms = time.time_ns() // 1_000_000
+
+    def items(self) -> Iterator[tuple[str, bytes, bool]]:
+        """Each with its sender, and whether it was joined from parts. Raises Malformed to end the connection."""
+        if self._data == _HEARTBEAT:
+            return
+        reader = Reader(self._data, self._decoder.queue_bytes)
+        size = reader.array_size()  # what fails here is another protocol
+        try:
+            yield from self._items(reader, size)
+        except Malformed as error:
+            if self.chunk is not None:
+                raise
+            # Its sender would not notice the end of the connection, and the requests after this one would be lost.
+            self._decoder.counters.report("rejected_requests", f"a request of {self._sender} is skipped: {error}")
+        if not self._decoder.lines.wait_ms:
+            yield from self._decoder.joined_items(self._decoder.lines.flush())
+
+    def _items(self, reader: Reader, size: int) -> Iterator[tuple[str, bytes, bool]]:
+        tag = reader.next_value()
+        if type(tag) is not str or len(tag) > _NAME_MAX:
+            tag = (tag if type(tag) is str else msgspec.json.encode(tag).decode())[:_NAME_MAX]
+            self._decoder.values.note_irregular({"sender": self._sender}, f"its tag is changed to {tag[:40]!r}")
+        own = self._decoder.own_fields(self._sender) | {"tag": tag}
+        if reader.is_at_bytes and not _TIME_AS_TEXT.fullmatch(reader.short_bytes()):
+            entries = reader.within_bytes()
+            entries = self._decompressed(entries, self._read_options(reader).get("compressed"))
+            for event in self._events.of_entries(entries, own):
+                yield from self._of_event(event, entries)
+            return
+        if reader.is_at_array:
+            for event in self._events.of_entries(reader, own, reader.array_size()):
+                yield from self._of_event(event, reader)
+        elif size < 3:
+            raise Malformed("it has a tag, but no entries")
+        elif (only := self._events.next_event(reader, own, is_bare=True)) is not None:
+            yield from self._of_event(only, reader)
+        self._read_options(reader)
+
+    def _read_options(self, reader: Reader) -> dict[str, Any]:
+        options = reader.next_value() if reader.has_more else None
+        if type(options) is not dict:
+            return {}
+        if (chunk := options.get("chunk")) is not None:
+            self.chunk = ""
+            if type(chunk) is not str or len(chunk) > _NAME_MAX:
+                raise Malformed(f"its chunk must be a string of at most {_NAME_MAX} characters")
+            self.chunk = chunk
+        if options.get("fluent_signal"):
+            raise Malformed("it has metrics or traces; this listener receives only logs")
+        return options
+
+    def _decompressed(self, entries: Reader, compression: object) -> Reader:
+        if compression in (None, "text"):
+            return entries
+        if compression != "gzip":
+            raise Malformed("the only supported compression is gzip; change `compress` in the sender")
+        return Reader(gunzip(entries.rest(), self._decoder.request_bytes), self._decoder.queue_bytes)
+
+    def _of_event(self, event: FluentEvent, reader: Reader) -> Iterator[tuple[str, bytes, bool]]:
+        if "partial_id" in event.record and (marks := marks_of(event.record)) is not None:
+            text = reader.undecoded(event.record["log"])
+            record = {name: value for name, value in event.record.items() if name not in MARKS} | {"log": ""}
+            envelope = msgspec.json.encode(event._replace(record=record))
+            yield from self._decoder.joined_items(self._decoder.lines.add(self._sender, marks, text, envelope))
+        elif (item := self._events.item(event, self._now_ms)) is not None:
+            yield self._sender, item, False

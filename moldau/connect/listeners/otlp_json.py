@@ -1,0 +1,129 @@
+"""OTLP's messages from JSON. Where the strict decoder fails, each part is read by itself."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import msgspec
+
+from moldau.connect.listeners import lenient_json
+from moldau.connect.listeners.limits import DEPTH_MAX, Malformed, ValueBudget
+from moldau.connect.listeners.otlp_messages import (
+    AnyValue,
+    ExportRequest,
+    KeyValue,
+    LogRecord,
+    M,
+    Resource,
+    ResourceLogs,
+    Scope,
+    ScopeLogs,
+)
+
+_JSON_DEPTH_MAX = 4 * (DEPTH_MAX + 2)  # a level of a map is four levels of JSON
+# Not strict: 64-bit numbers, NaN and the infinities come as strings.
+_REQUEST = msgspec.json.Decoder(ExportRequest, strict=False)
+_RECORD = msgspec.json.Decoder(LogRecord, strict=False)
+
+
+def request_of(data: bytes, budget: ValueBudget) -> ExportRequest:
+    """Raises Malformed."""
+    try:
+        if budget.covers_json(data):
+            return _REQUEST.decode(data or b"{}")
+    except (ValueError, RecursionError):
+        pass
+    try:
+        requests = lenient_json.values(data)
+        request = next(requests, b"{}")
+        if next(requests, None) is not None:
+            raise Malformed("it has several values")
+        parts = _members(request, b"resourceLogs")
+        return ExportRequest([_resource_logs(each, budget) for each in _elements(parts.get(b"resourceLogs"), budget)])
+    except Malformed as error:
+        raise type(error)(f"it is not an OTLP logs request in JSON: {error}") from None
+
+
+def record_of(data: bytes) -> LogRecord:
+    """Raises Malformed."""
+    try:
+        return _RECORD.decode(data)
+    except (ValueError, RecursionError):
+        raise Malformed("it is not a valid log record") from None
+
+
+def salvaged(kind: type[M], data: bytes) -> M | None:
+    """A LogRecord, Resource or Scope, if it is an object. An invalid value is text, an invalid field an attribute."""
+    try:
+        given = msgspec.json.decode(lenient_json.repaired(data, _JSON_DEPTH_MAX), type=dict[str, Any])
+    except (ValueError, RecursionError):
+        return None
+    pairs = given.pop("attributes") if type(given.get("attributes")) is list else []
+    attributes = list(map(_key_value, pairs))
+    if kind is LogRecord and "body" in given:
+        given["body"] = msgspec.to_builtins(_any_value(given["body"]))
+    invalid = [name for name, value in given.items() if _converted({name: value}, kind) is None]
+    attributes += [KeyValue(name, AnyValue(_as_text(given.pop(name)))) for name in invalid]
+    return msgspec.structs.replace(msgspec.convert(given, kind, strict=False), attributes=attributes)
+
+
+def _resource_logs(data: bytes, budget: ValueBudget) -> ResourceLogs:
+    parts = _members(data, b"resource", b"scopeLogs")
+    scope_logs = [_scope_logs(each, budget) for each in _elements(parts.get(b"scopeLogs"), budget)]
+    return ResourceLogs(_shared(Resource, parts.get(b"resource"), budget), scope_logs)
+
+
+def _scope_logs(data: bytes, budget: ValueBudget) -> ScopeLogs:
+    parts = _members(data, b"scope", b"logRecords")
+    records = list(map(msgspec.Raw, _elements(parts.get(b"logRecords"), budget)))
+    return ScopeLogs(_shared(Scope, parts.get(b"scope"), budget), records)
+
+
+def _shared(kind: type[M], data: bytes | None, budget: ValueBudget) -> M | None:
+    if data is None:
+        return None
+    budget.spend_on_json(data)
+    if (message := salvaged(kind, data)) is None:
+        raise Malformed(f"a {kind.__name__.lower()} is not a valid object")
+    return message
+
+
+def _members(data: bytes, *names: bytes) -> dict[bytes, bytes]:
+    if not data.startswith(b"{"):
+        raise Malformed(f"it has another value where an object with {names[-1].decode()} is expected")
+    return {name: value for name, value in lenient_json.members(data) if name in names and value != b"null"}
+
+
+def _elements(data: bytes | None, budget: ValueBudget) -> Iterator[bytes]:
+    if data is not None and not data.startswith(b"["):
+        raise Malformed("resourceLogs, scopeLogs and logRecords must be arrays")
+    for element in lenient_json.elements(data or b"[]"):
+        budget.spend(1)
+        yield element
+
+
+def _key_value(pair: Any) -> KeyValue:
+    if type(pair) is not dict:
+        return KeyValue("attributes", AnyValue(_as_text(pair)))
+    return KeyValue(_as_text(pair.get("key", "")), _any_value(pair.get("value")))
+
+
+def _any_value(value: Any) -> AnyValue | None:
+    if value is None:
+        return None
+    if (converted := _converted(value, AnyValue)) is not None:
+        return converted
+    is_typed = type(value) is dict and len(value) == 1
+    return AnyValue(_as_text(next(iter(value.values())) if is_typed else value))
+
+
+def _converted(value: Any, kind: type[M]) -> M | None:
+    try:
+        return msgspec.convert(value, kind, strict=False)
+    except ValueError:
+        return None
+
+
+def _as_text(value: Any) -> str:
+    return value if type(value) is str else msgspec.json.encode(value).decode()

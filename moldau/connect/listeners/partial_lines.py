@@ -1,0 +1,105 @@
+"""Joins the parts in which Docker's logging drivers send a line of more than 16 KiB.
+
+The parts of a line may come over several connections, out of order, or twice. They are bytes, because Docker also cuts
+within a character. Time is an argument, and nothing here is thread-safe.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from itertools import groupby
+from typing import Any, NamedTuple
+
+MARKS = ("partial_message", "partial_id", "partial_ordinal", "partial_last")
+_LINE_BYTES, _PART_BYTES = 1024, 128  # what Python needs for them besides their content
+
+
+class PartMarks(NamedTuple):
+    """Which part of which line a record is."""
+
+    line: tuple[str, ...]
+    ordinal: int  # from 1
+    is_last: bool
+
+
+class JoinedLine(NamedTuple):
+    """Consecutive parts. `envelope` is what was added with the line's first part."""
+
+    sender: str
+    envelope: bytes
+    text: bytes
+    is_whole: bool
+
+
+@dataclass(slots=True)
+class _Waiting:
+    sender: str
+    envelope: bytes
+    size: int
+    parts: dict[int, bytes] = field(default_factory=dict)
+    count: int | None = None  # of all its parts, once the last has come
+    active_ms: int = 0
+
+
+def marks_of(record: dict[str, Any]) -> PartMarks | None:
+    """None unless the record is a part with valid marks."""
+    line_id, ordinal = record.get("partial_id"), str(record.get("partial_ordinal"))
+    if type(line_id) is not str or type(record.get("log")) is not str:
+        return None
+    if not (ordinal.isdecimal() and len(ordinal) < 10 and int(ordinal)):
+        return None
+    line = line_id, str(record.get("container_id")), str(record.get("source"))
+    return PartMarks(line, int(ordinal), record.get("partial_last") in ("true", True))
+
+
+class PartialLines:
+    """Holds at most `capacity` bytes. A line waits for `wait_ms` after each of its parts."""
+
+    def __init__(self, capacity: int, wait_ms: int) -> None:
+        self.size = 0
+        self.wait_ms = wait_ms
+        self._capacity = capacity
+        self._now_ms = 0
+        self._lines: dict[tuple[str, ...], _Waiting] = {}  # the one that got a part last comes last
+
+    def add(self, sender: str, marks: PartMarks, text: bytes, envelope: bytes) -> list[JoinedLine]:
+        """Take a part. Returns the line that it completes, and the lines that must make room for it."""
+        key, released = (sender, *marks.line), []
+        if key in self._lines and self._lines[key].parts.get(marks.ordinal, text) != text:
+            released += self._release(key)  # not a resent part, so it belongs to another line
+        line = self._lines.pop(key, None)
+        if line is None:
+            line = _Waiting(sender, envelope, _LINE_BYTES + len(envelope) + sum(map(len, key)))
+            self.size += line.size
+        self._lines[key], line.active_ms = line, self._now_ms
+        if marks.ordinal not in line.parts:
+            line.parts[marks.ordinal] = text
+            line.size += len(text) + _PART_BYTES
+            self.size += len(text) + _PART_BYTES
+        if marks.is_last:
+            line.count = marks.ordinal
+        if len(line.parts) == line.count:
+            released += self._release(key)
+        while self.size > self._capacity:
+            released += self._release(next(iter(self._lines)))
+        return released
+
+    def advance(self, elapsed_ms: int) -> list[JoinedLine]:
+        """Let time pass. Returns what there is of the lines that have waited long enough."""
+        overdue = [key for key, line in self._lines.items() if self._now_ms - line.active_ms >= self.wait_ms]
+        self._now_ms += elapsed_ms  # afterwards, because a part may have come at the very end of that time
+        return [joined for key in overdue for joined in self._release(key)]
+
+    def flush(self) -> list[JoinedLine]:
+        """What there is of all lines."""
+        return [joined for key in list(self._lines) for joined in self._release(key)]
+
+    def _release(self, key: tuple[str, ...]) -> Iterator[JoinedLine]:
+        """The text on the two sides of a missing part is not joined."""
+        line = self._lines.pop(key)
+        self.size -= line.size
+        for _, numbered in groupby(enumerate(sorted(line.parts)), lambda pair: pair[1] - pair[0]):
+            ordinals = [ordinal for _, ordinal in numbered]
+            text = b"".join(map(line.parts.__getitem__, ordinals))
+            yield JoinedLine(line.sender, line.envelope, text, (ordinals[0], ordinals[-1]) == (1, line.count))
