@@ -1,6 +1,6 @@
 """`journalctl -o json` as a child process, read without blocking and within bounded memory.
 
-When the worker is killed, its end of the pipe closes, and journalctl ends by itself.
+When the worker is killed, its end of the pipe closes, and journalctl ends at its next write.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ class Oversized(NamedTuple):
 
 
 class Journalctl:
-    """One run. Raises JournalError."""
+    """One run over the open journal file `descriptor`. Raises JournalError."""
 
-    def __init__(self, arguments: Sequence[str], most_bytes: int) -> None:
+    def __init__(self, descriptor: int, arguments: Sequence[str], most_bytes: int) -> None:
         self.has_ended = False
         self._most_bytes = most_bytes
         self._pending = bytearray()  # of the entry that is being read
@@ -43,10 +43,11 @@ class Journalctl:
         try:
             # Its own session: Ctrl-C must reach only the worker, which then ends it.
             self._process = subprocess.Popen(
-                ["journalctl", "--output=json", "--no-pager", *arguments],
+                ["journalctl", "--output=json", "--no-pager", "--quiet", f"--file=/dev/fd/{descriptor}", *arguments],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE,
+                pass_fds=[descriptor],
                 env=environment,
                 start_new_session=True,
             )
@@ -79,9 +80,14 @@ class Journalctl:
                     size += len(data)
                     entries += self._entries(data)
             self.has_ended = not self._selector.get_map()
-        if self.has_ended and not entries and (status := self._process.wait()):
-            raise JournalError(f"journalctl ended with status {status}: {self.take_messages() or 'no message'}")
+        if self.has_ended and not entries:
+            self.check()
         return entries
+
+    def check(self) -> None:
+        """After its end: raises JournalError if it has failed."""
+        if status := self._process.wait():
+            raise JournalError(f"journalctl ended with status {status}: {self.take_messages() or 'no message'}")
 
     def take_messages(self) -> str:
         """What it has written to standard error since the last call."""

@@ -1,6 +1,6 @@
-"""The JournaldSource connector: the entries of systemd's journal, from a cursor on.
+"""The JournaldSource connector: the entries of systemd's journal, each file from its stored offset on.
 
-The source partition is {"journal": LOCATION} and the offset {"cursor": ...}, that of the last entry that was read.
+The source partition is {"journal": LOCATION}.
 """
 
 from __future__ import annotations
@@ -9,29 +9,30 @@ import glob
 import logging
 import os
 import re
+import shutil
 import time
-from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Generator
 from typing import Any
-
-import msgspec
 
 from moldau.connect.connector import SourceConnector
 from moldau.connect.files import oversized
 from moldau.connect.journald.entries import entry_value, shorten
-from moldau.connect.journald.journalctl import Journalctl, JournalError, Oversized
+from moldau.connect.journald.journal_files import JournalFile, JournalLocation
+from moldau.connect.journald.journalctl import JournalError
+from moldau.connect.journald.offsets import JournalOffset
+from moldau.connect.journald.reader import Entry, JournalReader
 from moldau.connect.parsing.settings import ParserSettings
-from moldau.connect.records import TOPIC_NAME, Positions, SourceBatch, SourceRecord
+from moldau.connect.records import TOPIC_NAME, Position, Positions, SourceBatch, SourceRecord
 from moldau.connect.settings import BadSettings, Setting
 
 logger = logging.getLogger("moldau.connect")
 
-SYSTEM_FOLDERS = ("/var/log/journal", "/run/log/journal")
+RUNTIME_FOLDER, PERSISTENT_FOLDER = "/run/log/journal", "/var/log/journal"
 _PRIORITIES = ("emerg", "alert", "crit", "err", "warning", "notice", "info", "debug")
 _MATCH = re.compile(r"\+|(?!__|\d)[A-Z0-9_]{1,64}=[^\0]*", re.DOTALL)
 _LINE_RECORDS = 16  # an entry's JSON is kept up to this many times the largest record
 _LEAST_LINE_BYTES = 1 << 20
-_LOOKUP_S = 120.0
+_SCAN_SHARE = 20  # the pause after a scan of many files is this many times its cost
 _RIGHTS = "add the worker's user to the group systemd-journal, or name the files that it may read in journal.files"
 
 
@@ -53,13 +54,14 @@ class JournaldSource(ParserSettings, SourceConnector):
     read_from = Setting(
         "read.from", str, "beginning", allowed=("beginning", "end"), doc="Where to begin at the first start."
     )
+    interval_ms = Setting("poll.interval.ms", int, 250, least=1, doc="How often the files are checked for new entries.")
     batch_size = Setting("batch.size", int, 2000, least=1, doc="The maximum number of records in a batch.")
     most_bytes = Setting(
         "record.max.bytes", int, oversized.MAX_VALUE_BYTES, least=8192, doc="The fields of a larger value are cut."
     )
     gives_log_keys = prefers_bulk = True
-    _child: Journalctl | None = None
-    _lookup: Journalctl | None = None
+    _reader: JournalReader | None = None
+    _round: Generator[Entry, None, None] | None = None  # the entries that the last scan has found
 
     @property
     def split_topic(self) -> str | None:
@@ -82,132 +84,125 @@ class JournaldSource(ParserSettings, SourceConnector):
             raise BadSettings(problems)
 
     def start(self, positions: Positions) -> None:
-        """Run journalctl from the stored cursor on. Raises JournalError."""
-        self._files = list(map(_absolute, self.files or ()))
-        self._folders = list(SYSTEM_FOLDERS) if self.directory is None else [_absolute(self.directory)]
-        is_system = self.directory is None and not self._files
-        self._partition = {"journal": "system" if is_system else ",".join(self._files or self._folders)}
-        # Without --merge, --follow shows only the current boot.
-        self._location = ["--merge", *(f"--file={path}" for path in self._files)]
-        self._location += [] if self.directory is None else [f"--directory={self._folders[0]}"]
+        """Continue each file after its stored offset. Raises JournalError."""
+        patterns, is_system = list(map(_absolute, self.files or ())), self.directory is None and not self.files
+        # /run comes first: what it has is newer than everything that a later look at /var can miss.
+        system = [RUNTIME_FOLDER, PERSISTENT_FOLDER, os.path.join(PERSISTENT_FOLDER, "remote")]
+        self._location = JournalLocation(patterns, system if self.directory is None else [_absolute(self.directory)])
+        self._partition = {"journal": "system" if is_system else ",".join(patterns or self._location.folders)}
         self._require_readable()
         self._parser = self.value_parser(self.counts)
-        self._entries: deque[bytes | Oversized] = deque()
-        self._first: SourceBatch | None = None
-        self._cursor = self._starting_cursor(positions)
-        arguments = [*self._location, "--all", "--quiet", "--no-tail", *([] if self.once else ["--follow"])]
-        # --after-cursor skips an entry too many if the cursor's own is gone or does not match.
-        arguments += [] if self._cursor is None else [f"--cursor={self._cursor}"]
-        arguments += [f"--unit={unit}" for unit in self.units or ()]
-        arguments += [] if self.priority is None else [f"--priority={self.priority}"]
-        self._child = Journalctl([*arguments, "--", *(self.matches or ())], self._line_bytes)
+        self._problems: set[str] = set()
+        self._scan_s: float | None = 0.0  # when the next scan is due; None: never
+        stored = self._position = positions.get(self._partition)
+        try:
+            self._offset = JournalOffset(stored)
+        except ValueError:
+            raise JournalError(f'the stored offset {stored} is not valid; set it to {{"cursor": CURSOR}}') from None
+        filters = [f"--unit={unit}" for unit in self.units or ()]
+        filters += [] if self.priority is None else [f"--priority={self.priority}"]
+        filters += ["--", *(self.matches or ())]
+        runtime_folder = os.path.join(RUNTIME_FOLDER, "") if is_system else None
+        self._reader = JournalReader(self._offset, filters, self._line_bytes, runtime_folder, self._report)
+        self._find_beginning(self._reader, stored)
 
     def poll(self, wait_s: float) -> SourceBatch | None:
-        """The next entries. With `once` it waits until journalctl has some or has ended."""
-        assert self._child is not None
-        if self._first is not None:
-            batch, self._first = self._first, None
-            return batch
-        records: list[SourceRecord] = []
-        while not records:
-            if not self._entries and not self._fetch(self._child, wait_s):
+        """The next entries. It may exceed `wait_s` while journalctl searches a file."""
+        deadline = time.monotonic() + wait_s
+        while True:
+            if self._round is None:
+                if self._scan_s is None:
+                    return None
+                time.sleep(max(0.0, min(self._scan_s, deadline) - time.monotonic()))
+                if time.monotonic() < self._scan_s:
+                    return None
+                self._begin_round()
+            records, position = self._next_records(), self._offset.position()
+            if records or position != self._position:
+                self._position = position
+                return SourceBatch(records, self._partition, position)
+            if time.monotonic() >= deadline:
                 return None
-            now_ms = time.time_ns() // 1_000_000
-            while self._entries and len(records) < self.batch_size:
-                records += self._records(self._entries.popleft(), now_ms)
-        return SourceBatch(records, self._partition, {"cursor": self._cursor})
 
     def interrupt(self) -> None:
-        for child in (self._child, self._lookup):
-            if child is not None:
-                child.kill()
+        if self._reader is not None:
+            self._reader.interrupt()
 
     def stop(self) -> None:
-        if self._child is not None:
-            self._child.close()
+        if self._round is not None:
+            self._round.close()
 
     @property
     def _line_bytes(self) -> int:
         return max(_LEAST_LINE_BYTES, _LINE_RECORDS * self.most_bytes)
 
     def _require_readable(self) -> None:
-        """journalctl skips the files that it may not read, and says so only for some."""
-        for pattern in self._files:
+        patterns, folders = self._location
+        for pattern in patterns:
             if not glob.glob(pattern):
                 raise JournalError(f"journal.files: no file matches {pattern}")
-        if self.directory is not None and not os.path.isdir(self._folders[0]):
-            raise JournalError(f"journal.directory: {self._folders[0]} is not a folder, or may not be entered")
-        named = [path for pattern in self._files for path in glob.glob(pattern)]
-        paths = named or [path for folder in self._folders for path in _journal_files(folder)]
+        if self.directory is not None and not os.path.isdir(folders[0]):
+            raise JournalError(f"journal.directory: {folders[0]} is not a folder, or may not be entered")
+        paths = self._location.paths()
+        remote = os.path.join(PERSISTENT_FOLDER, "remote")  # it often belongs to the receiver alone, so it only warns
         for path in paths:
-            if not os.access(path, os.R_OK) and os.path.lexists(path):
+            is_optional = self.directory is None and not patterns and path.startswith(remote)
+            if not is_optional and not os.access(path, os.R_OK) and os.path.lexists(path):
                 raise JournalError(f"no permission to read {path}; {_RIGHTS}")
         if not paths and self.directory is None:
-            raise JournalError(
-                f"there is no journal in {' or '.join(self._folders)}; in a container, mount the host's folder there"
-            )
+            where = f"{PERSISTENT_FOLDER} or {RUNTIME_FOLDER}"
+            raise JournalError(f"there is no journal in {where}; in a container, mount the host's folder there")
+        if shutil.which("journalctl") is None:
+            raise JournalError("journalctl cannot be started; install systemd or add it to PATH")
 
-    def _starting_cursor(self, positions: Positions) -> str | None:
-        stored = positions.get(self._partition)
-        if stored is None:
-            if self.read_from == "beginning":
-                return None
-            last = self._look_up(["--lines=1"])
-            cursor: str | None = None if last is None else last["__CURSOR"]
-            self._first = SourceBatch([], self._partition, {"cursor": cursor})
-            return cursor
-        if not stored.get("cursor"):
-            return None
-        cursor = str(stored["cursor"])
-        found = self._look_up([f"--cursor={cursor}"])
-        if found is None or found["__CURSOR"] != cursor:
-            self.counts["lost_cursors"] += 1
-            logger.warning(
-                "%s: the last entry that was read is no longer in the journal (%s). If later ones were vacuumed "
-                "too, they are lost. Reading continues with the next entry that exists.",
-                *(self.name, cursor),
-            )
-        return cursor
+    def _find_beginning(self, reader: JournalReader, stored: Position | None) -> None:
+        if stored is None and self.read_from == "end":
+            for file in self._scan():
+                self._offset.of(file).sequence = file.last
+        cursor = self._offset.cursor
+        if stored is not None and "files" not in stored and cursor and not reader.skip_to(cursor, self._scan()):
+            self._report_loss(1, f"the last entry that was read is no longer in the journal ({cursor})")
 
-    def _look_up(self, arguments: Sequence[str]) -> dict[str, Any] | None:
-        """The first entry, without filters. Its fields of more than 4 kB are null."""
-        child = self._lookup = Journalctl([*self._location, "--quiet", *arguments], self._line_bytes)
-        try:
-            entries = child.read(_LOOKUP_S, 1)
-            if not entries and not child.has_ended:
-                raise JournalError(f"journalctl found no entry within {_LOOKUP_S:.0f} s; try `journalctl --verify`")
-        finally:
-            child.close()
-        if entries and isinstance(entries[0], Oversized):
-            return {"__CURSOR": entries[0].cursor, "MESSAGE": None}
-        return _decoded(entries[0]) if entries and isinstance(entries[0], bytes) else None
+    def _scan(self) -> list[JournalFile]:
+        files, problems = self._location.scan()
+        if self._offset.lacks_any(files):  # a scan can miss a file that is being renamed
+            files = files | self._location.scan()[0]
+        for path, problem in problems.items():
+            self._report(path, problem)
+        if lost := self._offset.note_present(files, time.time_ns() // 1_000_000):
+            self._report_loss(lost, f"{lost} of the files that were being read are no longer in the journal")
+        return list(files.values())
 
-    def _fetch(self, child: Journalctl, wait_s: float) -> bool:
-        entries = child.read(wait_s, self.batch_size)
-        while self.once and not entries and not child.has_ended:
-            entries = child.read(1.0, self.batch_size)
-        if not child.has_ended and (messages := child.take_messages()):
-            logger.warning("%s: journalctl: %s", self.name, messages)
-        if child.has_ended and not entries:
-            messages = child.take_messages()
-            if not self.once:
-                raise JournalError(f"journalctl has ended: {messages or 'no message'}")
-            if messages:
-                logger.warning("%s: journalctl: %s", self.name, messages)
-        self._entries.extend(entries)
-        return bool(entries)
+    def _begin_round(self) -> None:
+        assert self._reader is not None
+        began_s = time.thread_time()
+        self._round = self._reader.entries(self._scan())
+        pause_s = max(self.interval_ms / 1000, _SCAN_SHARE * (time.thread_time() - began_s))
+        self._scan_s = None if self.once else time.monotonic() + pause_s
 
-    def _records(self, line: bytes | Oversized, now_ms: int) -> list[SourceRecord]:
-        """The entry's record; none for the entry at the stored cursor."""
-        if isinstance(line, Oversized):
-            entry = self._look_up([f"--cursor={line.cursor}"])
-            if entry is None or entry["__CURSOR"] != line.cursor:  # vacuumed meanwhile
-                entry = {"__CURSOR": line.cursor, "MESSAGE": None}
-        else:
-            entry = _decoded(line)
-        if entry["__CURSOR"] == self._cursor:
-            return []
-        self._cursor = entry["__CURSOR"]
+    def _next_records(self) -> list[SourceRecord]:
+        assert self._round is not None
+        records: list[SourceRecord] = []
+        room, now_ms = self._line_bytes, time.time_ns() // 1_000_000
+        for entry in self._round:
+            records.append(self._record(entry.fields, now_ms))
+            room -= entry.size
+            if len(records) >= self.batch_size or room <= 0:
+                return records
+        self._round = None
+        return records
+
+    def _report(self, path: str, problem: str) -> None:
+        if path not in self._problems:
+            self._problems.add(path)
+            self.counts["unreadable_files"] += 1
+            logger.warning("%s: %s cannot be read to its end, and is tried again later: %s", self.name, path, problem)
+
+    def _report_loss(self, count: int, what: str) -> None:
+        self.counts["lost_cursors"] += count
+        logger.warning("%s: %s. If later entries were vacuumed too, they are lost. Reading continues.", self.name, what)
+
+    def _record(self, entry: dict[str, Any], now_ms: int) -> SourceRecord:
         value = entry_value(entry, self.node, self._parser, now_ms)
         key = value["host"] and value["host"][:255]
         most = self.most_bytes
@@ -217,31 +212,7 @@ class JournaldSource(ParserSettings, SourceConnector):
             shorten(value, most)
         if "truncated_fields" in value:
             self.counts["truncated_entries"] += 1
-        return [SourceRecord(self.topic, value, key)]
-
-
-def _decoded(line: bytes) -> dict[str, Any]:
-    try:
-        return msgspec.json.decode(line.decode(errors="replace"), type=dict[str, Any])
-    except msgspec.DecodeError as error:
-        raise JournalError(f"journalctl printed something other than an entry in JSON: {error}") from None
-
-
-def _journal_files(folder: str, depth: int = 0) -> Iterator[str]:
-    """The journal files in a folder and its subfolders, and the folders that cannot be listed."""
-    try:
-        entries = list(os.scandir(folder))
-    except PermissionError:
-        if not depth or re.fullmatch(r"[0-9a-f]{32}", os.path.basename(folder)):
-            yield folder
-        return
-    except OSError:
-        return
-    for entry in entries:
-        if entry.name.endswith((".journal", ".journal~")):
-            yield entry.path
-        elif not depth and entry.is_dir():
-            yield from _journal_files(entry.path, 1)
+        return SourceRecord(self.topic, value, key)
 
 
 def _absolute(path: str) -> str:

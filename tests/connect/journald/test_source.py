@@ -15,6 +15,7 @@ import msgspec
 import pytest
 
 from moldau.connect import BadSettings, Positions, SourceRecord
+from moldau.connect.journald import reader
 from moldau.connect.journald import source as journald
 from moldau.connect.journald.journalctl import JournalError
 from moldau.connect.journald.source import JournaldSource
@@ -39,13 +40,13 @@ class Journal:
         self.topics = MemoryTopics()
         self.settings = {"topic": "t", "journal.directory": str(folder)}
 
-    def write(self, entries: Iterable[Entry], name: str = "system") -> None:
+    def write(self, entries: Iterable[Entry], name: str = "system", boot: int | None = None) -> None:
         self.boots += 1
         export = bytearray()
         for entry in entries:
             self.count += 1
             export += b"__REALTIME_TIMESTAMP=%d\n" % (BEGIN_US + self.count * 1000)
-            export += b"__MONOTONIC_TIMESTAMP=%d\n_BOOT_ID=%032x\n" % (self.count, self.boots)
+            export += b"__MONOTONIC_TIMESTAMP=%d\n_BOOT_ID=%032x\n" % (self.count, boot or self.boots)
             for field, value in entry:
                 data = value.encode() if isinstance(value, str) else value
                 export += field.encode() + b"\n" + struct.pack("<Q", len(data)) + data + b"\n"
@@ -55,6 +56,19 @@ class Journal:
 
     def say(self, *messages: object, name: str = "system") -> None:
         self.write(([("MESSAGE", str(each))] for each in messages), name)
+
+    def say_at(self, name: str, *times_ms: int) -> None:
+        """Entries such as "a10" of the machine `name`, at these times."""
+        for time_ms in times_ms:
+            self.count = time_ms - 1
+            self.write([[("MESSAGE", f"{Path(name).name[0]}{time_ms}")]], name, boot=ord(Path(name).name[0]))
+
+    def rotate(self, name: str) -> Path:
+        """As journald does it: the state in the header, and another name."""
+        with (self.folder / f"{name}.journal").open("r+b") as file:
+            file.seek(16)
+            file.write(b"\x02")
+        return (self.folder / f"{name}.journal").rename(self.folder / f"{name}@{self.count}.journal")
 
     def read(self, **settings: str) -> list[dict[str, Any]]:
         """The values that a new start finds."""
@@ -112,12 +126,16 @@ class TestJournaldSource(SourceContract):
             wait_until("the file's new entry is read", lambda: has_read(3), 60)
             self.journal.say(3, name="next")
             wait_until("the new file is read", lambda: has_read(4), 60)
+            self.journal.count = 0
+            self.journal.say(4, name="late")
+            wait_until("an entry that is older than all others is read", lambda: has_read(5), 60)
             source.interrupt()
-            with pytest.raises(JournalError, match="journalctl ended"):
+            self.journal.say(5, name="late")
+            with pytest.raises(JournalError, match="interrupted"):
                 source.poll(60)
         finally:
             source.stop()
-        assert numbers == [0, 1, 2, 3]
+        assert numbers == [0, 1, 2, 3, 4]
 
 
 def test_an_entry_with_binary_and_repeated_fields(journal: Journal) -> None:
@@ -187,19 +205,88 @@ def test_only_the_first_start_begins_at_the_end(journal: Journal, is_empty: bool
     assert journal.messages(read_from="end") == ["new"]
 
 
-def test_the_stored_offset_is_the_cursor_of_journalctl(journal: Journal) -> None:
-    journal.say("read", "new")
-    command = ["journalctl", f"--directory={journal.folder}", "--output=json"]
-    first, last = (msgspec.json.decode(each)["__CURSOR"] for each in subprocess.check_output(command).splitlines())
+def test_entries_that_arrive_late_are_read_once(journal: Journal) -> None:
+    journal.say_at("a", 10, 30)
+    journal.say_at("b", 11)
+    assert journal.messages() == ["a10", "b11", "a30"]
+    journal.say_at("a", 40)
+    journal.say_at("b", 20, 45)
+    journal.say_at("c", 5)
+    assert journal.messages() == ["c5", "b20", "a40", "b45"]
+    assert journal.messages() == []
+
+
+def test_a_rotated_file_may_arrive_after_its_successor_and_as_several_copies(
+    journal: Journal, caplog: pytest.LogCaptureFixture
+) -> None:
+    journal.say_at("a", 1)
+    assert journal.messages() == ["a1"]
+    journal.say_at("a", 2)
+    rotated = journal.rotate("a")
+    hidden = rotated.rename(journal.folder / "hidden")
+    journal.say_at("a", 3)
+    assert journal.messages() == ["a3"]
+    shutil.copy(hidden, rotated)
+    copy = hidden.rename(journal.folder / "copy.journal")
+    assert journal.messages() == ["a2"]
+    caplog.clear()
+    rotated.unlink()
+    copy.unlink()
+    assert (journal.messages(), caplog.text) == ([], "")
+
+
+def test_more_files_than_runs_are_all_read(journal: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(reader, "_RUNS_MAX", 2)
+    for name in "abc":
+        journal.say_at(name, ord(name), 200 + ord(name))
+    assert journal.messages(batch_size="2") == ["a97", "b98", "a297", "c99", "b298", "c299"]
+
+
+def test_what_journald_moves_from_run_to_var_is_not_read_again(
+    journal: Journal, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    journal.settings, machine = {"topic": "t"}, "0" * 32
+    for setting, folder in (("RUNTIME_FOLDER", "run"), ("PERSISTENT_FOLDER", "var")):
+        monkeypatch.setattr(journald, setting, str(journal.folder / folder))
+        (journal.folder / folder / machine).mkdir(parents=True)
+    (journal.folder / "var/remote").mkdir()
+    journal.say_at(f"run/{machine}/a", 10, 20)
+    assert journal.messages() == ["a10", "a20"]
+    shutil.rmtree(journal.folder / "run")
+    journal.say_at(f"var/{machine}/a", 10, 20, 30)
+    journal.say_at("var/remote/b", 15)
+    assert journal.messages() == ["b15", "a30"]
+
+
+def test_a_damaged_file_or_one_without_the_unit_does_not_stop_the_others(journal: Journal) -> None:
+    journal.write([[("MESSAGE", "kept"), ("_SYSTEMD_UNIT", "app.service")]])
+    journal.say("of no unit", name="other")
+    (journal.folder / "text.journal").write_text("no journal")
+    journal.write([[("MESSAGE", "later"), ("_SYSTEMD_UNIT", "app.service")]], name="copied")
+    path = journal.rotate("copied")
+    whole = path.read_bytes()
+    path.write_bytes(whole[:5000])
+    assert (journal.messages(journal_units="app*"), journal.counts["unreadable_files"]) == (["kept"], 2)
+    path.write_bytes(whole)
+    assert journal.messages(journal_units="app*") == ["later"]
+
+
+def test_an_offset_with_only_a_cursor_continues_without_loss_or_duplicates(journal: Journal) -> None:
+    journal.say_at("a", 10, 30, 50)
+    journal.say_at("b", 20, 40)
+    journal.say_at("c", 5)
+    command = ["journalctl", f"--directory={journal.folder}", "--output=json", "MESSAGE=a30"]
+    cursor = msgspec.json.decode(subprocess.check_output(command))["__CURSOR"]
     partition = {"journal": str(journal.folder)}
-    source = JournaldSource("c", journal.settings)
-    source.once = True
-    source.start(Positions([(partition, {"cursor": first})]))
-    batch = source.poll(0)
-    source.stop()
-    assert batch is not None
-    assert [each.value["message"] for each in batch.records] == ["new"]
-    assert (batch.partition, batch.position) == (partition, {"cursor": last})
+    journal.topics.positions.set(partition, {"cursor": cursor})
+    assert (journal.messages(), journal.counts["lost_cursors"]) == (["b40", "a50"], 0)
+    journal.say_at("c", 6)
+    assert journal.messages() == ["c6"]
+    journal.topics.positions.set(partition, {"cursor": cursor})
+    (journal.folder / "a.journal").unlink()
+    assert (journal.messages(), journal.counts["lost_cursors"]) == (["b40"], 1)
+    journal.topics.positions.set(partition, {"cursor": None})
+    assert journal.messages(read_from="end") == ["c5", "c6", "b20", "b40"]
 
 
 def test_a_parsed_field_does_not_pass_for_the_list_of_cut_ones(journal: Journal) -> None:
@@ -222,7 +309,8 @@ def test_a_journal_that_cannot_be_read_is_an_error(journal: Journal, monkeypatch
         journal.read(journal_directory=f"{journal.folder}/none")
     with pytest.raises(BadSettings, match=r"journal\.matches"):
         journal.read(journal_matches="--vacuum-size=1")
-    monkeypatch.setattr(journald, "SYSTEM_FOLDERS", (str(journal.folder),))
+    monkeypatch.setattr(journald, "RUNTIME_FOLDER", str(journal.folder))
+    monkeypatch.setattr(journald, "PERSISTENT_FOLDER", str(journal.folder))
     with pytest.raises(JournalError, match="there is no journal"):
         JournaldSource("c", {"topic": "t"}).start(Positions())
     journal.say("secret")
@@ -237,15 +325,15 @@ def test_a_journal_that_cannot_be_read_is_an_error(journal: Journal, monkeypatch
 
 
 def test_journalctl_ends_when_the_worker_is_killed(journal: Journal) -> None:
-    journal.say("one")
+    journal.say(*["more than a pipe holds" * 20] * 3000)
     program = f"""
 import sys
 from moldau.connect import Positions
 from moldau.connect.journald.source import JournaldSource
-source = JournaldSource("c", {journal.settings!r})
+source = JournaldSource("c", {journal.settings | {"batch.size": "1"}!r})
 source.start(Positions())
 source.poll(60)
-print(source._child._process.pid, flush=True)
+print(source._reader._running.pop()._process.pid, flush=True)
 sys.stdin.read()
 """
     with subprocess.Popen([sys.executable, "-c", program], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as worker:

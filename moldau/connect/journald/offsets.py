@@ -1,0 +1,95 @@
+"""The source offset of a journal: how far each of its files is read.
+
+    {"cursor": "s=...;i=...", "files": "ID:SEQUENCE,ID:SEQUENCE:complete,ID:SEQUENCE:1795000000000", "runtime": "..."}
+
+`files` has the beginning of each file's id and its last sequence number that was read; then `complete` if nothing more
+can come, or the time since which the file is missing. `cursor` is that of the last entry. An offset that has only
+`cursor` means everything up to that entry, in journalctl's order.
+
+`runtime` is optional: the machine, the boot and the monotonic time of the last entry that was read from /run.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection
+from dataclasses import dataclass
+
+from moldau.connect.journald.journal_files import JournalFile, cursor_fields
+from moldau.connect.records import Position
+
+_ID_DIGITS = 16
+_COMPLETE = "complete"
+# A file that returns sooner, as on a network mount, is not read again.
+_MISSING_MS = 24 * 3_600_000
+_MISSING_MAX = 200
+
+
+@dataclass(slots=True)
+class FileOffset:
+    """How far a file is read."""
+
+    sequence: int = 0
+    is_complete: bool = False
+    missing_ms: int | None = None
+
+
+class JournalOffset:
+    """Raises ValueError for an invalid `stored` offset."""
+
+    def __init__(self, stored: Position | None = None) -> None:
+        stored = stored or {}
+        self.cursor = str(stored.get("cursor") or "") or None
+        self._runtime = str(stored.get("runtime") or "")
+        self._files: dict[str, FileOffset] = {}
+        for text in filter(None, str(stored.get("files") or "").split(",")):
+            file_id, sequence, state, *_ = *text.split(":"), ""
+            missing_ms = None if state in ("", _COMPLETE) else int(state)
+            self._files[file_id] = FileOffset(int(sequence), state == _COMPLETE, missing_ms)
+
+    def position(self) -> Position:
+        files = []
+        for file_id, file in self._files.items():
+            state = file.missing_ms or (_COMPLETE if file.is_complete else None)
+            files.append(f"{file_id}:{file.sequence}" if state is None else f"{file_id}:{file.sequence}:{state}")
+        return {"cursor": self.cursor, "files": ",".join(files)} | ({"runtime": self._runtime} if self._runtime else {})
+
+    def of(self, file: JournalFile) -> FileOffset:
+        return self._files.setdefault(file.id[:_ID_DIGITS], FileOffset())
+
+    def lacks_any(self, present: Collection[str]) -> bool:
+        """Whether a file is newly missing among these ids."""
+        ids = {file_id[:_ID_DIGITS] for file_id in present}
+        return any(file.missing_ms is None and file_id not in ids for file_id, file in self._files.items())
+
+    def note_present(self, present: Collection[str], now_ms: int) -> int:
+        """Forget the files that have been missing for long. Returns how many are newly missing and incomplete."""
+        ids, lost = {file_id[:_ID_DIGITS] for file_id in present}, 0
+        for file_id, file in self._files.items():
+            if file_id in ids:
+                file.missing_ms = None
+            elif file.missing_ms is None:
+                file.missing_ms, lost = now_ms, lost + (not file.is_complete)
+        missing = sorted((file.missing_ms, file_id) for file_id, file in self._files.items() if file.missing_ms)
+        for age_rank, (missing_ms, file_id) in enumerate(reversed(missing if ids else [])):
+            if now_ms - missing_ms >= _MISSING_MS or age_rank >= _MISSING_MAX:
+                del self._files[file_id]
+        return lost
+
+    def note_runtime_entry(self, file: JournalFile, cursor: str) -> None:
+        fields = cursor_fields(cursor)
+        self._runtime = f"{_machine_of(file)}:{fields['b']}:{fields['m']}"
+
+    def was_read_from_runtime(self, file: JournalFile, cursor: str) -> bool:
+        """journald copies the entries of /run to /var once that is writable, with new sequence numbers."""
+        if not self._runtime:
+            return False
+        machine, boot, monotonic = self._runtime.rsplit(":", 2)
+        if boot not in cursor:
+            return False
+        fields = cursor_fields(cursor)
+        return int(fields["m"], 16) <= int(monotonic, 16) and (_machine_of(file), fields["b"]) == (machine, boot)
+
+
+def _machine_of(file: JournalFile) -> str:
+    return os.path.basename(os.path.dirname(file.path))

@@ -1,0 +1,219 @@
+"""Reads the new entries of a journal's files, with one run of journalctl for each file.
+
+One run over all files would skip what arrives late: it never returns an entry that is older than its last one.
+"""
+
+from __future__ import annotations
+
+import heapq
+import os
+import re
+import time
+from collections.abc import Callable, Collection, Generator, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager
+from typing import Any, NamedTuple
+
+import msgspec
+
+from moldau.connect.journald.journal_files import JournalFile, cursor_fields, open_file
+from moldau.connect.journald.journalctl import Journalctl, JournalError, Oversized
+from moldau.connect.journald.offsets import JournalOffset
+
+_RUNS_MAX = 8  # at once
+_READ_ENTRIES = 500
+_LOOKUP_S = 120.0
+_RETRY_S = 60.0
+_SEQUENCE = re.compile(r";i=([0-9a-f]+)")
+_NO_UNIT = "Failed to add filter for units: No data available"  # a pattern matches no unit of this file
+_NOT_ABOUT_THE_FILE = re.compile(r"status -|Failed to add|unrecognized option|cannot be started|interrupted")
+
+
+class Entry(NamedTuple):
+    """`size` is that of its JSON."""
+
+    sequence: int
+    fields: dict[str, Any]
+    size: int
+
+
+class JournalReader:
+    """Moves `offset` as it returns entries. `report(path, what)` gets the problems of single files.
+
+    `filters` are arguments of journalctl. Files below `runtime_folder` are those that journald keeps in memory.
+    """
+
+    def __init__(
+        self,
+        offset: JournalOffset,
+        filters: Sequence[str],
+        most_bytes: int,
+        runtime_folder: str | None,
+        report: Callable[[str, str], None],
+    ) -> None:
+        self._offset = offset
+        self._filters = filters
+        self._most_bytes = most_bytes
+        self._runtime_folder = runtime_folder
+        self._report = report
+        self._running: set[Journalctl] = set()
+        self._is_interrupted = False
+        # By file id: its last sequence number at the last run, and when to run again although that has not changed.
+        self._tried: dict[str, tuple[int, float | None]] = {}
+
+    def entries(self, files: Collection[JournalFile]) -> Generator[Entry, None, None]:
+        """The unread entries up to the files' `last`, in the order of their times. Raises JournalError."""
+        self._tried = {file.id: self._tried[file.id] for file in files if file.id in self._tried}
+        waiting = sorted(filter(self._is_due, files), key=lambda file: (file.first_us, not self._is_runtime(file)))
+        waiting.reverse()
+        heads: list[tuple[int, bool, str, Entry, JournalFile, Iterator[Entry]]] = []
+
+        def advance(file: JournalFile, run: Iterator[Entry]) -> None:
+            if (entry := next(run, None)) is not None:
+                time_us = int(entry.fields.get("__REALTIME_TIMESTAMP") or 0)
+                heapq.heappush(heads, (time_us, not self._is_runtime(file), file.id, entry, file, run))
+
+        with ExitStack() as runs:
+            while waiting or heads:
+                if waiting and len(heads) < _RUNS_MAX and (not heads or waiting[-1].first_us <= heads[0][0]):
+                    file = waiting.pop()
+                    advance(file, runs.enter_context(closing(self._unread(file))))
+                    continue
+                _, is_persistent, _, entry, file, run = heapq.heappop(heads)
+                cursor = self._offset.cursor = entry.fields["__CURSOR"]
+                self._offset.of(file).sequence = entry.sequence
+                if not is_persistent:
+                    self._offset.note_runtime_entry(file, cursor)
+                if not (is_persistent and self._offset.was_read_from_runtime(file, cursor)):
+                    yield entry
+                advance(file, run)
+
+    def skip_to(self, cursor: str, files: Collection[JournalFile]) -> bool:
+        """Treat everything up to a cursor as read. Returns whether its entry exists. Raises JournalError."""
+        fields, exists = cursor_fields(cursor), False
+        for file in files:
+            if fields.get("s") == file.sequence_id and "i" in fields:
+                sequence = int(fields["i"], 16)
+                exists |= file.first <= sequence <= file.last
+            else:
+                sequence = self._sequence_before(cursor, file)
+            self._offset.of(file).sequence = min(sequence, file.last)
+        return exists
+
+    def interrupt(self) -> None:
+        """May be called from another thread."""
+        self._is_interrupted = True
+        for child in list(self._running):
+            child.kill()
+
+    def _is_runtime(self, file: JournalFile) -> bool:
+        return self._runtime_folder is not None and file.path.startswith(self._runtime_folder)
+
+    def _is_due(self, file: JournalFile) -> bool:
+        offset = self._offset.of(file)
+        if offset.sequence >= file.last:
+            offset.is_complete = file.is_archived
+            return False
+        last, again_s = self._tried.get(file.id, (None, None))
+        if last != file.last:
+            return True
+        return file.is_archived if again_s is None else time.monotonic() >= again_s
+
+    def _unread(self, file: JournalFile) -> Generator[Entry, None, None]:
+        offset = self._offset.of(file)
+        # The header counts an entry before the indexes have it, so a run that does not reach it is repeated once.
+        is_repeated = self._tried.get(file.id, (None, None))[0] == file.last
+        self._tried[file.id] = file.last, None if is_repeated else 0.0
+        try:
+            with self._opened(file) as descriptor:
+                arguments = ["--all", f"--cursor={file.cursor_at(offset.sequence + 1)}", *self._filters]
+                with self._run(descriptor, arguments) as child:
+                    while not child.has_ended:
+                        for line in child.read(1.0, _READ_ENTRIES):
+                            entry = self._entry(line, descriptor)
+                            if entry.sequence > file.last:  # the other files get their turn first
+                                return
+                            if entry.sequence > offset.sequence:
+                                yield entry
+                    child.check()
+                    if messages := child.take_messages():
+                        raise JournalError(messages)
+        except FileNotFoundError:  # it was rotated, and the next scan finds it
+            del self._tried[file.id]
+            return
+        except (JournalError, OSError) as error:
+            if _NO_UNIT not in str(error):
+                self._give_up(file, error)
+                return
+        if file.is_archived:
+            offset.sequence, offset.is_complete = file.last, True
+
+    def _give_up(self, file: JournalFile, error: Exception) -> None:
+        """One damaged file must not stop the others."""
+        if _NOT_ABOUT_THE_FILE.search(str(error)):
+            raise error
+        self._tried[file.id] = file.last, time.monotonic() + _RETRY_S
+        self._report(file.path, str(error))
+
+    def _sequence_before(self, cursor: str, file: JournalFile) -> int:
+        try:
+            with self._opened(file) as descriptor:
+                following = self._look_up(descriptor, cursor)
+        except FileNotFoundError:
+            raise JournalError(f"{file.path} was rotated while the stored cursor was looked up") from None
+        except JournalError as error:
+            self._give_up(file, error)
+            return 0
+        if following is None:
+            return file.last
+        given, there = cursor_fields(cursor), cursor_fields(following["__CURSOR"])
+        is_same_entry = all(given.get(name) == there[name] for name in "btx")
+        return int(there["i"], 16) - (not is_same_entry)
+
+    def _entry(self, line: bytes | Oversized, descriptor: int) -> Entry:
+        if isinstance(line, Oversized):
+            fields = self._look_up(descriptor, line.cursor) or {"__CURSOR": line.cursor, "MESSAGE": None}
+        else:
+            fields = _decoded(line)
+        if (sequence := _SEQUENCE.search(fields["__CURSOR"])) is None:
+            raise JournalError(f"journalctl printed a cursor without a sequence number: {fields['__CURSOR']}")
+        return Entry(int(sequence[1], 16), fields, self._most_bytes if isinstance(line, Oversized) else len(line))
+
+    def _look_up(self, descriptor: int, cursor: str) -> dict[str, Any] | None:
+        """The first entry from a cursor on, without filters. Its fields of more than 4 kB are null."""
+        with self._run(descriptor, [f"--cursor={cursor}"]) as child:
+            entries = child.read(_LOOKUP_S, 1)
+            if not entries and not child.has_ended:
+                raise JournalError(f"journalctl found no entry within {_LOOKUP_S:.0f} s; try `journalctl --verify`")
+        if entries and isinstance(entries[0], Oversized):
+            return {"__CURSOR": entries[0].cursor, "MESSAGE": None}
+        return _decoded(entries[0]) if entries and isinstance(entries[0], bytes) else None
+
+    @contextmanager
+    def _opened(self, file: JournalFile) -> Iterator[int]:
+        """journalctl gets a descriptor, because a rotation may give the path to another file at any time."""
+        descriptor, now = open_file(file.path)
+        try:
+            if now.id != file.id:
+                raise FileNotFoundError(file.path)
+            yield descriptor
+        finally:
+            os.close(descriptor)
+
+    @contextmanager
+    def _run(self, descriptor: int, arguments: Sequence[str]) -> Iterator[Journalctl]:
+        child = Journalctl(descriptor, arguments, self._most_bytes)
+        self._running.add(child)
+        try:
+            if self._is_interrupted:
+                raise JournalError("the reading of the journal is interrupted")
+            yield child
+        finally:
+            self._running.remove(child)
+            child.close()
+
+
+def _decoded(line: bytes) -> dict[str, Any]:
+    try:
+        return msgspec.json.decode(line.decode(errors="replace"), type=dict[str, Any])
+    except msgspec.DecodeError as error:
+        raise JournalError(f"journalctl printed something other than an entry in JSON: {error}") from None

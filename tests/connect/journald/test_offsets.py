@@ -1,0 +1,36 @@
+"""The stored form of a journal's offset."""
+
+from __future__ import annotations
+
+from moldau.connect.journald.journal_files import JournalFile
+from moldau.connect.journald.offsets import FileOffset, JournalOffset
+
+CURSOR = f"s={'d' * 32};i=2;b={'e' * 32};m=1c9c380;t=65bfedbefa380;x=d2256acc0e4355bb"
+ONLY_A_CURSOR = {"cursor": CURSOR}
+WITH_FILES = {
+    "cursor": CURSOR,
+    "files": f"{'a' * 16}:2,{'b' * 16}:70:complete,{'c' * 16}:9:1795000000000",
+    "runtime": f"{'f' * 32}:{'e' * 32}:1c9c380",
+}
+DAY_MS = 86_400_000
+
+
+def file(digit: str) -> JournalFile:
+    return JournalFile(f"/var/log/journal/{'f' * 32}/system.journal", digit * 32, "d" * 32, 1, 99, 0, is_archived=False)
+
+
+def test_both_stored_forms_are_read() -> None:
+    assert JournalOffset(ONLY_A_CURSOR).position() == {"cursor": CURSOR, "files": ""}
+    offset = JournalOffset(WITH_FILES)
+    assert offset.position() == WITH_FILES
+    expected = [FileOffset(2), FileOffset(70, is_complete=True), FileOffset(9, missing_ms=1795000000000)]
+    assert [offset.of(file(digit)) for digit in "abc"] == expected
+    assert offset.was_read_from_runtime(file("a"), CURSOR)
+
+
+def test_a_missing_file_is_forgotten_after_a_day_unless_all_are_missing() -> None:
+    offset, now_ms = JournalOffset(WITH_FILES), 1795000000000 + DAY_MS
+    assert offset.note_present([], now_ms) == 1
+    assert str(offset.position()["files"]).count(",") == 2
+    assert offset.note_present(["a" * 32], now_ms) == 0
+    assert offset.position()["files"] == f"{'a' * 16}:2,{'b' * 16}:70:{now_ms}"
