@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import msgspec
 import pytest
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
@@ -18,6 +20,8 @@ from moldau.client.admin import tenants
 from moldau.client.admin.acls import create_acls
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.tenant_deletion import delete_tenant
+from moldau.client.config import Connection
+from moldau.console.forms import produce_form
 from moldau.registry.rest.request_context import ACCEPT_UNKNOWN_HEADER
 from moldau.registry.server import RegistryServer, RegistrySettings
 from moldau.registry.tenants.decisions import TenantSchemaLimits
@@ -28,11 +32,16 @@ from moldau.serialization.schema_cache import SchemaCache, wait_for_registry
 from moldau.serialization.schema_decoder import SchemaDecoder
 from moldau.serialization.serdes import RegistryDeserializer, RegistrySerializer
 from moldau.serialization.settings import SerializerSettings
+from moldau.streams import App
+from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.authentication import BrokerAuthenticator
 from moldau.worker.rest import RestError
+from moldau.worker.shutdown import ShutdownFlag
 from tests.registry.rest.test_auth import basic
+from tests.support.apps.connect_cluster import committed_values
 from tests.support.clients.group_members import wait_until
 from tests.support.tenants import PASSWORD, Site, tenant_broker
+from tests.tenants.test_layers import worker_of
 
 pytestmark = pytest.mark.slow
 
@@ -64,10 +73,11 @@ class Served(NamedTuple):
 
 
 @pytest.fixture
-def served(tmp_path: Path) -> Iterator[Served]:
+def served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Served]:
     """For each test: the subjects and ids outside tenants would otherwise depend on the tests before it."""
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     small = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}
-    with tenant_broker(tmp_path, {**small, "group.initial.rebalance.delay.ms": "0"}) as site:
+    with tenant_broker(tmp_path / "data", {**small, "group.initial.rebalance.delay.ms": "0"}) as site:
         settings = RegistrySettings(port=0, tenant_limits=TenantSchemaLimits(BYTES_MAX, 3))
         with closing(RegistryServer(site.root, settings)) as registry:
             registry.start()
@@ -358,3 +368,49 @@ def test_a_reader_without_a_tenant_gets_the_schema_of_the_topics_tenant(served: 
     delete_tenant(served.site.root, "red", keep_data=True)
     assert refusal(partial(root.schema, 1, topic="red.pay")).status == 404
     assert root.schema(1).id == 1
+
+
+class Payment(msgspec.Struct):
+    cents: int
+    customer: int
+
+
+class Customer(msgspec.Struct):
+    customer: int
+
+
+def colliding_payments(served: Served) -> Connection:
+    """Blue's login. Its topics `pay` and `red-pay` have one record each, with the same bytes."""
+    for name, fields in (("red", OF_RED), ("blue", OF_BLUE)):
+        import_payment(served.client(f"{name}/admin"), "pay-value", fields)
+    share_payments(served)
+    for name in ("red", "blue"):
+        produce_form.send(served.site.connection(f"{name}/admin"), "pay", b"key", PAYMENT, [])
+    return served.site.connection("blue/admin")
+
+
+def test_a_stream_program_reads_and_joins_each_topic_with_its_owners_schema(served: Served) -> None:
+    blue = colliding_payments(served)
+    app = App("payments")
+    app.stream("red-pay", value=Payment, format="avro").to("theirs")
+    own = app.stream("pay", value=Payment, format="avro")
+    own.to("ours")
+    table = app.global_table("red-pay", value=msgspec.defstruct("Theirs", [("cents", int)]), format="avro")
+    own.map(lambda payment: Customer(payment.customer), value=Customer).join(table).to("joined")
+    settings = {"schema.registry.url": served.url, "basic.auth.credentials.source": "SASL_INHERIT"}
+    StreamWorker(app.plan(), blue.with_settings(settings), ShutdownFlag(), once=True).run()
+    results = {topic: json.loads(committed_values(blue, topic)[0]) for topic in ("theirs", "ours", "joined")}
+    assert results == {"theirs": OF_RED, "ours": OF_BLUE, "joined": {"customer": 999, "cents": 999}}
+
+
+def test_a_sink_reads_each_topic_with_its_owners_schema(served: Served, tmp_path: Path) -> None:
+    colliding_payments(served)
+    out = tmp_path / "out"
+    sink = {"name": "out", "connector.class": "FileStreamSink", "topics": "pay,red-pay", "file": str(out)}
+    sink |= {"value.converter": "AvroConverter", "value.converter.schema.registry.url": served.url}
+    sink["value.converter.basic.auth.credentials.source"] = "SASL_INHERIT"
+    with worker_of(served.site, "blue", tmp_path, {"key.converter": "StringConverter"}) as worker:
+        worker.await_ready()
+        assert worker.put(sink) == 201
+        wait_until("both are written", lambda: out.exists() and out.read_text().count("\n") == 2)
+    assert sorted(re.findall(r"cents=(\d+)", out.read_text())) == ["7", "999"]
