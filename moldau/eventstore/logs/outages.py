@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-from moldau.client.errors import NotFound, Unreachable
+from moldau.client.errors import NotFound, TlsFailed, Unreachable
 from moldau.core.base.errors import KafkaError
 from moldau.eventstore.errors import Conflict, KeysUnavailable
 from moldau.worker.backoff import Backoff
@@ -22,8 +22,13 @@ class PendingConflict(Conflict):
 
 
 def is_outage(error: BaseException) -> bool:
-    """Whether the cluster or the key database is unavailable, so that a long-running reader should try again."""
-    return error.code.retriable if isinstance(error, KafkaError) else isinstance(error, Unreachable | KeysUnavailable)
+    """Whether the cluster or the key database is unavailable, so that a long-running reader should try again.
+
+    TLS worked when the store was opened, so its failure means that a broker's certificate changed before our files did.
+    """
+    if isinstance(error, KafkaError):
+        return error.code.retriable
+    return isinstance(error, Unreachable | TlsFailed | KeysUnavailable)
 
 
 async def with_retries(call: Callable[[], Awaitable[T]], timeout_s: float) -> T:

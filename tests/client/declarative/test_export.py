@@ -36,7 +36,7 @@ def test_it_reads_back_as_the_same_and_holds_no_passwords(form: str) -> None:
     for document in documents(f"a.{form}", text.encode()):
         declare(document, "a", wanted)
     assert wanted.items.keys() == ITEMS.keys()
-    assert plan(wanted.items, ITEMS, []) == ([], [])
+    assert plan(wanted.items, ITEMS, []) == ([], [], [])
 
 
 @pytest.mark.parametrize("form", FORMATS)

@@ -12,13 +12,17 @@ from confluent_kafka import KafkaError
 
 from moldau.client.config import Connection, follow_settings_file
 from moldau.client.connect_rest import ConnectClient
-from moldau.client.errors import NotListening
+from moldau.client.errors import LoginFailed, NotListening, TlsFailed
+from moldau.client.net.http_client import basic_authorization
 from moldau.client.net.tls_renewal import RenewedClient, TlsErrorLog, TlsWatch
 from moldau.client.pipeline.parts import PartClient, PartUnreachable
+from moldau.eventstore.logs.outages import is_outage
 from moldau.serialization.settings import SerializerSettings
+from moldau.worker.authentication import BrokerAuthenticator
 from moldau.worker.certificate import ReloadingCertificate
-from moldau.worker.rest import route
+from moldau.worker.rest import RestError, route
 from moldau.worker.rest_server import RestServer
+from tests.support.brokers.in_process import InProcessBroker
 from tests.support.security.certificates import Site, authority, issued
 
 
@@ -104,3 +108,24 @@ def test_https_clients_trust_the_clusters_ca_and_its_successor(service: str, tmp
     ca.write_text("half written")
     login.write_text("")
     ask_all()
+
+
+def test_a_server_that_cannot_verify_the_broker_does_not_blame_the_caller(tmp_path: Path) -> None:
+    site, stale = Site(tmp_path), Site(tmp_path / "stale", authority("the previous authority"))
+    with InProcessBroker(tmp_path / "data", site.settings()) as broker:
+        settings = {"security.protocol": "SASL_SSL", "sasl.mechanism": "PLAIN", "ssl.ca.location": stale.ca}
+        authenticator = BrokerAuthenticator(Connection.build(f"127.0.0.1:{broker.port}", "", overrides=settings))
+        with pytest.raises(RestError, match=r"TLS with .* failed") as raised:
+            authenticator.log_in(basic_authorization("alice", "secret"))
+    assert raised.value.status == 503
+
+
+def test_subscriptions_and_projections_wait_for_new_certificates_but_not_for_a_login() -> None:
+    assert (is_outage(TlsFailed("untrusted")), is_outage(LoginFailed("no password"))) == (True, False)
+
+
+def test_a_listener_follows_the_cas_of_its_clients(tmp_path: Path) -> None:
+    site, clients = Site(tmp_path), Site(tmp_path / "clients")
+    certificate = ReloadingCertificate(site.broker, client_ca=clients.ca)
+    Site(tmp_path / "clients", authority("the next authority"))
+    assert "the next authority" in str(certificate.context().get_ca_certs())
