@@ -13,6 +13,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from moldau.client.config import Connection
+from moldau.connect.runtime.active_topics import ActiveTopicsFile
 from moldau.connect.runtime.config import ConnectorConfig, validate_config
 from moldau.connect.runtime.connector_file import ConnectorFile, KeptConnector
 from moldau.connect.runtime.offsets import offset_admin
@@ -81,6 +82,8 @@ class ConnectWorker:
         self._control = TaskControl(settings, connection, once=once)
         self._connectors: dict[str, WorkerConnector] = {}
         self._file = file
+        self._topics_file = None if file is None else ActiveTopicsFile(file.path)
+        self._storing_topics = threading.Lock()
         self._invalid: dict[str, ConnectorView] = {}  # kept connectors that cannot run, with their target states
         self._changing = threading.RLock()
         self._growing = threading.Lock()  # for a task that starts others: `_changing` is held while it is awaited
@@ -151,6 +154,8 @@ class ConnectWorker:
             self._run(WorkerConnector(config, state, is_kept=True))
 
     def _run(self, running: WorkerConnector) -> WorkerConnector:
+        if self._topics_file is not None:
+            running.former_topics |= self._topics_file.of(running.config.name)
         self._connectors[running.config.name] = running
         self._invalid.pop(running.config.name, None)
         self._start(running)
@@ -188,6 +193,7 @@ class ConnectWorker:
                 self._file.set(name, None)
             self._stop([] if running is None else [running])
             self._connectors.pop(name, None)
+            self._store_topics(deleted=name)
             self._invalid.pop(name, None)
 
     def set_state(self, name: str, state: TaskState) -> None:
@@ -213,6 +219,13 @@ class ConnectWorker:
     def forget_topics(self, name: str) -> None:
         if (running := self._connectors.get(name)) is not None:
             running.forget_topics()
+            self._store_topics()
+
+    def _store_topics(self, deleted: str | None = None) -> None:
+        if self._topics_file is not None:
+            with self._storing_topics:
+                topics = {name: running.topics for name, running in self.connectors.items()}
+                self._topics_file.update(topics if deleted is None else {**topics, deleted: ()})
 
     def stop_sources(self) -> None:
         """Stop all source connectors at the same time. Sinks write what they buffer. The file is not changed."""
@@ -259,6 +272,7 @@ class ConnectWorker:
     def wait(self, stop_asked: Callable[[float], bool]) -> None:
         """Block until a stop is requested, or with `once` until all tasks have ended."""
         while not stop_asked(0.1):
+            self._store_topics()
             tasks = [task for running in self.connectors.values() for task in running.tasks]
             if self._once and not any(task.alive for task in tasks):
                 return
@@ -268,6 +282,7 @@ class ConnectWorker:
         with self._changing:
             self._closed = True
             late = self._stop(self._connectors.values())
+        self._store_topics()
         self._control.close()
         if self._file is not None:
             self._file.close()
