@@ -59,6 +59,7 @@ class TopologyStep(msgspec.Struct, frozen=True):
 class TableReport(msgspec.Struct, frozen=True):
     """`columns`: the type of each, without the value of a reduce. `keys` identify a row; `times` are in epoch ms.
 
+    With sessions and sliding windows, `times` has the window's start and end, and `window_ms` is None.
     `fields`: the input fields that each column is computed from. A count has none.
     """
 

@@ -68,7 +68,8 @@ def read_table(context: PageContext, url: str, program: ProgramReport, table: Ta
     query, options = context.query, context.options
     if program.has_hidden_topics and options.masking.touches(()):  # their masking rules cannot be looked up
         raise PageError("With masking rules, reading a table needs DESCRIBE on all topics of its program.", 403)
-    masks = [options.masking.of(topic) for topic in (table.changelog, *program.source_topics, *program.outputs)]
+    topics = (table.changelog, *program.source_topics, *program.joined_topics, *program.outputs)
+    masks = [options.masking.of(topic) for topic in topics]
     configured = next(each.url for each in options.programs if parse_base_url(each.url, "").url == url)  # with a login
     client = PartClient(configured, context.login.connection.settings, TIMEOUT_S)
 
@@ -93,7 +94,10 @@ def read_table(context: PageContext, url: str, program: ProgramReport, table: Ta
     try:
         response: _TableResponse = client.get(f"{path}?{urlencode(asked)}", _TableResponse)
         found, rows = replace(found, windows=response.windows, window=response.window_start), response.rows
-        if found.key:
+        if found.key and "window_start" in table.times:  # sessions and sliding windows: a key has many rows
+            of_key = asked | {"key": _key_text(found.key, table), "first": found.limit}
+            rows = client.get(f"{path}?{urlencode(of_key)}", _TableResponse).rows
+        elif found.key:
             key = quote(_key_text(found.key, table), safe="")
             rows = [client.get(f"{path}/{key}?window={found.window or 0}", dict[str, Any])]
     except (PartRejected, PartUnreachable) as error:
@@ -103,7 +107,9 @@ def read_table(context: PageContext, url: str, program: ProgramReport, table: Ta
     found = replace(found, window_end=end if isinstance(end, int) else None)
     rows = [_masked(row, table, masks) for row in rows]
     names = [
-        name for name in (rows[0] if rows else table.columns) if name not in _WINDOW_COLUMNS or not table.window_ms
+        name
+        for name in (rows[0] if rows else table.columns or table.keys)
+        if name not in _WINDOW_COLUMNS or not table.window_ms
     ]
     cells = [[_cell(row.get(name), name in table.times, name in table.keys) for name in names] for row in rows]
     columns = [
@@ -132,8 +138,8 @@ def _masked(row: dict[str, Any], table: TableReport, masks: Sequence[TopicMask])
             for column in row.keys() & table.fields.keys():
                 if any(_touches(rule, field) for field in table.fields[column]):
                     row[column] = rule.text
-            if "value" in row:  # the result of a reduce is a whole value
-                row["value"] = mask_fields(row["value"], rule.fields, rule.text)
+            for column in row.keys() & {"value", "state"}:  # of a reduce and of a processor: whole values
+                row[column] = mask_fields(row[column], rule.fields, rule.text)
     return row
 
 

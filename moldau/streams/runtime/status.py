@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Sequence
 
@@ -19,8 +20,12 @@ from moldau.client.pipeline.reports import (
 from moldau.security.acl import AclOperation
 from moldau.streams.dsl.drawing import graph
 from moldau.streams.dsl.plan import ExecutionPlan, TablePlan
+from moldau.streams.dsl.processors import ProcessNode
+from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.topology import (
     REDUCED,
+    WINDOW_END,
+    WINDOW_START,
     AggregationNode,
     FilterNode,
     InputNode,
@@ -33,7 +38,9 @@ from moldau.streams.dsl.topology import (
 )
 from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.dsl.values.field_types import TYPE_MARK
+from moldau.streams.dsl.windowing import DynamicWindowNode
 from moldau.streams.runtime.process_pool import ProcessPool
+from moldau.streams.runtime.queries.queried_tables import KEY_COLUMN, QueriedTable, Windowing, queried_tables
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.access import any_user, require_group
 from moldau.worker.failures import LastFailure, readable_errors
@@ -132,7 +139,10 @@ def described(plan: ExecutionPlan) -> ProgramReport:
     return ProgramReport(
         plan.app,
         steps=found,
-        tables=[_table(plan, table) for table in plan.tables.values()],
+        tables=[
+            _table(plan, plan.tables[name]) if name in plan.tables else _operator_table(plan, table)
+            for name, table in queried_tables(plan).items()
+        ],
         inputs=plan.inputs,
         lookups=list(dict.fromkeys(join.table for join in plan.joins.values())),
         outputs=plan.outputs,
@@ -166,7 +176,6 @@ def _step(plan: ExecutionPlan, step: Step) -> TopologyStep:
 def _table(plan: ExecutionPlan, table: TablePlan) -> TableReport:
     what, group = table.what, table.what.group
     results = {name: each.result(what.of.schema) for name, each in what.aggregates.items() if name != REDUCED}
-    computed = {name: each.of for name, each in what.aggregates.items() if each.of is not None and each.kind != "count"}
     time_field = plan.stream_of(table.root).timestamp
     times = [
         name for name, each in what.aggregates.items() if each.kind in ("min", "max") and repr(each.of) == time_field
@@ -178,8 +187,30 @@ def _table(plan: ExecutionPlan, table: TablePlan) -> TableReport:
         list(group.kinds),
         times,
         None if group.window is None else group.fixed_window.size_ms,
-        {
-            name: sorted({field.rsplit(TYPE_MARK, 1)[0] for field in fields_of(expr)})  # as masking rules name them
-            for name, expr in {**group.by, **computed}.items()
-        },
+        _input_fields(what),
     )
+
+
+def _operator_table(plan: ExecutionPlan, table: QueriedTable) -> TableReport:
+    what = plan.operators[table.name].what
+    columns = {name: kind.value for name, kind in table.columns.items() if name != REDUCED}
+    report = TableReport(table.name, table.changelog, columns, table.key_columns or [KEY_COLUMN])
+    if isinstance(what, ProcessNode):
+        return structs.replace(report, fields={KEY_COLUMN: sorted(set(re.findall(r"\w[\w.]*", what.by)))})
+    if not isinstance(what, StoredAggregationNode | DynamicWindowNode):
+        return report
+    return structs.replace(
+        report,
+        times=[WINDOW_START, WINDOW_END] if table.windowing is Windowing.DYNAMIC else [],
+        window_ms=what.aggregation.group.fixed_window.size_ms if table.windowing is Windowing.FIXED else None,
+        fields=_input_fields(what.aggregation),
+    )
+
+
+def _input_fields(what: AggregationNode) -> dict[str, list[str]]:
+    """The fields that each column is computed from, as masking rules name them."""
+    computed = {name: each.of for name, each in what.aggregates.items() if each.of is not None and each.kind != "count"}
+    return {
+        name: sorted({field.rsplit(TYPE_MARK, 1)[0] for field in fields_of(expr)})
+        for name, expr in {**what.group.by, **computed}.items()
+    }
