@@ -126,3 +126,14 @@ def test_an_example_is_produced_and_an_incompatibility_explained(user: Visitor, 
     user.press(page.get_by_role("button", name="Check compatibility"))
     expect(page.locator("#verdict")).to_contain_text('Field "id" changed from string to int, so consumers')
     expect(page.locator("#verdict")).to_be_focused()
+
+
+def test_a_key_of_the_length_of_a_uuid_fits_on_one_line(url: str, around: Surroundings, chromium: Chromium) -> None:
+    make_topic(around.bootstrap, "long-keys", 1)
+    key = "123e4567-e89b-12d3-a456-426614174000"
+    send(Connection.build(around.bootstrap, ""), "long-keys", key.encode(), json.dumps([order(1)] * 9).encode(), [])
+    with chromium.tab() as tab:
+        page = tab.look_at(f"{url}/topics/long-keys")
+        tab.wear(DESKTOP)
+        lines = "key => { const all = new Range(); all.selectNodeContents(key); return all.getClientRects().length }"
+        assert page.get_by_text(key).evaluate(lines) == 1
