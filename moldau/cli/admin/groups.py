@@ -17,6 +17,7 @@ from moldau.cli.common.output import confirm, emit_object, emit_rows, message, t
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound
+from moldau.client.groups.lag import unread_records
 from moldau.client.groups.offset_reset import (
     OffsetBounds,
     OffsetChange,
@@ -81,11 +82,14 @@ def show_lag(connection: Connection, output: str, names: tuple[str, ...]) -> Non
                 "state": item["state"],
                 "members": len(item["members"]),
                 "lag": item["lag"],
+                "lag_is_exact": item["lag_is_exact"],
                 "partitions_behind": len(behind),
             }
         )
     rows.sort(key=lambda row: -row["lag"])
     emit_rows(output, ("name", "state", "members", "lag", "partitions_behind"), rows)
+    if bounded := [row["name"] for row in rows if not row["lag_is_exact"]]:
+        message(f"The lag is an upper bound, because not all offsets could be examined: {', '.join(bounded)}")
 
 
 @group.command()
@@ -265,13 +269,14 @@ def group_details(connection: Connection, cluster: Admin, name: str) -> dict[str
     owners = item.owners
     keys = sorted(set(committed) | set(owners))
     ends = cluster.offsets(keys, latest=True)
+    unread = unread_records(connection, committed, ends)
     offsets = [
         {
             "topic": key[0],
             "partition": key[1],
             "committed": committed.get(key),
             "end": ends.get(key),
-            "lag": lag(committed.get(key), ends.get(key)),
+            "lag": unread[key].records if key in unread else None,
             "member": owners[key].id if key in owners else None,
         }
         for key in keys
@@ -287,6 +292,7 @@ def group_details(connection: Connection, cluster: Admin, name: str) -> dict[str
         "members": [_member(member) for member in item.members],
         "offsets": offsets,
         "lag": sum(row["lag"] for row in offsets if isinstance(row["lag"], int)),
+        "lag_is_exact": all(count.is_exact for count in unread.values()),
     }
 
 
@@ -304,11 +310,6 @@ def _member(member: MemberDescription) -> dict[str, Any]:
     }
 
 
-def lag(committed: int | None, end: int | None) -> int | None:
-    """The end offset minus the committed offset; None if either is unknown."""
-    return None if committed is None or end is None else max(0, end - committed)
-
-
 def _text(key: PartitionKey) -> str:
     return f"{key[0]}-{key[1]}"
 
@@ -319,7 +320,7 @@ def _group_lines(item: dict[str, Any]) -> Iterator[str]:
         epochs += f"assignment of epoch {item['assignment_epoch']}  "
     yield (
         f"Group {item['name']}  {item['state']}  {item['type']}  assignor {item['assignor'] or '-'}  "
-        f"coordinator {item['coordinator']}  {epochs}lag {item['lag']}"
+        f"coordinator {item['coordinator']}  {epochs}lag {'' if item['lag_is_exact'] else 'at most '}{item['lag']}"
     )
     yield ""
     if item["offsets"]:

@@ -220,7 +220,7 @@ def trim(connection: Connection, output: str, names: tuple[str, ...], **given: A
         message("nothing was deleted")
     elif trimmed:
         total = sum(row["records"] for row in rows)
-        confirm(f"Delete {total} records of {len(trimmed)} partitions?", yes=given["yes"])
+        confirm(f"Delete up to {total} records of {len(trimmed)} partitions?", yes=given["yes"])
         cluster.delete_records(trimmed)
     emit_rows(output, ("topic", "partition", "start", "new_start", "records"), rows)
 

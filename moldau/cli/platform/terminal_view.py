@@ -141,7 +141,7 @@ def render(headline: str, rows: Sequence[StatusRow], width: int, height: int) ->
             Text(_printable(row.name)),
             Text(row.state, _COLORS.get(row.state, "yellow")),
             _number(node.rate if node else None),
-            _number(node.lag if node else None),
+            ("≤" if node and not node.is_lag_exact else "") + _number(node.lag if node else None),
             Text(_number(node.error_count or None if node else None), "red"),
             _number(row.restarts or None),
             *([Text(_printable(row.address))] if width >= _ADDRESS_WIDTH else []),

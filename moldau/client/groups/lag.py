@@ -1,7 +1,7 @@
 """Consumer lag in records and seconds, for all groups in a few requests.
 
-Seconds are the age of the oldest unread record. They are estimated only for partitions with lag, and cached while the
-committed offset stays the same.
+Transaction markers and aborted records are no lag. Seconds are the age of the oldest unread record. They are estimated
+only for partitions with lag, and cached while the committed offset stays the same.
 """
 
 from __future__ import annotations
@@ -9,9 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
+from moldau.client.admin.metadata import all_topics
 from moldau.client.admin.offsets import list_offsets
+from moldau.client.config import Connection
+from moldau.client.consumer.record_counts import RangeScan, RecordCount, RecordCounter
 from moldau.client.groups.lag_time import record_times
-from moldau.client.model import EARLIEST, LATEST, GroupDescription, PartitionKey
+from moldau.client.model import EARLIEST, LATEST, GroupDescription, PartitionKey, TopicDescription
 from moldau.client.net.broker_pool import BrokerPool
 
 Position = tuple[PartitionKey, int]
@@ -24,7 +27,7 @@ SINK_GROUP_PREFIX = "connect-"
 
 @dataclass(frozen=True, slots=True)
 class PartitionLag:
-    """`committed`, `end` and `records` are None if unknown. `lost`: records that retention deleted unread.
+    """`committed`, `end` and `records` are None if unknown. `lost`: at most so many records were deleted unread.
 
     `waiting_since_ms`: the timestamp of the next record to read; None without lag.
     """
@@ -36,15 +39,30 @@ class PartitionLag:
     waiting_since_ms: int | None = None
     start: int | None = None
     from_start: bool = False  # without a committed offset, the group reads from `start`
+    scan: RangeScan | None = None  # of the offsets from the next one that it reads
+    no_record_before: int = 0  # the offsets from `committed` to this one are known to have had no records
+
+    @property
+    def count(self) -> RecordCount | None:
+        if self.end is None or (self.committed is None and (self.start is None or not self.from_start)):
+            return None
+        offset = max(self.committed or 0, self.start or 0)
+        return (self.scan or RangeScan((self.topic, self.partition), offset, offset)).count(self.end)
 
     @property
     def records(self) -> int | None:
-        offset = self.start if self.committed is None and self.from_start else self.committed
-        return None if offset is None or self.end is None else max(0, self.end - offset)
+        return None if (count := self.count) is None else count.records
+
+    @property
+    def is_exact(self) -> bool:
+        """Otherwise `records` is an upper bound."""
+        return (count := self.count) is None or count.is_exact
 
     @property
     def lost(self) -> int:
-        return 0 if self.committed is None or self.start is None else max(0, self.start - self.committed)
+        if self.committed is None or self.start is None:
+            return 0
+        return max(0, self.start - max(self.committed, self.no_record_before))
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +75,10 @@ class GroupLag:
     @property
     def records(self) -> int:
         return sum(part.records or 0 for part in self.partitions)
+
+    @property
+    def is_exact(self) -> bool:
+        return all(part.is_exact for part in self.partitions)
 
     @property
     def unknown(self) -> int:
@@ -79,6 +101,9 @@ class LagReader:
 
     def __init__(self) -> None:
         self._times: dict[Position, int] = {}
+        self._counter = RecordCounter()
+        self._scans: Mapping[Position, RangeScan] = {}
+        self._no_record_before: dict[Position, int] = {}  # by committed offset; it outlasts retention
 
     def read(
         self,
@@ -86,8 +111,9 @@ class LagReader:
         leaders: Mapping[PartitionKey, int],
         groups: Mapping[str, GroupDescription],
         now_ms: int,
+        topics: Iterable[TopicDescription] = (),
     ) -> dict[str, GroupLag]:
-        """The lag of each group, by name."""
+        """The lag of each group, by name. Records are counted in those of `topics` that the user may read."""
         keys = {key for group in groups.values() for key in (*group.committed, *group.owners)}
         ends = _offsets(brokers, leaders, keys, LATEST)
         behind = sorted(
@@ -102,6 +128,9 @@ class LagReader:
         starts = _offsets(brokers, leaders, {key for _, key, _ in behind}, EARLIEST)
         # If retention deleted unread records, the next record is at the log start offset.
         waiting = [(key, max(offset, starts.get(key, 0))) for _, key, offset in behind]
+        self._scans = self._counter.scan(brokers, topics, waiting, ends)
+        self._note_gaps([(key, offset) for _, key, offset in behind], starts)
+        waiting = [(key, _next_record(self._scans[key, offset])) for key, offset in waiting]
         waiting = [(key, offset) for key, offset in waiting if offset < ends[key]]
         self._times = self._found_times(
             brokers, leaders, list(dict.fromkeys(waiting))[:TIME_LAG_PARTITIONS_MAX], now_ms
@@ -113,6 +142,13 @@ class LagReader:
             )
             for name, group in groups.items()
         }
+
+    def _note_gaps(self, behind: Iterable[Position], starts: Mapping[PartitionKey, int]) -> None:
+        """Remember which offsets after a committed one have no records: deleting them loses nothing."""
+        known, self._no_record_before = self._no_record_before, {}
+        for key, committed in behind:
+            scan, until = self._scans[key, max(committed, starts.get(key, 0))], known.get((key, committed), committed)
+            self._no_record_before[key, committed] = _next_record(scan) if scan.start <= until else until
 
     def _found_times(
         self, brokers: BrokerPool, leaders: Mapping[PartitionKey, int], waiting: Sequence[Position], now_ms: int
@@ -140,8 +176,35 @@ class LagReader:
         if from_start and ends.get(key) == 0:
             start = 0
         is_known = committed is not None or from_start
-        since_ms = self._times.get((key, max(committed or 0, start or 0))) if is_known else None
-        return PartitionLag(*key, committed, ends.get(key), since_ms, start, from_start)
+        scan = self._scans.get((key, max(committed or 0, start or 0))) if is_known else None
+        since_ms = None if scan is None else self._times.get((key, _next_record(scan)))
+        no_record_before = self._no_record_before.get((key, committed or 0), 0)
+        return PartitionLag(*key, committed, ends.get(key), since_ms, start, from_start, scan, no_record_before)
+
+
+def unread_records(
+    connection: Connection, committed: Mapping[PartitionKey, int], ends: Mapping[PartitionKey, int]
+) -> dict[PartitionKey, RecordCount]:
+    """The records after one group's committed offsets, in the partitions that have an end offset.
+
+    Raises Unreachable, LoginFailed, KafkaError, ConfigError.
+    """
+    counts = {key: RecordCount(0) for key in committed if key in ends}
+    behind = {key: offset for key, offset in committed.items() if offset < ends.get(key, 0)}
+    if not behind:
+        return counts
+    with BrokerPool(connection) as brokers:
+        topics = all_topics(brokers).values()
+        leaders = {(topic.name, part.id): part.leader for topic in topics for part in topic.partitions}
+        starts = _offsets(brokers, {key: node for key, node in leaders.items() if node >= 0}, behind, EARLIEST)
+        waiting = [(key, max(offset, starts.get(key, 0))) for key, offset in behind.items()]
+        scans = RecordCounter(waits=False).scan(brokers, topics, waiting, ends)
+    return counts | {key: scan.count(ends[key]) for (key, _), scan in scans.items()}
+
+
+def _next_record(scan: RangeScan) -> int:
+    """The first offset that has a record, or may have one."""
+    return scan.reached if scan.first is None else scan.first
 
 
 def _next_offsets(group: GroupDescription) -> Mapping[PartitionKey, int]:

@@ -6,7 +6,7 @@
     parts         polls these reports
     read_lag      lag as a read_committed consumer has it
     rates         rates from counters
-    discovery     recognizes programs and their internal topics in a cluster's groups
+    discovery     recognizes programs and internal topics in a cluster's groups and topics
     builder       builds the graph from all of these; pure
     monitor       `PipelineMonitor.sample()`, the entry point
 

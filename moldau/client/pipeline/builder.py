@@ -9,9 +9,16 @@ from typing import TypeVar
 
 from moldau.client.admin.metadata import ClusterState
 from moldau.client.connect_rest import ConnectorStatus, connector_topics, sink_group
+from moldau.client.consumer.record_counts import MeterKey, ReadOffset, RecordCount, total_count
 from moldau.client.groups.lag import SINK_GROUP_PREFIX
 from moldau.client.model import GroupDescription, PartitionKey
-from moldau.client.pipeline.discovery import MOLDAU_STREAMS, DiscoveredProgram, discover_programs, topics_of
+from moldau.client.pipeline.discovery import (
+    MOLDAU_STREAMS,
+    DiscoveredProgram,
+    discover_programs,
+    internal_topics,
+    topics_of,
+)
 from moldau.client.pipeline.model import (
     NodeKind,
     NodeState,
@@ -22,7 +29,7 @@ from moldau.client.pipeline.model import (
     node_id,
 )
 from moldau.client.pipeline.parts import ConnectStatus, PartStatus
-from moldau.client.pipeline.read_lag import LogExtents, ReadOffset
+from moldau.client.pipeline.read_lag import LogExtents
 from moldau.client.pipeline.reports import EXPECTED_DROPS, ConnectorActivity, ProgramReport, ProjectionReport
 
 RateOf = Callable[[Hashable, int | None], float | None]
@@ -31,7 +38,6 @@ N = TypeVar("N", int, float)
 
 ERRORS_MAX = 20  # of a node
 
-_CONNECT_TOPICS = frozenset({"connect-offsets", "connect-configs", "connect-status"})
 _COMMITS_PER_S = 10  # of sources and programs, by default
 _GROUP_STATES = {"stable": NodeState.RUNNING, "empty": NodeState.EMPTY, "dead": NodeState.EMPTY}
 _CONNECTOR_STATES = {"RUNNING": NodeState.RUNNING, "PAUSED": NodeState.PAUSED, "STOPPED": NodeState.STOPPED}
@@ -41,7 +47,7 @@ _WORST_FIRST = (NodeState.FAILED, NodeState.UNREACHABLE, NodeState.STARTING, Nod
 @dataclass(frozen=True, slots=True)
 class PipelineSample:
     """`connect` is None if no worker is configured. Without `shows_missing`, a topic that is not in `cluster` is left
-    out: it may exist, hidden by ACLs.
+    out: it may exist, hidden by ACLs. `passed`: the running counts of records for `metered_offsets`.
     """
 
     cluster: ClusterState
@@ -52,6 +58,7 @@ class PipelineSample:
     projections: Sequence[PartStatus[ProjectionReport]] = ()
     problems: Sequence[str] = ()
     shows_missing: bool = True
+    passed: Mapping[MeterKey, int] = field(default_factory=dict)
 
 
 def build_graph(sample: PipelineSample, rate_of: RateOf = lambda _key, _count: None) -> PipelineGraph:
@@ -66,6 +73,13 @@ def read_offsets(sample: PipelineSample) -> set[ReadOffset]:
     return builder.offsets
 
 
+def metered_offsets(sample: PipelineSample) -> dict[MeterKey, int]:
+    """The offsets that the graph of this sample has rates of: log ends, and those of consumers without a counter."""
+    builder = _GraphBuilder(sample, lambda _key, _count: None)
+    builder.build()
+    return builder.metered
+
+
 class _GraphBuilder:
     def __init__(self, sample: PipelineSample, rate_of: RateOf) -> None:
         self._sample = sample
@@ -76,6 +90,7 @@ class _GraphBuilder:
         self._linked: set[str] = set()  # topics with an edge
         self._written: dict[str, list[float | None]] = {}  # the rates that a topic's writers report
         self.offsets: set[ReadOffset] = set()
+        self.metered: dict[MeterKey, int] = {}
 
     def build(self) -> PipelineGraph:
         sample = self._sample
@@ -116,7 +131,7 @@ class _GraphBuilder:
         rate = self._rate_of(node.id, node.records)
         topics = connector_topics(connector.config)
         if not is_sink:
-            topics = list(dict.fromkeys([*topics, *activity.topics]))
+            topics = list(dict.fromkeys([*topics, *filter(self._topics.__contains__, activity.topics)]))
             for topic in topics:
                 self._writes(node, topic, rate if len(topics) == 1 else None)
             self._nodes.append(replace(node, rate=rate))
@@ -207,22 +222,27 @@ class _GraphBuilder:
         return self._reads(node, topics_of(group), group.committed, {}, from_start=node.kind is not NodeKind.GROUP)
 
     def _topic_nodes(self) -> None:
-        folded = {topic for node in self._nodes for topic in node.internal_topics} | _CONNECT_TOPICS
+        folded = {topic for node in self._nodes for topic in node.internal_topics}
+        folded |= internal_topics(self._topics.values(), self._sample.groups)
         for name in self._linked - self._topics.keys():
             self._nodes.append(PipelineNode(NodeKind.TOPIC, name, NodeState.MISSING))
         for name, topic in self._topics.items():
-            if name not in self._linked and (topic.internal or name.startswith("_") or name in folded):
+            if name not in self._linked and name in folded:
                 continue
             count = len(topic.partitions)
             has_leaders = all(key in self._sample.cluster.leaders for key in topic.keys)
-            records = _total(self._sample.extents.ends.get(key) for key in topic.keys)
-            rate = self._rate_of(node_id(NodeKind.TOPIC, name), records)
+            ends = {key: self._sample.extents.ends[key] for key in topic.keys if key in self._sample.extents.ends}
+            records = sum(ends.values()) if len(ends) == count else None
+            owner = node_id(NodeKind.TOPIC, name)
+            rate = self._rate_of(owner, None if records is None else self._passed(owner, ends))
+            if "READ" not in topic.may or not self._sample.passed:  # then the meter counts offsets
+                rate = _without_markers(rate, _total(self._written.get(name, [None])), count)
             self._nodes.append(
                 PipelineNode(
                     NodeKind.TOPIC,
                     name,
                     NodeState.RUNNING if has_leaders else NodeState.FAILED,
-                    _without_markers(rate, _total(self._written.get(name, [None])), count),
+                    rate,
                     records=records,
                     detail=f"{count} partition{'' if count == 1 else 's'}",
                 )
@@ -241,31 +261,40 @@ class _GraphBuilder:
         lookups: Sequence[str] = (),
     ) -> PipelineNode:
         """Add a consumer's edges, and return it with lag and rate. Without `rates`, its offsets give them."""
-        lags, shown_rates = [], []
+        lags: list[RecordCount | None] = []
+        shown_rates = []
         for topic in topics:
-            lag = None if topic in lookups else self._lag(topic, offsets, from_start)
+            unread = None if topic in lookups else self._lag(topic, offsets, from_start)
+            lag = None if unread is None else unread.records
             if topic not in lookups:  # they are replayed at each start, and their offsets may never be committed
-                lags.append(lag)
+                lags.append(unread)
             if topic in node.internal_topics:
                 continue
             rate = rates[topic] if topic in rates else self._offset_rate(node, topic, offsets)
             shown_rates.append(rate)
             if self._link(topic):
                 self._edges.append(PipelineEdge(node_id(NodeKind.TOPIC, topic), node.id, rate, lag))
-        return replace(node, lag=_total(lags), rate=_total(shown_rates) if shown_rates else None)
+        node = replace(node, rate=_total(shown_rates) if shown_rates else None)
+        total = _total_count(lags)
+        return node if total is None else replace(node, lag=total.records, is_lag_exact=total.is_exact)
 
     def _offset_rate(self, node: PipelineNode, topic: str, offsets: Mapping[PartitionKey, int]) -> float | None:
         keys = [key for key in self._topics[topic].keys if key in offsets] if topic in self._topics else []
         # A partition's first commit is a jump, not a rate: it starts a new counter.
-        return self._rate_of((node.id, topic, len(keys)), sum(offsets[key] for key in keys))
+        return self._rate_of((node.id, topic, len(keys)), self._passed(node.id, {key: offsets[key] for key in keys}))
 
-    def _lag(self, topic: str, offsets: Mapping[PartitionKey, int], from_start: bool) -> int | None:
+    def _passed(self, owner: str, offsets: Mapping[PartitionKey, int]) -> int:
+        """A running count of the records that these offsets have passed."""
+        self.metered.update(((owner, key), offset) for key, offset in offsets.items())
+        return sum(self._sample.passed.get((owner, key), offset) for key, offset in offsets.items())
+
+    def _lag(self, topic: str, offsets: Mapping[PartitionKey, int], from_start: bool) -> RecordCount | None:
         """`from_start`: a partition without an offset is read from its beginning. Otherwise it is left out."""
         if topic not in self._topics:
-            return 0 if self._sample.shows_missing and self._sample.extents.is_read else None
+            return RecordCount(0) if self._sample.shows_missing and self._sample.extents.is_read else None
         wanted = [(key, offsets.get(key, 0)) for key in self._topics[topic].keys if from_start or key in offsets]
         self.offsets.update(wanted)
-        return _total(self._sample.extents.lag(*each) for each in wanted) if wanted else None
+        return _total_count([self._sample.extents.unread(*place) for place in wanted]) if wanted else None
 
     def _writes(self, node: PipelineNode, topic: str, rate: float | None, *, dead_letter: bool = False) -> None:
         if self._link(topic):
@@ -285,8 +314,12 @@ def _total(values: Iterable[N | None]) -> N | None:
     return None if None in listed else sum(each for each in listed if each is not None)
 
 
+def _total_count(counts: Sequence[RecordCount | None]) -> RecordCount | None:
+    return None if None in counts else total_count(filter(None, counts))
+
+
 def _without_markers(offset_rate: float | None, reported: float | None, partitions: int) -> float | None:
-    """A topic's rate. Each transaction adds a marker to its offsets, which doubles a low rate.
+    """The rate of a topic that the user may not read. Each transaction adds a marker, which doubles a low rate.
 
     The rate that its writers report is used if markers can explain the difference. Otherwise others write too.
     """

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from moldau.client.groups.group_admin import STREAMS
-from moldau.client.model import CONNECT_WORKER, GroupDescription
+from moldau.client.model import CONNECT_WORKER, GroupDescription, TopicDescription
 
 KAFKA_STREAMS, MOLDAU_STREAMS = "Kafka Streams", "Moldau Streams"
 
 _INTERNAL = ("-changelog", "-repartition", "-subscription-registration-topic", "-subscription-response-topic")
+_CONNECT_SUFFIXES = ("offsets", "configs", "status")
 _JOIN_TABLE = "-table"  # also an ordinary name, so it counts only if the program's group reads the topic
 # Our programs end their client id with the address of their HTTP listener, or with "@" alone.
 _OWN_CLIENT_ID = re.compile(rf"(?!{CONNECT_WORKER}).*@(\S+:\d+)?")
@@ -37,6 +38,21 @@ def discover_programs(groups: Mapping[str, GroupDescription], topics: Iterable[s
         name: DiscoveredProgram(library, tuple(internal.get(name, ())))
         for name, library in libraries.items()
         if library or any(topic.endswith(_INTERNAL) for topic in internal.get(name, ()))
+    }
+
+
+def internal_topics(topics: Collection[TopicDescription], groups: Mapping[str, GroupDescription]) -> set[str]:
+    """The topics in which brokers, registries, Connect workers and stream programs keep their own state."""
+    names = {topic.name for topic in topics}
+    workers = [
+        name
+        for name, group in groups.items()
+        if any(member.client_id.startswith(CONNECT_WORKER) for member in group.members)
+    ]
+    return {
+        *(topic.name for topic in topics if topic.internal or topic.name.startswith("_")),
+        *names.intersection(f"{name}-{suffix}" for name in ("connect", *workers) for suffix in _CONNECT_SUFFIXES),
+        *(name for program in discover_programs(groups, names).values() for name in program.internal_topics),
     }
 
 

@@ -67,7 +67,7 @@ class PipelineNode:
     rate: float | None = None
     """Records per second: written to a topic, produced by a source, consumed by anything else."""
     lag: int | None = None
-    """Offsets that it has yet to consume and commit; 0 if it has processed everything. Topics and sources have none."""
+    """Records that it has yet to consume and commit; 0 if it has processed everything. Topics and sources have none."""
     records: int | None = None
     """What ``rate`` is the rate of: the sum of a topic's end offsets, or a part's count of records."""
     error_count: int = 0
@@ -79,6 +79,8 @@ class PipelineNode:
     """The consumer group that it reads with."""
     internal_topics: tuple[str, ...] = ()
     """A program's changelog and repartition topics, which are no nodes."""
+    is_lag_exact: bool = True
+    """Otherwise ``lag`` is an upper bound: some of its offsets may be markers, aborted or compacted."""
 
     @property
     def id(self) -> str:

@@ -13,9 +13,10 @@ from dataclasses import replace
 from moldau.client.admin.metadata import ClusterState, cluster_state
 from moldau.client.config import Connection
 from moldau.client.connect_rest import ConnectClient
+from moldau.client.consumer.record_counts import RecordMeter
 from moldau.client.groups.group_admin import all_groups
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.client.pipeline.builder import PipelineSample, build_graph, read_offsets
+from moldau.client.pipeline.builder import PipelineSample, build_graph, metered_offsets, read_offsets
 from moldau.client.pipeline.model import NodeKind, NodeState, PipelineGraph
 from moldau.client.pipeline.parts import ConnectPoller, PartAddress, PartPoller
 from moldau.client.pipeline.rates import RateTracker
@@ -48,6 +49,7 @@ class PipelineSampler:
         ]
         self._now = now
         self._extents = ExtentReader()
+        self._meter = RecordMeter()
         self._rates = RateTracker()
 
     def with_parts(self, sample: PipelineSample) -> PipelineSample:
@@ -69,7 +71,8 @@ class PipelineSampler:
         found = all_groups(brokers)
         problems = [f"the groups of broker {node} are missing: {why}" for node, why in found.silent.items()]
         sample = replace(sample, cluster=cluster_state(brokers), groups=found.groups, problems=problems)
-        return replace(sample, extents=self._extents.read(brokers, sample.cluster, read_offsets(sample)))
+        sample = replace(sample, extents=self._extents.read(brokers, sample.cluster, read_offsets(sample)))
+        return replace(sample, passed=self._meter.advance(brokers, sample.cluster.topics, metered_offsets(sample)))
 
     def graph(self, sample: PipelineSample) -> PipelineGraph:
         now_s = self._now()

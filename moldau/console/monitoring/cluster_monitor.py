@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -15,6 +16,7 @@ from moldau.client.admin.log_dirs import LogDirDescription, broker_directories
 from moldau.client.admin.metadata import ClusterState, cluster_state
 from moldau.client.admin.offsets import list_offsets
 from moldau.client.admin.quorum import QuorumInfo, quorum_state
+from moldau.client.consumer.record_counts import MeterKey, RecordMeter
 from moldau.client.errors import Unreachable, UnsupportedApi
 from moldau.client.groups.group_admin import all_groups
 from moldau.client.groups.lag import GroupLag, LagReader
@@ -22,6 +24,7 @@ from moldau.client.model import LATEST, is_authorized
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.console.auth.cache import CachedValue
 from moldau.console.auth.sessions import ClusterLogin
+from moldau.console.monitoring.internal_topics import all_internal_topics
 from moldau.console.monitoring.trends import TimeSeries, Trends
 from moldau.core.base.errors import KafkaError
 from moldau.security.acl import AclOperation
@@ -47,7 +50,7 @@ class TopicRate(NamedTuple):
 class ClusterSnapshot:
     """The result of one poll. `directories` and `quorum` are None if the user may not describe them.
 
-    `silent` maps each broker whose groups are unknown to the reason.
+    `silent` maps each broker whose groups are unknown to the reason. `internal`: the names of the internal topics.
     """
 
     at_ms: int
@@ -57,10 +60,12 @@ class ClusterSnapshot:
     directories: tuple[LogDirDescription, ...] | None
     quorum: QuorumInfo | None
     rates: tuple[TopicRate, ...]
+    internal: frozenset[str] = frozenset()
 
     @property
     def records_per_s(self) -> float:
-        return sum(rate.per_s for rate in self.rates)
+        """Of the topics that are not internal."""
+        return sum(rate.per_s for rate in self.rates if rate.name not in self.internal)
 
 
 class ClusterMonitor:
@@ -71,8 +76,9 @@ class ClusterMonitor:
         self._now = now
         self._lock = threading.Lock()
         self._lag = LagReader()
-        self._ends: dict[str, int] = {}
-        self._ends_at = 0.0
+        self._meter = RecordMeter()
+        self._written: Mapping[MeterKey, int] = {}
+        self._written_at = 0.0
         self._slow_at = 0.0
         self._directories: tuple[LogDirDescription, ...] | None = None
         self._quorum: QuorumInfo | None = None
@@ -93,14 +99,15 @@ class ClusterMonitor:
             brokers.refresh()
             state = cluster_state(brokers)
             groups = all_groups(brokers)
-            lag = self._lag.read(brokers, state.leaders, groups.groups, int(began_s * 1000))
+            lag = self._lag.read(brokers, state.leaders, groups.groups, int(began_s * 1000), state.topics)
+            internal = frozenset(all_internal_topics(state.topics, groups.groups))
             rates = self._rates(brokers, state, began_s)
             if began_s - self._slow_at >= SLOW_S:
                 self._slow_at = began_s
                 self._directories = _directories(brokers)
                 self._quorum = None if self._in_tenant else _quorum(brokers)  # always denied, and audited
             seen = ClusterSnapshot(
-                int(began_s * 1000), state, lag, groups.silent, self._directories, self._quorum, tuple(rates)
+                int(began_s * 1000), state, lag, groups.silent, self._directories, self._quorum, tuple(rates), internal
             )
             self._remember(seen, began_s)
             self._looked_at = self._now()
@@ -109,17 +116,14 @@ class ClusterMonitor:
 
     def _rates(self, brokers: BrokerPool, state: ClusterState, now_s: float) -> list[TopicRate]:
         """The rates of the topics that received records since the last poll, the busiest first."""
-        found = list_offsets(brokers, state.leaders, dict.fromkeys(state.leaders, LATEST))
-        ends: dict[str, int] = {}
-        for (topic, _), end in found.items():
-            ends[topic] = ends.get(topic, 0) + end.offset
-        before, passed_s = self._ends, now_s - self._ends_at
-        self._ends, self._ends_at = ends, now_s
-        rates = [
-            TopicRate(name, (end - before[name]) / passed_s)
-            for name, end in ends.items()
-            if end > before.get(name, end) and passed_s > 0
-        ]
+        ends = list_offsets(brokers, state.leaders, dict.fromkeys(state.leaders, LATEST))
+        written = self._meter.advance(brokers, state.topics, {("", key): end.offset for key, end in ends.items()})
+        added = Counter[str]()
+        for name, total in written.items():
+            added[name[1][0]] += total - self._written.get(name, 0)
+        passed_s = now_s - self._written_at
+        self._written, self._written_at = written, now_s
+        rates = [TopicRate(topic, records / passed_s) for topic, records in added.items() if records and passed_s > 0]
         return sorted(rates, key=lambda rate: -rate.per_s)
 
     def _remember(self, seen: ClusterSnapshot, now_s: float) -> None:

@@ -156,7 +156,7 @@ def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int) -> I
                 unused.append((name, name))
             continue
         if lag.lost:
-            text = f"Group {name} lost {lag.lost} records: retention deleted them before they were read"
+            text = f"Group {name} lost up to {lag.lost} records: retention deleted them before they were read"
             step = "Increase the topic's retention, or add members to the group."
             yield HealthFinding(Severity.PROBLEM, text, step, *page)
         series = trends.of(name)
@@ -166,7 +166,8 @@ def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int) -> I
             step = "Its members are slower than the producers, or one is stuck: see which partitions are behind."
             yield HealthFinding(
                 Severity.WARNING,
-                f"Group {name} falls further behind: {lag.records} records, {_hours(seconds)}",
+                f"Group {name} falls further behind: {'' if lag.is_exact else 'up to '}{lag.records} records, "
+                f"{_hours(seconds)}",
                 step,
                 *page,
             )

@@ -14,11 +14,13 @@ from typing import NamedTuple
 from starlette.responses import Response
 
 from moldau.client.connect_rest import ConnectClient, ConnectorStatus, ConnectRejected, connector_topics, sink_group
+from moldau.client.consumer.record_counts import total_count
 from moldau.client.errors import NotFound
 from moldau.client.model import is_authorized
 from moldau.console.errors import PageError
 from moldau.console.forms.connector_form import config_of, fields, redacted_config
 from moldau.console.monitoring.cluster_monitor import latest_snapshot
+from moldau.console.monitoring.topic_counts import count_records
 from moldau.console.page import ConsolePage, PageContext, get, post
 from moldau.console.pages.topics.listing import load_topics
 from moldau.console.rendering.tables import paginate
@@ -110,6 +112,7 @@ class SinkLag(NamedTuple):
 
     records: int | None
     group: str
+    is_exact: bool = True
 
 
 def sink_lag(context: PageContext, sink: ConnectorStatus) -> SinkLag:
@@ -119,14 +122,17 @@ def sink_lag(context: PageContext, sink: ConnectorStatus) -> SinkLag:
     """
     name = sink_group(sink)
     group = latest_snapshot(context.login).value.groups.get(name)
-    found = context.login.cached_with_brokers("topics", load_topics).value
+    found, _, problem = context.login.cached_with_brokers("topics", load_topics)
     keys = [key for topic in subscribed(sink.config, found.topics) for key in found.topics[topic].keys]
     committed = {} if group is None else group.group.committed
     # A group that the user may not see looks like one that does not exist.
     if not keys or any(key not in found.ends for key in keys) or (group is None and not sink.failed):
         return SinkLag(None, name if group else "")
-    records = sum(max(0, found.ends[key] - max(committed.get(key, 0), found.starts.get(key, 0))) for key in keys)
-    return SinkLag(records, name if group else "")
+    starts = {key: max(committed.get(key, 0), found.starts.get(key, 0)) for key in keys}
+    topics = [found.topics[topic] for topic in {topic for topic, _ in keys}]
+    counts = count_records(context.login, f"sink:{sink.name}", topics, starts, found.ends, fetch=not problem)
+    unread = total_count(counts.values())
+    return SinkLag(unread.records, name if group else "", unread.is_exact)
 
 
 def subscribed(config: Mapping[str, str], topics: Collection[str]) -> list[str]:

@@ -48,6 +48,7 @@ def show(context: PageContext) -> Response:
             "end": part.end,
             "records": part.records,
             "seconds": None if part.waiting_since_ms is None else max(0, found.at_ms - part.waiting_since_ms) / 1000,
+            "is_exact": part.is_exact,
             "lost": part.lost,
             "member": owner.client_id if (owner := owners.get((part.topic, part.partition))) else None,
         }

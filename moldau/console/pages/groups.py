@@ -28,6 +28,7 @@ def group_row(watch: ClusterMonitor, found: ClusterSnapshot, lag: GroupLag) -> d
         "members": len(lag.group.members),
         "records": lag.records,
         "seconds": lag.seconds(found.at_ms),
+        "is_exact": lag.is_exact,
         "lost": lag.lost,
         "direction": series.direction(),
         "caught_up_s": lag.records / -change if change is not None and change < -0.1 else None,

@@ -24,8 +24,7 @@ def show(context: PageContext) -> Response:
     wrong = all_findings(context)
     behind = [group_row(watch, found, lag) for lag in found.groups.values() if lag.records]
     behind.sort(key=lambda row: (row["members"] == 0, -(row["seconds"] or 0), -row["records"]))
-    internal = {topic.name for topic in found.state.topics if topic.internal}
-    partitions = sum(len(topic.partitions) for topic in found.state.topics)
+    own_topics = [topic for topic in found.state.topics if topic.name not in found.internal]
     return context.page(
         "overview.html",
         age_s=age_s,
@@ -36,8 +35,9 @@ def show(context: PageContext) -> Response:
         Severity=Severity,
         behind=behind[:BEHIND_SHOWN],
         more_behind=max(0, len(behind) - BEHIND_SHOWN),
-        topics=[rate for rate in found.rates if rate.name not in internal][:TOPICS_SHOWN],
-        partitions=partitions,
+        topics=[rate for rate in found.rates if rate.name not in found.internal][:TOPICS_SHOWN],
+        topic_count=len(own_topics),
+        partitions=sum(len(topic.partitions) for topic in own_topics),
         connectors=cached_connectors(context).value,
     )
 

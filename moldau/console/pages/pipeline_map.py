@@ -5,7 +5,6 @@ from __future__ import annotations
 from starlette.responses import Response
 
 from moldau.client.pipeline.model import NodeKind, node_id
-from moldau.console.events.event_topics import owner_of
 from moldau.console.events.subscription_summaries import parked_by_group, stores_with_subscriptions
 from moldau.console.monitoring.cluster_monitor import latest_snapshot, observe
 from moldau.console.monitoring.findings import Severity
@@ -35,16 +34,18 @@ def show(context: PageContext) -> Response:
     options = context.options
     stores = stores_with_subscriptions(topics)
     parked = {} if problem else parked_by_group(context.login, stores)
-    internal = [
-        each.name for each in topics if each.internal or each.name.startswith("_") or owner_of(each.name, stores)
-    ]
     shown = PipelineMap(
         graph,
         wanted,
         lambda node: NodeCard(
-            node, context.url, node.group in lagging, bool(options.connect), stores, parked.get(node.group or "", 0)
+            node,
+            context.url,
+            node.group in lagging and node.lag != 0,  # the findings are older than the graph
+            bool(options.connect),
+            stores,
+            parked.get(node.group or "", 0),
         ),
-        internal={node_id(NodeKind.TOPIC, name) for name in internal},
+        internal={node_id(NodeKind.TOPIC, name) for name in snapshot.internal},
         nodes_max=options.map_nodes_max,
     )
     return context.page(

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 from starlette.responses import Response
 
+from moldau.client.consumer.record_counts import RecordCount
 from moldau.client.errors import NotFound
 from moldau.client.model import GroupDescription
 from moldau.client.pipeline.discovery import topics_of
@@ -106,7 +107,7 @@ def show_projection(context: PageContext) -> Response:
     extents = view.sample.extents
     position = {(report.topic, at): offset for at, offset in enumerate(report.position)} if report else {}
     rows = [
-        {"partition": key[1], "committed": offset, "end": extents.ends.get(key), "lag": extents.lag(key, offset)}
+        {"partition": key[1], "committed": offset, "end": extents.ends.get(key), **_lag(extents.unread(key, offset))}
         for key, offset in position.items()
     ]
     page = paginate(rows, context.query, "partition", ("partition", "committed", "end", "lag"))
@@ -158,6 +159,10 @@ def _drops(reports: Sequence[ProgramReport]) -> list[DropReason]:
     return sorted(found, key=lambda drop: drop.is_expected)
 
 
+def _lag(unread: RecordCount | None) -> dict[str, Any]:
+    return {"lag": unread and unread.records, "is_exact": unread is None or unread.is_exact}
+
+
 def _partitions(
     view: PipelineView, topics: Sequence[str], group: GroupDescription | None, plan: ProgramReport | None
 ) -> Iterator[dict[str, Any]]:
@@ -171,7 +176,7 @@ def _partitions(
                 "partition": key[1],
                 "committed": committed.get(key),
                 "end": extents.ends.get(key),
-                "lag": None if topic.name in lookups else extents.lag(key, committed.get(key, 0)),
+                **_lag(None if topic.name in lookups else extents.unread(key, committed.get(key, 0))),
                 "member": owners[key].label if key in owners else None,
             }
 

@@ -11,9 +11,14 @@ _MINUTE, _HOUR, _DAY = 60, 3600, 86400
 _ORDINARY = frozenset("\u00a0\u202f\u3000\u200c\u200d") | {chr(code) for code in range(0x2000, 0x200B)}
 
 
-def number(value: float | None) -> str:
-    """1234567 -> 1 234 567, with thin spaces; NONE for None."""
-    return NONE if value is None else f"{value:,}".replace(",", "\u202f")
+def number(value: float | None, is_exact: bool = True) -> str:
+    """1234567 -> 1 234 567, with thin spaces; NONE for None. An upper bound is marked."""
+    return NONE if value is None else f"{'' if is_exact else '≤ '}{value:,}".replace(",", "\u202f")
+
+
+def records(count: tuple[int, bool] | None) -> str:
+    """A count of records and whether it is exact, as `number` writes them."""
+    return NONE if count is None else number(*count)
 
 
 def size(value: float | None) -> str:
@@ -71,4 +76,12 @@ def _shown(character: str) -> str:
     return "\u2421" if code == 0x7F else f"\\u{code:04x}"
 
 
-FILTERS = {"number": number, "size": size, "duration": duration, "moment": moment, "plain": plain, "block": block}
+FILTERS = {
+    "number": number,
+    "records": records,
+    "size": size,
+    "duration": duration,
+    "moment": moment,
+    "plain": plain,
+    "block": block,
+}

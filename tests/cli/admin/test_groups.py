@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from moldau.cli.admin import groups
-from moldau.cli.admin.groups import lag
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
+from moldau.client.consumer.record_counts import RecordCount
 from moldau.client.groups import group_admin
 from moldau.client.model import GroupDescription, MemberDescription
 from tests.support.cli.fake_cluster import FakeCluster, a_topic
@@ -21,7 +21,12 @@ from tests.support.text_encodings import saved
 def cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     made = FakeCluster(ends={("a", 0): 10, ("a", 1): 5, ("b", 0): 3})
     monkeypatch.setattr(groups, "Admin", made)
+    monkeypatch.setattr(groups, "unread_records", every_offset_is_a_record)
     return made
+
+
+def every_offset_is_a_record(_connection: object, committed: dict, ends: dict) -> dict:
+    return {key: RecordCount(max(0, ends[key] - offset)) for key, offset in committed.items() if key in ends}
 
 
 def test_list(cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
@@ -84,11 +89,6 @@ def test_describe_as_json(cluster: FakeCluster, capsys: pytest.CaptureFixture[st
 def test_what_is_not_there(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["group", "describe", "nope"]) == Exit.NOT_FOUND
     assert "group nope does not exist" in capsys.readouterr().err
-
-
-@pytest.mark.parametrize(("committed", "end", "behind"), [(3, 10, 7), (10, 3, 0), (None, 3, None), (3, None, None)])
-def test_lag(committed: int | None, end: int | None, behind: int | None) -> None:
-    assert lag(committed, end) == behind
 
 
 def test_lag_of_all(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:

@@ -78,7 +78,7 @@ def test_markers_and_aborted_records_are_no_lag(connection: Connection) -> None:
         write(3)
         producer.commit_transaction(60)
         commit(brokers, "reader", {("paid", 0): 2})
-        node_when(monitor, NodeKind.GROUP, "reader", lambda node: node.lag == 2)  # a record and its marker
+        node_when(monitor, NodeKind.GROUP, "reader", lambda node: node.lag == 1)
         commit(brokers, "reader", {("paid", 0): 3})
         assert node_when(monitor, NodeKind.GROUP, "reader", lambda _: True).lag == 0
         write(100)

@@ -90,7 +90,7 @@ def group(members: int = 1, age_s: float = 600, **more: Any) -> GroupLag:
 
 def test_groups_are_judged_by_where_they_go() -> None:
     growing, falling, steady = (series(2, "g", 1000, change, 600.0) for change in (10, -3, 0))
-    assert found(groups=(group(),), lags=growing)[0][1] == "Group g falls further behind: 1000 records, 10 min"
+    assert found(groups=(group(),), lags=growing)[0][1] == "Group g falls further behind: up to 1000 records, 10 min"
     assert found(groups=(group(),), lags=falling) == []
     assert found(groups=(group(),), lags=steady) == [(Severity.WARNING, "Group g is 10 min behind")]
     assert found(groups=(group(age_s=5),), lags=growing) == []

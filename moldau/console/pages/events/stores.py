@@ -6,7 +6,7 @@ from starlette.responses import Response
 
 from moldau.console.events.event_topics import TopicKind, owner_of, topic_kinds
 from moldau.console.page import ConsolePage, PageContext, get
-from moldau.console.pages.topics.listing import load_topics
+from moldau.console.pages.topics.listing import counted_records, load_topics
 from moldau.console.rendering.tables import paginate
 
 COLUMNS = ("name", "partitions", "records")
@@ -34,7 +34,10 @@ def show(context: PageContext) -> Response:
         if name in stores and not owner_of(name, stores) and wanted.lower() in name.lower()
     ]
     page = paginate(rows, context.query, "name", COLUMNS)
-    return context.page("event_stores.html", page=page, q=wanted, unchecked=unchecked, age_s=age_s, problem=problem)
+    counts = counted_records(context, "event-stores", found, [row["name"] for row in page.rows], fetch=not problem)
+    return context.page(
+        "event_stores.html", page=page, counts=counts, q=wanted, unchecked=unchecked, age_s=age_s, problem=problem
+    )
 
 
 PAGE = ConsolePage("/event-stores", "Event stores", [get("/event-stores", show)])

@@ -9,7 +9,7 @@ from typing import Any
 from starlette.responses import Response
 
 from moldau.client.model import TopicDescription
-from moldau.client.pipeline.model import NodeKind
+from moldau.client.pipeline.model import NodeKind, PipelineNode
 from moldau.console.errors import PageError, describe_error
 from moldau.console.events.event_display import EventDisplay
 from moldau.console.events.subscription_summaries import summaries
@@ -31,12 +31,24 @@ _ACTIONS: dict[str, Request] = {"replay": "replay", "discard": "discard"}
 _TOKEN_KEY = secrets.token_bytes(32)
 
 
+def _lag(node: PipelineNode) -> dict[str, Any]:
+    return {"lag": node.lag, "is_exact": node.is_lag_exact}
+
+
+def _subscription_lag(offsets: int | None, group: PipelineNode | None, *, is_whole: bool) -> dict[str, Any]:
+    """The store counts offsets. The map counts records, but only in partitions with a commit: all, if `is_whole`."""
+    if offsets and group is not None and group.lag is not None and is_whole and group.lag < offsets:
+        return _lag(group)
+    is_confirmed = group is not None and group.is_lag_exact and group.lag == offsets
+    return {"lag": offsets, "is_exact": not offsets or is_confirmed}
+
+
 def show(context: PageContext) -> Response:
     topic, _ = event_topic(context)
     view, age_s, problem = pipeline_view(context)
     names = {part.name for part in view.sample.projections if part.report and part.report.topic == topic.name}
     rows: list[dict[str, Any]] = [
-        {"name": node.name, "kind": "projection", "state": node.state, "lag": node.lag, "parked": None, "group": ""}
+        {"name": node.name, "kind": "projection", "state": node.state, "parked": None, "group": "", **_lag(node)}
         for node in view.graph.nodes
         if node.kind is NodeKind.PROJECTION and node.name in names
     ]
@@ -49,7 +61,12 @@ def show(context: PageContext) -> Response:
         denied = f"{topic.name}-{PARKED_SUFFIX}"
     else:
         age_s, problem = max(age_s, found.age_s), problem or found.problem
-        rows += [{**each._asdict(), "state": "running" if each.members else "stopped"} for each in found.value]
+        for summary in found.value:
+            row = {**summary._asdict(), "state": "running" if summary.members else "stopped"}
+            group, node = view.sample.groups.get(summary.group), view.graph.node(NodeKind.GROUP, summary.group)
+            written = [key for key in topic.keys if view.sample.extents.ends.get(key)]
+            is_whole = group is not None and all(key in group.committed for key in written)
+            rows.append(row | _subscription_lag(summary.lag, node, is_whole=is_whole))
     page = paginate(rows, context.query, "name", COLUMNS)
     return topic_page(
         context,

@@ -5,10 +5,11 @@ from __future__ import annotations
 from starlette.responses import Response
 
 from moldau.client.admin.offsets import delete_records, topic_offsets
+from moldau.client.consumer.record_counts import total_count
 from moldau.client.model import LATEST, TopicDescription
 from moldau.console.errors import PageError, describe_error
 from moldau.console.page import ConsolePage, PageContext, post
-from moldau.console.pages.topics.listing import load_topics
+from moldau.console.pages.topics.listing import counted_records, load_topics
 from moldau.console.pages.topics.trim import event_warning
 
 RECORDS, TOPICS = "records", "topics"
@@ -28,11 +29,12 @@ def review(context: PageContext) -> Response:
     """What would be deleted. Nothing is deleted yet."""
     found = context.login.cached_with_brokers("topics", load_topics).value
     chosen = _selected_topics(context)
+    counts = counted_records(context, "chosen-topics", found, [topic.name for topic in chosen])
     return context.page(
         "chosen_topics.html",
         what=_what(context),
-        rows=[(topic, found.records(topic)) for topic in chosen],
-        total=sum(found.records(topic) or 0 for topic in chosen),
+        rows=[(topic, counts.get(topic.name)) for topic in chosen],
+        total=total_count(counts.values()),
     )
 
 

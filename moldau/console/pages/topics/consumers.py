@@ -29,6 +29,7 @@ def show(context: PageContext) -> Response:
                     "state": lag.group.state,
                     "members": len(readers),
                     "records": here.records,
+                    "is_exact": here.is_exact,
                     "seconds": here.seconds(found.at_ms),
                     "unknown": here.unknown,
                 }

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 
 from starlette.responses import Response
@@ -10,12 +10,16 @@ from starlette.responses import Response
 from moldau.client.admin.log_dirs import replica_sizes
 from moldau.client.admin.metadata import all_topics, cluster_operations
 from moldau.client.admin.offsets import topic_offsets
+from moldau.client.consumer.record_counts import RecordCount, total_count
 from moldau.client.model import EARLIEST, LATEST, PartitionKey, TopicDescription
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.console.errors import PageError
+from moldau.console.monitoring.cluster_monitor import latest_snapshot
+from moldau.console.monitoring.internal_topics import all_internal_topics
+from moldau.console.monitoring.topic_counts import count_records
 from moldau.console.page import ConsolePage, PageContext, get, post
 from moldau.console.rendering.tables import paginate
-from moldau.core.base.errors import KafkaError
+from moldau.core.base.errors import KafkaError, MoldauError
 from moldau.core.base.properties import parse_properties
 
 _UNITS = {"d": 86_400_000, "h": 3_600_000, "min": 60_000, "s": 1000, "": 1, "ms": 1}
@@ -32,7 +36,7 @@ class TopicListing(NamedTuple):
     may: frozenset[str]  # the allowed operations on the cluster
 
     def records(self, topic: TopicDescription) -> int | None:
-        """An estimate of the record count: compaction and transactions leave gaps in the offsets."""
+        """An upper bound of the record count: compaction and transactions leave gaps in the offsets."""
         known = [self.ends[key] - self.starts[key] for key in topic.keys if key in self.ends and key in self.starts]
         return sum(known) if known or not topic.partitions else None
 
@@ -50,23 +54,58 @@ def load_topics(brokers: BrokerPool) -> TopicListing:
     return TopicListing(topics, starts, ends, of_topics, cluster_operations(brokers))
 
 
+def counted_records(
+    context: PageContext, view: str, listing: TopicListing, names: Collection[str], *, fetch: bool = True
+) -> dict[str, RecordCount]:
+    """The records of those topics of which any partition has responded. See `count_records`."""
+    topics = [listing.topics[name] for name in names if name in listing.topics]
+    counts = count_records(context.login, view, topics, listing.starts, listing.ends, fetch=fetch)
+    return {
+        topic.name: total_count(counts.get(key, RecordCount(0, is_exact=False)) for key in topic.keys)
+        for topic in topics
+        if listing.records(topic) is not None
+    }
+
+
+def internal_names(context: PageContext, listing: TopicListing) -> set[str]:
+    """The internal topics. Only the groups tell which are a program's; without them, those are not recognized."""
+    try:
+        groups = {name: lag.group for name, lag in latest_snapshot(context.login).value.groups.items()}
+    except MoldauError:
+        groups = {}
+    return all_internal_topics(listing.topics.values(), groups)
+
+
 def show(context: PageContext) -> Response:
     """The list, filtered and sorted."""
     found, age_s, problem = context.login.cached_with_brokers("topics", load_topics)
     q, internal = context.query.get("q", ""), context.query.get("internal") == "1"
+    internal_topics = internal_names(context, found)
     rows = [
-        _row(found, topic)
+        _row(found, topic, topic.name in internal_topics)
         for topic in found.topics.values()
-        if q.lower() in topic.name.lower() and (internal or not topic.internal)
+        if q.lower() in topic.name.lower() and (internal or topic.name not in internal_topics)
     ]
     page = paginate(rows, context.query, "name", COLUMNS)
-    return context.page("topics.html", page=page, may=found.may, age_s=age_s, problem=problem, internal=internal, q=q)
+    counts = counted_records(context, "topics", found, [row["name"] for row in page.rows], fetch=not problem)
+    hidden = 0 if internal else sum(q.lower() in name.lower() for name in internal_topics)
+    return context.page(
+        "topics.html",
+        page=page,
+        counts=counts,
+        may=found.may,
+        age_s=age_s,
+        problem=problem,
+        internal=internal,
+        hidden=hidden,
+        q=q,
+    )
 
 
-def _row(found: TopicListing, topic: TopicDescription) -> dict[str, Any]:
+def _row(found: TopicListing, topic: TopicDescription, is_internal: bool) -> dict[str, Any]:
     return {
         "name": topic.name,
-        "internal": topic.internal,
+        "internal": is_internal,
         "partitions": len(topic.partitions),
         "replicas": topic.replication_factor,
         "records": found.records(topic),

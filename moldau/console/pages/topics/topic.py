@@ -9,8 +9,9 @@ from starlette.responses import Response
 from moldau.client.errors import NotFound
 from moldau.client.model import TopicDescription
 from moldau.console.events.event_topics import is_event_topic
+from moldau.console.monitoring.topic_counts import count_records
 from moldau.console.page import ConsolePage, PageContext, get
-from moldau.console.pages.topics.listing import TopicListing, load_topics, unhealthy_partitions
+from moldau.console.pages.topics.listing import TopicListing, counted_records, load_topics, unhealthy_partitions
 from moldau.console.rendering.tables import paginate
 from moldau.core.base.errors import MoldauError
 
@@ -62,7 +63,9 @@ def topic_page(context: PageContext, template: str, tab: str, *, topic: TopicDes
         tabs=tabs,
         has_events=has_events,
         topic=topic,
-        records=found.records(topic),
+        record_count=counted_records(context, f"topic:{topic.name}", found, [topic.name], fetch=not problem).get(
+            topic.name
+        ),
         size=None if found.bytes is None else found.bytes.get(topic.name, 0),
         sum_age_s=sum_age_s,
         trouble=unhealthy_partitions(topic),
@@ -80,13 +83,13 @@ def _has_events(context: PageContext, topic: TopicDescription) -> bool:
 def show_partitions(context: PageContext) -> Response:
     """Leaders, replicas and offsets."""
     topic, found, age_s, problem = find(context)
+    counts = count_records(context.login, f"topic:{topic.name}", [topic], found.starts, found.ends, fetch=not problem)
     rows = []
     for part in topic.partitions:
         start, end = found.starts.get((topic.name, part.id)), found.ends.get((topic.name, part.id))
-        records = None if start is None or end is None else end - start
-        rows.append(
-            {"id": part.id, "leader": part.leader, "part": part, "start": start, "end": end, "records": records}
-        )
+        records, is_exact = counts.get((topic.name, part.id), (None, True))
+        offsets = {"start": start, "end": end, "records": records, "is_exact": is_exact}
+        rows.append({"id": part.id, "leader": part.leader, "part": part, **offsets})
     page = paginate(rows, context.query, "id", COLUMNS)
     return topic_page(
         context, "topic_partitions.html", "partitions", topic=topic, page=page, age_s=age_s, problem=problem

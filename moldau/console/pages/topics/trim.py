@@ -6,9 +6,11 @@ from starlette.responses import Response
 
 from moldau.client.admin.configs import describe_topic_configs
 from moldau.client.admin.offsets import delete_records, topic_offsets
+from moldau.client.consumer.record_counts import total_count
 from moldau.client.model import EARLIEST, LATEST, PartitionKey, TopicDescription
 from moldau.console.errors import PageError
 from moldau.console.events.event_topics import is_event_topic
+from moldau.console.monitoring.topic_counts import count_records
 from moldau.console.page import ConsolePage, PageContext, post
 from moldau.console.pages.topics.topic import find, topic_page
 from moldau.console.records.record_query import int_field
@@ -28,7 +30,7 @@ def trim(context: PageContext) -> Response:
     wanted = {key: min(before, ends[key]) for key in chosen if min(before, ends.get(key, 0)) > starts.get(key, 0)}
     if not wanted:
         raise PageError("Nothing was deleted: there are no records before that offset.")
-    count = sum(offset - starts[key] for key, offset in wanted.items())
+    count, is_exact = total_count(count_records(context.login, "trim", [topic], starts, wanted).values())
     if context.form.get("name", "").strip() != topic.name and (warning := event_warning(context, topic)):
         fields = {name: context.form.get(name, "") for name in ("partition", "before")}
         return topic_page(
@@ -38,6 +40,7 @@ def trim(context: PageContext) -> Response:
             topic=topic,
             warning=warning,
             count=count,
+            is_exact=is_exact,
             fields=fields,
             status=400,
         )
@@ -50,7 +53,7 @@ def trim(context: PageContext) -> Response:
             "Nothing was deleted: records of a compacted topic can be deleted only while its cleanup.policy has delete."
         ) from None
     text = f"{count} record{'' if count == 1 else 's'} of {topic.name} {'was' if count == 1 else 'were'} deleted."
-    return context.done(text, context.url("topics", topic.name, "partitions"))
+    return context.done(text if is_exact else f"Up to {text}", context.url("topics", topic.name, "partitions"))
 
 
 def event_warning(context: PageContext, topic: TopicDescription) -> str:

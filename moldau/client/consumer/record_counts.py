@@ -1,0 +1,236 @@
+"""Counts the records between two offsets, as a read_committed consumer gets them.
+
+A difference of offsets is only an upper bound: transaction markers, aborted records and records that compaction has
+removed have offsets too. Brokers keep no count, so the batches are fetched, within limits, and their headers are read.
+Offsets that were not fetched, such as those of an open transaction or of a topic without READ, count as records.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
+from dataclasses import dataclass, replace
+from typing import NamedTuple
+
+from moldau.client.consumer.read_committed import committed_batches
+from moldau.client.errors import Unreachable
+from moldau.client.model import PartitionKey, TopicDescription
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import ConfigError, CorruptData
+from moldau.core.protocol.batch import RecordBatch, read_batches
+from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData
+
+ReadOffset = tuple[PartitionKey, int]
+MeterKey = tuple[Hashable, PartitionKey]  # who advances in which partition
+
+BYTES_VARIABLE = "MOLDAU_COUNT_BYTES_MAX"
+BYTES_DEFAULT = 2 << 20  # from each broker, for one set of counts
+
+_PARTITION_SHARE, _SAMPLE_SHARE = 8, 64  # the parts of those bytes for one count, and for one rate
+_FETCHES_MAX = 16  # to each broker in one call; the next call continues
+_FEW_OFFSETS = 1000  # a consumer with a larger lag is examined only once its offset stands still
+_RECOUNT_S = 60.0  # compaction changes a count without changing an offset
+_BY_NAME = 12  # the last version of Fetch that names topics
+_READ_COMMITTED = 1
+
+
+class RecordCount(NamedTuple):
+    """A number of records; an upper bound unless `is_exact`."""
+
+    records: int
+    is_exact: bool = True
+
+
+def total_count(counts: Iterable[RecordCount]) -> RecordCount:
+    """The sum, which is exact if all its parts are."""
+    parts = list(counts)
+    return RecordCount(sum(part.records for part in parts), all(part.is_exact for part in parts))
+
+
+def count_bytes_max() -> int:
+    """The bytes to fetch from each broker for one set of counts; 0 for none. Raises ConfigError."""
+    given = os.environ.get(BYTES_VARIABLE, "") or str(BYTES_DEFAULT)
+    if not (given.isascii() and given.isdigit() and len(given) <= 9):
+        raise ConfigError(f"{BYTES_VARIABLE} is {given[:40]!r}: set it to a number of bytes from 0 to 999999999")
+    return int(given)
+
+
+@dataclass(slots=True)
+class RangeScan:
+    """What was fetched of a partition: `records` between `start` and `reached`, the first of them at `first`."""
+
+    key: PartitionKey
+    start: int
+    reached: int
+    records: int = 0
+    first: int | None = None
+    size: int = 0  # the bytes from the first record on; what precedes it is skipped at any length
+    stable: int | None = None  # the last stable offset, as of the last fetch
+
+    def count(self, end: int) -> RecordCount:
+        """The records from `start` to `end`."""
+        rest = max(0, end - self.reached)
+        return RecordCount(self.records + rest, not rest)
+
+    def take(self, data: PartitionData, end: int) -> None:
+        """Add the batches of a fetch at `reached` that begin before `end`. Raises CorruptData."""
+        fetched = read_batches(data.records or b"", cut_tail=True)
+        batches = [batch for batch in fetched if batch.next_offset > self.reached]
+        within = [batch for batch in batches if batch.base_offset < end]
+        delivered = [
+            (batch, _offsets_in(batch, self.reached, end))
+            for batch in committed_batches(within, data.aborted_transactions or [])
+        ]
+        for batch, offsets in delivered:
+            if offsets and self.first is None:
+                self.first = offsets[0]
+            self.records += len(offsets)
+            self.size += batch.size if offsets else 0
+        self.stable = data.last_stable_offset
+        if batches:
+            self.reached = min(end, batches[-1].next_offset)
+
+
+def _offsets_in(batch: RecordBatch, start: int, end: int) -> range | list[int]:
+    """The offsets of a batch's records in a range. Of a whole compacted batch, only their number is right."""
+    if batch.count == batch.next_offset - batch.base_offset:
+        return range(max(start, batch.base_offset), min(end, batch.next_offset))
+    if start <= batch.base_offset and batch.next_offset <= end:
+        return range(batch.base_offset, batch.base_offset + batch.count)
+    return [record.offset for record in batch.records() if start <= record.offset < end]
+
+
+class RecordCounter:
+    """Counts from given offsets to the ends. It remembers what it has fetched, and continues there. Not thread-safe.
+
+    Raises ConfigError. Without `waits`, a long range is examined at once, and not only if it is asked for again.
+    """
+
+    def __init__(self, *, waits: bool = True, now: Callable[[], float] = time.monotonic) -> None:
+        self._waits = waits
+        self._now = now
+        self._bytes_max = count_bytes_max()
+        self._scans: dict[tuple[str, ReadOffset], tuple[float, RangeScan]] = {}  # by topic id, with their start times
+
+    def scan(
+        self,
+        brokers: BrokerPool,
+        topics: Iterable[TopicDescription],
+        offsets: Collection[ReadOffset],
+        ends: Mapping[PartitionKey, int],
+    ) -> dict[ReadOffset, RangeScan]:
+        """A scan for each offset whose partition has an end. Raises KafkaError, LoginFailed."""
+        now_s, by_name = self._now(), {topic.name: topic for topic in topics}
+        former, self._scans, due = self._scans, {}, []
+        for key, offset in offsets:
+            if key not in ends:
+                continue
+            place = by_name[key[0]].id if key[0] in by_name else "", (key, offset)
+            began_s, scan = former.get(place) or (now_s, RangeScan(key, offset, offset))
+            if scan.reached > max(offset, ends[key]):  # the log was truncated
+                began_s, scan = now_s, RangeScan(key, offset, offset)
+            elif scan.first is not None and now_s - began_s > _RECOUNT_S:
+                began_s, scan = now_s, RangeScan(key, offset, max(offset, scan.first))
+            self._scans[place] = began_s, scan
+            if not self._waits or place in former or ends[key] - offset <= _FEW_OFFSETS:
+                due.append((scan, ends[key]))
+        _advance(brokers, by_name, due, self._bytes_max, self._bytes_max // _PARTITION_SHARE)
+        return {place[1]: replace(scan) for place, (_, scan) in self._scans.items()}
+
+
+class RecordMeter:
+    """Turns advancing offsets, such as log ends or committed offsets, into running counts of records. Not thread-safe.
+
+    Where more has passed than it may fetch, it assumes that the rest is like the part that it has fetched.
+    """
+
+    def __init__(self) -> None:
+        self._bytes_max = count_bytes_max()
+        self._offsets: dict[MeterKey, int] = {}
+        self._totals: dict[MeterKey, int] = {}
+        self._held: set[MeterKey] = set()  # by an open transaction
+
+    def advance(
+        self, brokers: BrokerPool, topics: Iterable[TopicDescription], offsets: Mapping[MeterKey, int]
+    ) -> dict[MeterKey, int]:
+        """The records that each has passed since it first appeared. Raises KafkaError, LoginFailed."""
+        scans = {
+            name: RangeScan(name[1], before, before)
+            for name, offset in offsets.items()
+            if (before := self._offsets.get(name, offset)) < offset
+        }
+        due = [(scan, offsets[name]) for name, scan in scans.items()]
+        by_name = {topic.name: topic for topic in topics}
+        _advance(brokers, by_name, due, self._bytes_max, self._bytes_max // _SAMPLE_SHARE)
+        self._totals = {name: self._totals.get(name, 0) for name in offsets}
+        self._offsets, was_held, self._held = dict(offsets), self._held, set()
+        for name, scan in scans.items():
+            end = offsets[name]
+            # An open transaction counts when it is committed, unless it holds up all counting for more than one call.
+            if scan.stable is not None and scan.stable < end:
+                self._held.add(name)
+                if scan.stable > scan.start or name not in was_held:
+                    end = max(scan.start, scan.stable)
+            fetched = scan.reached - scan.start
+            density = scan.records / fetched if fetched else 1.0
+            self._totals[name] += scan.records + round(density * max(0, end - scan.reached))
+            self._offsets[name] = max(end, scan.reached)
+        return dict(self._totals)
+
+
+def _advance(
+    brokers: BrokerPool,
+    topics: Mapping[str, TopicDescription],
+    scans: Iterable[tuple[RangeScan, int]],
+    broker_bytes: int,
+    scan_bytes: int,
+) -> None:
+    """Continue scans towards their ends, the shortest first, in the topics that the user may read."""
+    by_leader: dict[int, list[tuple[RangeScan, int]]] = {}
+    for scan, end in sorted(scans, key=lambda pair: pair[1] - pair[0].reached):
+        topic = topics.get(scan.key[0])
+        if topic is not None and "READ" in topic.may and scan.key[1] < len(topic.partitions):
+            by_leader.setdefault(topic.partitions[scan.key[1]].leader, []).append((scan, end))
+    by_leader.pop(-1, None)
+    for leader, due in by_leader.items():
+        try:
+            _fetch(brokers, leader, due, broker_bytes, scan_bytes)
+        except Unreachable:
+            continue  # its counts stay upper bounds until a later call succeeds
+
+
+def _fetch(brokers: BrokerPool, leader: int, due: list[tuple[RangeScan, int]], left: int, scan_bytes: int) -> None:
+    finished: set[int] = set()
+    for _ in range(_FETCHES_MAX):
+        asked: dict[PartitionKey, tuple[RangeScan, int]] = {}  # a request names a partition once
+        for scan, end in due:
+            if scan.reached < end and scan.size < scan_bytes and id(scan) not in finished:
+                asked.setdefault(scan.key, (scan, end))
+        if not asked or left <= 0:
+            return
+        request = _request({key: scan.reached for key, (scan, _) in asked.items()}, left, scan_bytes)
+        for topic in brokers.node(leader).ask(request, FetchResponse, _BY_NAME).responses:
+            for data in topic.partitions:
+                scan, end = asked[topic.topic, data.partition_index]
+                left -= len(data.records or b"")
+                if data.error_code or not _took(scan, data, end) or scan.reached >= data.last_stable_offset:
+                    finished.add(id(scan))
+
+
+def _took(scan: RangeScan, data: PartitionData, end: int) -> bool:
+    try:
+        scan.take(data, end)
+    except CorruptData:
+        return False
+    return True
+
+
+def _request(offsets: Mapping[PartitionKey, int], max_bytes: int, partition_bytes: int) -> FetchRequest:
+    topics: dict[str, FetchTopic] = {}
+    for (topic, partition), offset in offsets.items():
+        asked = FetchPartition(partition, -1, offset, partition_max_bytes=partition_bytes)
+        topics.setdefault(topic, FetchTopic(topic, partitions=[])).partitions.append(asked)
+    return FetchRequest(
+        max_wait_ms=0, min_bytes=0, max_bytes=max_bytes, isolation_level=_READ_COMMITTED, topics=list(topics.values())
+    )
