@@ -17,7 +17,7 @@ from tests.support.console.full_stack import ORDER
 class Registry:
     """One schema, under the id 7 and as the latest of orders-value."""
 
-    def schema(self, schema_id: int) -> RegisteredSchema:
+    def schema(self, schema_id: int, topic: str = "") -> RegisteredSchema:
         assert schema_id == 7
         return RegisteredSchema(7, "AVRO", ORDER)
 

@@ -98,7 +98,7 @@ def test_groups_are_judged_by_where_they_go() -> None:
         (Severity.NOTE, "1 group with unread records and no members: g")
     ]
     lost = found(groups=(group(age_s=5, start=400),))
-    assert lost == [(Severity.PROBLEM, "Group g lost 300 records: retention deleted them before they were read")]
+    assert lost == [(Severity.PROBLEM, "Group g lost up to 300 records: retention deleted them before they were read")]
 
 
 def test_connectors() -> None:
