@@ -16,8 +16,9 @@ from moldau.connect.listeners.event_counters import EventCounters
 from moldau.connect.listeners.lenient_json import repaired
 from moldau.connect.listeners.limits import DEPTH_MAX, TooLarge, ValueBudget, event_too_large
 from moldau.connect.listeners.queue import ITEM_BYTES
+from moldau.connect.parsing.json_lines import is_deeper
 from moldau.connect.parsing.parsed_line import ParsedLine, value_of
-from moldau.connect.parsing.parsers import LineParsers, is_deeper
+from moldau.connect.parsing.parsers import LineParsers
 from moldau.connect.parsing.settings import ParserSettings
 
 EVENT_COUNTERS = ("irregular_events", "rejected_events")

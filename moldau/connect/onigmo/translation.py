@@ -36,7 +36,7 @@ _SHORTHANDS = {
     "w": f"{string.ascii_letters}{string.digits}_",
 }
 _OUTSIDE_CLASSES = {
-    **{anchor: anchor for anchor in (r"\A", r"\b", r"\B")},
+    **{same: same for same in (".", "^", "$", "|", r"\A", r"\b", r"\B")},
     r"\z": r"\Z",
     r"\Z": r"(?=\n?\Z)",
     r"\R": r"(?>\r\n|[\n\v\f\r\x85\u2028\u2029])",
@@ -157,9 +157,9 @@ class _Translation:
             return name[0]
         if reference := self._take(_REFERENCE):
             return rf"\k<{reference['name']}>" if reference["name"] else f"(?:{reference[0]})"
-        for text in (*_OUTSIDE_CLASSES, *".^$|"):
+        for text, python in _OUTSIDE_CLASSES.items():
             if self._take_text(text):
-                return _OUTSIDE_CLASSES.get(text, text)
+                return python
         if self._take_text("["):
             return _python_class(*self._class())
         member = self._member()

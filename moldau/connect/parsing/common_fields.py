@@ -8,6 +8,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any
 
 from moldau.connect.parsing.parsed_line import ParsedLine
@@ -37,10 +38,10 @@ _MONGODB_LEVELS = {"F": CRITICAL, "E": ERROR, "W": WARNING, "I": INFO} | {
 
 _ALL_LEVELS = (*_LEVELS, *_OTHER_LEVELS)
 _LEVEL_NAMES = frozenset(_ALL_LEVELS)
-_LEVEL_RANKS = {name: rank for rank, name in enumerate(_ALL_LEVELS)}
+_ALL_MESSAGES = (*_MESSAGES, *_OTHER_MESSAGES)
 _DOUBTFUL_TIMES = ("t", "date")  # in data, these often mean something else than the time of the line
 _YEAR_2001_MS = 10**12  # before it, a number is more likely a duration or an id
-_FINER_THAN_MS = re.compile(r"[.,]\d{4}|^\d{12,13}[.,]|^\d{15}")
+_FINER_THAN_MS = re.compile(r"[0-9]{12}(?:[0-9]{3}|[0-9]?[.,])|[^.]*+\.[0-9]{4}|[^,]*+,[0-9]{4}")
 
 _INTEGER = re.compile(r"[+-]?[0-9]{1,19}")
 
@@ -79,7 +80,7 @@ class CommonFields:
         for name in self._times:
             if name in fields and (timestamp := self._read(text := str(fields[name]).strip())) is not None:
                 if not (are_columns or name in self._doubtful_times or timestamp < _YEAR_2001_MS):
-                    if _FINER_THAN_MS.search(text):
+                    if _FINER_THAN_MS.match(text):
                         fields[name] = text  # a search index needs one type, and loggers write numbers or text
                     else:
                         del fields[name]
@@ -91,13 +92,18 @@ class CommonFields:
         return None
 
     def _severity(self, fields: dict[str, Any], are_columns: bool) -> str | None:
-        name = self._level_field or _level_field(fields)
-        if name is None:
-            return _MONGODB_LEVELS.get(str(fields.get("s"))) if "t.$date" in fields else None
-        level = fields.get(name)
-        severity = severity_of_level(level)
-        if self._level_field is not None and severity is None:
-            return _MONGODB_LEVELS.get(str(level), PLAIN)  # no other field or word may decide
+        if (name := self._level_field) is not None:
+            level = fields.get(name)
+            severity = severity_of_level(level) or _MONGODB_LEVELS.get(str(level), PLAIN)  # nothing else may decide
+        else:
+            names = _LEVEL_NAMES.intersection(fields)
+            # Names come before numbers, whose meaning differs between loggers.
+            for name in names if len(names) < 2 else sorted(names, key=partial(_level_rank, fields)):
+                if (stated := severity_of_level(level := fields[name])) is not None:
+                    severity = stated
+                    break
+            else:
+                return _MONGODB_LEVELS.get(str(fields.get("s"))) if "t.$date" in fields else None
         if name == "severity" and not are_columns and str(level).lower() == severity:
             del fields[name]
         elif type(level) is int and name in _LEVELS and name != "priority" and has_message(fields):
@@ -107,15 +113,11 @@ class CommonFields:
 
 def has_message(fields: Mapping[str, Any]) -> bool:
     """Whether one of the fields is the text of a log line."""
-    return any(isinstance(fields.get(name), str) for name in (*_MESSAGES, *_OTHER_MESSAGES))
+    return str in map(type, map(fields.get, _ALL_MESSAGES))
 
 
-def _level_field(fields: Mapping[str, Any]) -> str | None:
-    """The first field with a level. Names come before numbers, whose meaning differs between loggers."""
-    names = [name for name in _LEVEL_NAMES.intersection(fields) if severity_of_level(fields[name]) is not None]
-    if len(names) > 1:
-        names.sort(key=lambda name: (str(fields[name]).isdigit(), _LEVEL_RANKS[name]))
-    return names[0] if names else None
+def _level_rank(fields: Mapping[str, Any], name: str) -> tuple[bool, int]:
+    return str(fields[name]).isdigit(), _ALL_LEVELS.index(name)
 
 
 def _integer(text: str) -> int:

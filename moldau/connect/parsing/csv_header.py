@@ -83,7 +83,7 @@ def _header_index(rows: Sequence[_Row], *, is_guess: bool) -> int | None:
     for index, row in enumerate(rows):
         later = _rows_after(rows, index)
         is_fitted = any(_fits(row, other) for other in later)
-        if _is_title(row, is_fitted=is_fitted or not later):
+        if _is_title(row, is_fitted=is_fitted or not later) or _groups_columns(row, later):
             continue
         if not index:
             return 0
@@ -103,6 +103,13 @@ def _is_title(row: _Row, *, is_fitted: bool) -> bool:
         return row.is_before_blank or not _has_names(row) or row.cells[0].endswith(":")
     is_text = row.text.startswith("#") or " " in row.text or not _has_names(row)
     return row.is_before_blank or (is_text and (len(row.cells) <= 2 or row.text.startswith("#")))
+
+
+def _groups_columns(row: _Row, later: Sequence[_Row]) -> bool:
+    """Whether it has merged cells, above a row that names each column of rows with numbers."""
+    if row.cells.count("") < 2 or len(later) < 2 or not _fits(row, later[0]):
+        return False
+    return all(later[0].cells) and _has_names(later[0]) and not any(map(_has_names, later[1:]))
 
 
 def _has_names(row: _Row) -> bool:

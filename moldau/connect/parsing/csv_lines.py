@@ -53,6 +53,7 @@ class CsvTable:
         self._names = list(columns)
         self._with_type = [(name, kind) for name, kind in columns.items() if kind != "string"]
         self._common = common
+        self._ends_with_delimiter = header.cells[-1:] == [""] and self._names[-1] == f"column_{len(header.cells)}"
 
     def fields(self, row: str) -> dict[str, Any] | None:
         """The value of each column. None if the row does not fit."""
@@ -60,6 +61,8 @@ class CsvTable:
         if cells is None or (len(cells) != len(names) and (len(cells) != self.width or cells[-1])):
             return None
         fields = dict(zip(names, cells, strict=False))
+        if self._ends_with_delimiter and not cells[-1]:
+            del fields[names[-1]]
         try:
             fields.update((name, typed(fields[name], kind)) for name, kind in self._with_type)
         except ValueError:

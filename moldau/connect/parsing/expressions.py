@@ -29,9 +29,7 @@ _GROK_NAME = re.compile(r"%\{[A-Za-z_]")
 _DELIMITED_START = re.compile(r"/[\^(\\\[]")  # unlike /api/, which is part of a path
 
 
-class _Capture(NamedTuple):
-    fields: dict[str, Any]
-    match: Match
+_Capture = tuple[dict[str, Any], Match]  # the fields, and where they were found
 
 
 class _Reading(NamedTuple):
@@ -44,7 +42,7 @@ class _Reading(NamedTuple):
         if (match := self.find(text)) is None:
             return None
         try:
-            return _Capture(self.fields_of(match), match)
+            return self.fields_of(match), match
         except ValueError:
             return None
 
@@ -87,7 +85,7 @@ class Expression:
         if capture is None or len(text) <= len(first_line) + 1 or self.onigmo is None:
             return capture
         whole = self.onigmo.capture(text)
-        return whole if whole and (self._asks_for_lines or _continues(whole.fields, capture.fields)) else capture
+        return whole if whole and (self._asks_for_lines or _continues(whole[0], capture[0])) else capture
 
     def in_all_lines(self, text: str, first_line: str) -> _Capture | None:
         """Onigmo's reading, once `in_first_line` has found nothing."""
@@ -132,7 +130,7 @@ class Expression:
     def _searching(self, expansion: Expansion, flags: int) -> _Reading:
         pattern = Pattern(self._setting, expansion.text, self._timeout_ms, flags)
         self.names_fields = bool(expansion.fields)
-        return _Reading(pattern, pattern.search, expansion.fields_of)
+        return _Reading(pattern, pattern.search, expansion.field_reader(pattern))
 
 
 class ExpressionParser:

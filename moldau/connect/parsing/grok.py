@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import difflib
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from moldau.connect.onigmo.translation import translated
 from moldau.connect.parsing.common_fields import TYPES, typed
 from moldau.connect.parsing.grok_library import LIBRARY
-from moldau.connect.patterns import Match
+from moldau.connect.patterns import Match, Pattern
 from moldau.connect.settings import BadSettings
 
 _DEFINITIONS = "parser.grok.definitions"
@@ -50,13 +50,18 @@ class Expansion:
         self._size = 0
         self.text = self._expanded(source, ())
 
-    def fields_of(self, match: Match) -> dict[str, Any]:
-        """Raises ValueError for a text that does not have its field's type."""
-        texts, fields = match.groupdict(), dict[str, Any]()
-        for group, (name, kind) in self.fields.items():
-            if fields.get(name) is None:  # alternatives may name the same field
-                fields[name] = typed(texts[group], kind)
-        return fields
+    def field_reader(self, pattern: Pattern) -> Callable[[Match], dict[str, Any]]:
+        """For the compiled `text`. The reader raises ValueError for a text that does not have its field's type."""
+        captures = [(pattern.groupindex[group] - 1, *field) for group, field in self.fields.items()]
+
+        def fields_of(match: Match) -> dict[str, Any]:
+            texts, fields = match.groups(), dict[str, Any]()
+            for index, name, kind in captures:
+                if fields.get(name) is None:  # alternatives may name the same field
+                    fields[name] = texts[index] if kind == "string" else typed(texts[index], kind)
+            return fields
+
+        return fields_of
 
     def _expanded(self, source: str, within: tuple[str, ...]) -> str:
         self._size += len(source)

@@ -7,7 +7,6 @@ from collections.abc import Mapping
 from functools import partial
 
 from moldau.connect.parsing.common_fields import CommonFields
-from moldau.connect.parsing.json_lines import is_deeper as is_deeper
 from moldau.connect.parsing.json_lines import parse_json
 from moldau.connect.parsing.layouts import LayoutParser, after_time
 from moldau.connect.parsing.logfmt import is_logfmt, parse_logfmt

@@ -87,7 +87,9 @@ _OWN_MARKS = {
 }
 # The level of Monolog follows its channel: production.ERROR:
 _AFTER_CHANNEL = re.compile(rb"[\w-]++(?:\.[a-z][\w-]*+)*\.([A-Z]++):")
-_BETWEEN_PARTS = re.compile(rb"\||\]\[|(?<=[A-Z]{4})[/\[]")  # a|ERROR|b, [17][error], ERROR/MainProcess, ERRO[0001]
+_BETWEEN_PARTS = re.compile(
+    rb"\||\]\[|/(?<=[A-Z]{4}.)|\[(?<=[A-Z]{4}.)"
+)  # a|ERROR|b, [17][error], ERROR/MainProcess, ERRO[0001]
 _PROCESS_FIELDS = (b"pid=", b"tid=", b"class=", b"jid=")  # Sidekiq writes them before the level
 _AROUND = b"[](){}<>|:,;.\"'=*"
 _BRACKETS = b"[](){}<>:*"
@@ -149,9 +151,9 @@ def _leading_level(tokens: list[bytes], head: bytes, *, guess: bool) -> str | No
             in_a_row = 0
         if b'"' in token or (b"=" in token and not token.startswith(_PROCESS_FIELDS)) or in_a_row == 2:
             return None
-        if (channel := _AFTER_CHANNEL.fullmatch(token)) is not None and channel[1].lower() in _LEVELS:
+        if token[-1:] == b":" and (channel := _AFTER_CHANNEL.fullmatch(token)) and channel[1].lower() in _LEVELS:
             return _LEVELS[channel[1].lower()]
-        for part in _BETWEEN_PARTS.split(token):
+        for part in (token,) if token.isalnum() else _BETWEEN_PARTS.split(token):
             word = part.strip(_BRACKETS + b",")
             is_marked = word.isupper() or part.strip(_BRACKETS) != part or part != token
             if b":" in word:  # WARNING:root:text, [core:error]
@@ -203,12 +205,13 @@ _NAMES = {word.decode(): severity for word, severity in (_LEVELS | _SHORT_LEVELS
     "informational": INFO,
     "fail": ERROR,
 }
+_BY_LEVEL = _NUMBERS | _NAMES | {name.upper(): severity for name, severity in _NAMES.items()}
 
 
 def severity_of_level(level: object) -> str | None:
     """The severity of a level such as "WARN", "Error" or 30; None if it is not a level."""
     text = str(level)
-    return _NAMES.get(text) or _NUMBERS.get(text := text.strip().lower()) or _NAMES.get(text)
+    return _BY_LEVEL.get(text) or _BY_LEVEL.get(text.strip().lower())
 
 
 def severity_of_priority(priority: int) -> str:

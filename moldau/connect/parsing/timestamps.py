@@ -69,6 +69,8 @@ class TimestampParser:
 
     def read(self, text: str) -> int | None:
         """None if `text` is not a timestamp."""
+        if ":" not in text:
+            return since_1970(text)
         found = self._last.fullmatch(text)
         if found is None:
             for form in _FORMATS:
@@ -77,7 +79,7 @@ class TimestampParser:
                     self._last = form
                     break
             else:
-                return since_1970(text)
+                return None
         return self.of(**found.groupdict())
 
     def find(self, line: str) -> int | None:
@@ -162,12 +164,15 @@ def _in_zone(moment: datetime, zone: str) -> datetime:
 
 def since_1970(text: str, unit_ns: int | None = None) -> int | None:
     """Milliseconds from a number with an optional fraction and exponent. By default its size tells the unit."""
+    if len(text) == 13 and unit_ns is None and text.isdecimal():  # the most common form
+        return int(text)
     number = _NUMBER.fullmatch(text)
     if number is None:
         return None
-    whole, fraction, exponent = number[1], number[2] or "", int(number[3] or 0)
+    whole, fraction, exponent = number.groups("")
     if exponent:
-        whole, fraction = whole + fraction[:exponent].ljust(exponent, "0"), fraction[exponent:]
+        shift = int(exponent)
+        whole, fraction = whole + fraction[:shift].ljust(shift, "0"), fraction[shift:]
     if (unit_ns := unit_ns or _UNITS_NS.get(len(whole))) is None:
         return None
     milliseconds = int(whole + fraction[:9].ljust(9, "0")) * unit_ns // 10**15

@@ -47,6 +47,7 @@ def read(path: Path, content: str | bytes, settings: dict[str, str]) -> tuple[li
         "id,user\n\n1,ann\n,\n \n2,bob\n\n",
         "id,user\n1,ann,\n2,bob,\n",
         "id,user,\n1,ann\n2,bob\n",
+        "id,user,\n1,ann,\n2,bob,\n",
     ],
 )
 def test_the_header_is_found(tmp_path: Path, content: str | bytes, batch_size: str) -> None:
@@ -67,6 +68,11 @@ def test_the_header_is_found(tmp_path: Path, content: str | bytes, batch_size: s
 )
 def test_no_row_passes_for_the_header(tmp_path: Path, content: str, rows: list[dict[str, str]]) -> None:
     assert read(tmp_path / "a.csv", content, CSV)[0] == rows
+
+
+def test_merged_cells_above_the_header_are_a_title(tmp_path: Path) -> None:
+    values, _ = read(tmp_path / "a.csv", "Who,,,What\nid,user,city,sum\n1,ann,Brno,5\n", CSV)
+    assert values == [{"id": "1", "user": "ann", "city": "Brno", "sum": "5"}]
 
 
 def test_a_file_that_grows_line_by_line_with_restarts(tmp_path: Path) -> None:
