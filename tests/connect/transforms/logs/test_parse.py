@@ -13,7 +13,7 @@ from moldau.connect.transforms.logs.parse import Parse
 from tests.support.line_parsers import AT
 
 LINE = "time=2026-11-24T14:49:01Z level=warn msg=slow pod=inner"
-PARSED = {"timestamp": AT, "severity": "warning", "message": "slow", "pod": "inner"}
+PARSED = {"timestamp": AT, "severity": "warning", "message": "slow", "level": "warn", "pod": "inner"}
 
 
 def applied(value: Any, settings: dict[str, str] | None = None) -> Any:
@@ -63,7 +63,7 @@ def test_a_tombstone_passes() -> None:
 def test_the_schema_follows(value: Any, schema: Schema) -> None:
     record = Parse({"parser": "logfmt"}).apply(Record("logs", value, value_schema=schema))
     types = {name: each.type for name, each in record.value_schema.fields.items()}
-    assert types == {"timestamp": "int64", "severity": "string", "message": "string", "pod": "string"}
+    assert types == {"timestamp": "int64", **dict.fromkeys(("severity", "message", "level", "pod"), "string")}
 
 
 @pytest.mark.parametrize(("settings", "name"), [({}, "parser"), ({"parser": "csv"}, "parser.csv.columns")])
