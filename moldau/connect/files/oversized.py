@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Any
 
 import msgspec
 
 MAX_VALUE_BYTES = 900_000  # leaves room for the key and the batch within Kafka's default limit of 1 MB
 WORST_GROWTH = 6  # a control character becomes \u0000
 _BOUNDARY_WITHIN = 256
+_REPEATED_FIELD_BYTES = 512  # each piece has the fields that are no larger
 # Not the space between two groups of digits.
 _TO_LAST_BOUNDARY = re.compile(r".*(?:[\n\t,<>/]|(?<![0-9 -]) | (?=[^0-9 -]))|.* ", re.DOTALL)
 
@@ -33,3 +35,41 @@ def pieces(text: str, most: int) -> Iterator[str]:
     middle = boundary_before(text, len(text) // 2)
     yield from pieces(text[:middle], most)
     yield from pieces(text[middle:], most)
+
+
+class SplitValues(list[Any]):
+    """The values of a batch in which some are pieces. `whole` are the same values before the split.
+
+    A piece has no fields to drop or mask. So such transforms get `whole`, and `fitted` splits what they return.
+    """
+
+    def __init__(
+        self,
+        values: Iterable[Any],
+        whole: Sequence[Any],
+        most: int,
+        measure: Callable[[Any], int] = size_of,
+        text_field: str = "message",
+    ) -> None:
+        super().__init__(values)
+        self.whole = whole
+        self._most = most
+        self._measure = measure
+        self._text_field = text_field
+
+    def fitted(self, value: Any) -> list[Any]:
+        """Return the value, or its pieces. They have its message, or its JSON if other fields are large too."""
+        if type(value) not in (str, dict) or self._measure(value) <= self._most:
+            return [value]
+        if type(value) is str:
+            return list(pieces(value, self._most))
+        name = self._text_field
+        bare = {name: ""}
+        if type(value.get(name)) is str:  # otherwise it is a row of data, which must not seem to occur several times
+            for field, content in value.items():
+                if field != name and size_of(content) <= _REPEATED_FIELD_BYTES:
+                    if self._measure(larger := bare | {field: content}) > self._most // 2:
+                        break
+                    bare = larger
+        text = value[name] if bare.keys() == value.keys() else msgspec.json.encode(value).decode()
+        return [bare | {name: part} for part in pieces(str(text), self._most - self._measure(bare))]

@@ -177,17 +177,18 @@ class ListenerSource(ParserSettings, SourceConnector):
         values, short = self._values(taken), most // _WORST_GROWTH
         if max(map(len, taken.items)) <= short:
             return values
-        found = []
+        found, is_split = [], False
         for item, value in zip(taken.items, values, strict=True):
             if len(item) <= short or self._size_of(value) <= most:
                 found.append(value)
                 continue
             self._server.report("oversized_records", f"a record of {taken.sender} is split: it exceeds {most} bytes")
+            is_split = True
             common = {name: each for name, each in value.items() if name in COMMON} | {"message": ""}
             common |= self._own_fields(taken.sender)
             pieces = oversized.pieces(item.decode(errors="backslashreplace"), most - self._size_of(common))
             found += [common | {"message": piece} for piece in pieces]
-        return found
+        return oversized.SplitValues(found, values, most, self._size_of) if is_split else found
 
     def _size_of(self, value: dict[str, Any]) -> int:
         return oversized.size_of(value) + (0 if self._writes_json else _schema_bytes(value))

@@ -51,11 +51,15 @@ class Trace(NamedTuple):
 
 def preview(config: ConnectorConfig, connection: Connection, count: int, timeout_s: float) -> Iterator[Trace]:
     """Up to `count` records that are available within `timeout_s`. Raises what the source or the consumer raises."""
-    steps = config.make_chain().steps
-    inputs = _of_source(config, timeout_s) if config.is_source else _of_sink(config, connection, timeout_s)
+    chain = config.make_chain()
+    if config.is_source:
+        inputs = _of_source(config, timeout_s, unsplit=chain.removes_data)
+    else:
+        inputs = _of_sink(config, connection, timeout_s)
     with closing(inputs):  # type: ignore[type-var]
         for record, error in islice(inputs, count):
-            yield Trace(record, [] if error else _traced(steps, record), error)
+            yield Trace(record, [] if error else _traced(chain.steps, record), error)
+    chain.warn_of_missing_fields(is_last_call=True)
 
 
 def _traced(steps: Sequence[Step], record: Record) -> list[StepResult]:
@@ -76,7 +80,7 @@ def _copied(record: Record) -> Record:
     return record.replace(value=value, key=key)
 
 
-def _of_source(config: ConnectorConfig, timeout_s: float) -> Iterator[tuple[Record, str | None]]:
+def _of_source(config: ConnectorConfig, timeout_s: float, *, unsplit: bool) -> Iterator[tuple[Record, str | None]]:
     divider = _source(config)
     try:
         shares = divider.divide(1)
@@ -90,7 +94,8 @@ def _of_source(config: ConnectorConfig, timeout_s: float) -> Iterator[tuple[Reco
             source.start(Positions())
             deadline = time.monotonic() + timeout_s
             while time.monotonic() < deadline and (batch := source.poll(min(timeout_s, 1.0))) is not None:
-                yield from ((source_conversion.to_record(each), None) for each in batch.records)
+                records = source_conversion.before_split(batch.records) if unsplit else batch.records
+                yield from ((source_conversion.to_record(each), None) for each in records)
         finally:
             source.stop()
 

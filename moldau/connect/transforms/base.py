@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -42,7 +42,18 @@ class Record(msgspec.Struct, gc=False):
 Outcome = Record | list[Record] | None
 
 
+class NamedField(NamedTuple):
+    """A field that a setting names."""
+
+    name: str
+    is_glob: bool = False
+    is_nested: bool = False  # whether a dotted name also finds a field within a struct
+    has_parts: bool = False  # whether `user` also finds `user.email`
+
+
 class _Configured:
+    named_fields: Sequence[NamedField] = ()  # the chain warns of those that no record has
+
     def __init__(self, settings: Mapping[str, str]) -> None:
         """Raises BadSettings."""
         self.settings: Mapping[str, Any] = parse_settings(declared(type(self)), settings, type(self).__name__)
@@ -60,11 +71,14 @@ class Transform(_Configured, ABC):
     takes_json = False  # whether `apply_same_key` is faster for `JsonValues` than for dicts, with the same result
     # What it does to the fields of all values alike, if that is all it does. See `json_columns`.
     reshape: Callable[[dict[str, Any], str], dict[str, Any]] | None = None
+    removes_data = False  # whether it drops, masks or redacts, so that it must see an oversized value before the split
+    later_fields: Collection[str] = ()  # the names that the steps after it use
 
     def __init__(self, settings: Mapping[str, str], *, on_key: bool = False) -> None:
         super().__init__(settings)
         self.on_key = on_key  # whether its type ends with $Key
         self.counts: Counter[str] = Counter()  # exported as the task's counters `transforms.NAME.COUNTER`
+        self.masked_keys: set[str] = set()  # what it has made of the keys of a log source in this batch
         self.prepare()
 
     @abstractmethod

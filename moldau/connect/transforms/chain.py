@@ -5,11 +5,11 @@ The records that one input became share its fate: if a step rejects one of them,
 
 from __future__ import annotations
 
+import time
 from collections import Counter
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Sequence
 from itertools import repeat
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -17,8 +17,11 @@ from moldau.connect.encoded_records import JsonValues
 from moldau.connect.patterns import PatternTimeout
 from moldau.connect.records import SameKeyRecords
 from moldau.connect.transforms.base import Outcome, Predicate, Record, Transform, TransformFailed
-from moldau.connect.transforms.json_columns import reshaped
+from moldau.connect.transforms.json_columns import Column, reshaped
+from moldau.connect.transforms.missing_fields import MissingFields
 from moldau.worker.user_code import describe_user_error
+
+_QUIET_S = 10.0  # after its first record, a step waits this long for the fields that it names
 
 
 class Step(NamedTuple):
@@ -29,6 +32,12 @@ class Step(NamedTuple):
     transform: Transform
     predicate: Predicate | None = None
     negate: bool = False
+    missing_fields: MissingFields | None = None
+
+    def look_at(self, keys: Iterable[Any], values: Iterable[Any]) -> None:
+        """Note the fields of the records that reach the step."""
+        if self.missing_fields is not None and self.missing_fields.unseen:
+            self.missing_fields.look_at(keys if self.transform.on_key else values)
 
     def applies_to(self, record: Record) -> bool:
         return self.predicate is None or bool(self.predicate.test(record)) is not self.negate
@@ -68,6 +77,8 @@ class Chain:
     def __init__(self, steps: Sequence[Step], counts: Counter[str] | None = None) -> None:
         self.steps = steps
         self.counts: Counter[str] = Counter() if counts is None else counts
+        self.masked_keys: set[str] = set()  # what the last batch's steps made of the keys of a log source
+        self._first_batch_s: float | None = None
 
     def __bool__(self) -> bool:
         return bool(self.steps)
@@ -77,13 +88,29 @@ class Chain:
         """Whether a source should pass its values as JSON, if that is how they are written."""
         return all((step.transform.takes_json or step.transform.reshape) and not step.predicate for step in self.steps)
 
+    @property
+    def removes_data(self) -> bool:
+        """Whether a step drops, masks or redacts."""
+        return any(step.transform.removes_data for step in self.steps)
+
+    def warn_of_missing_fields(self, *, is_last_call: bool, now_s: Callable[[], float] = time.monotonic) -> None:
+        """Warn of the named fields that have not occurred. A task calls it regularly, for input with few records."""
+        watches = [step.missing_fields for step in self.steps if step.missing_fields and step.missing_fields.unseen]
+        if self._first_batch_s is None and any(watch.records for watch in watches):
+            self._first_batch_s = now_s()
+        if is_last_call or (self._first_batch_s is not None and now_s() - self._first_batch_s >= _QUIET_S):
+            for watch in watches:
+                watch.warn()
+
     def apply(self, records: list[Record]) -> Transformed:
         """Transform records, which it may change."""
+        self.masked_keys.clear()
         return self._apply(self.steps, records)
 
     def apply_same_key(self, records: SameKeyRecords) -> tuple[SameKeyRecords, Transformed | None]:
         """The records after the leading steps that take them as a whole, and what the other steps made of those."""
         given, done = len(records), 0
+        self.masked_keys.clear()
         while done < len(self.steps):
             records, taken = _reshaped(records, self.steps[done:])
             if taken:
@@ -96,6 +123,7 @@ class Chain:
                 result = None
             if result is None:
                 break
+            step.look_at(repeat(records.key, len(records)), records.values)
             records, done = result, done + 1
         self._count(given - len(records), 0, 0, 0)
         if done == len(self.steps):
@@ -124,6 +152,8 @@ class Chain:
             for name, number in step.transform.counts.items():
                 self.counts[f"transforms.{step.name}.{name}"] += number
             step.transform.counts.clear()
+            self.masked_keys |= step.transform.masked_keys
+            step.transform.masked_keys.clear()
 
 
 def _reshaped(records: SameKeyRecords, steps: Sequence[Step]) -> tuple[SameKeyRecords, int]:
@@ -133,14 +163,35 @@ def _reshaped(records: SameKeyRecords, steps: Sequence[Step]) -> tuple[SameKeyRe
         if step.transform.reshape is None or step.predicate is not None:
             break
         reshapes.append(step.transform.reshape)
-    if reshapes and records and isinstance(records.values, JsonValues):
-        with suppress(ValueError, RecursionError, msgspec.DecodeError):  # the steps report it for each record
-            if (values := reshaped(records.values, records.topic, reshapes)) is not None:
-                return SameKeyRecords(records.topic, records.key, values), len(reshapes)
-    return records, 0
+    if not (reshapes and records and isinstance(records.values, JsonValues)):
+        return records, 0
+    steps, contents = steps[: len(reshapes)], records.values.utf8
+    try:
+        result = reshaped(records.values, records.topic, reshapes)
+    except (ValueError, RecursionError, msgspec.DecodeError):  # the steps report it for each record
+        result = None
+    if result is None:
+        return records, 0
+    _look_at_columns(records, steps)
+    for index in result.suspects:  # the columns have shown that the steps accept every row
+        record = Record(records.topic, msgspec.Raw(contents[index]), records.key)
+        for step in steps:
+            step.transform.apply(record)
+        result.utf8[index] = msgspec.json.encode(record.value)
+    return SameKeyRecords(records.topic, records.key, JsonValues(result.utf8)), len(steps)
+
+
+def _look_at_columns(records: SameKeyRecords, steps: Sequence[Step]) -> None:
+    if any(step.missing_fields is not None and step.missing_fields.unseen for step in steps):
+        fields = {name: Column(0) for name in msgspec.json.decode(records.values[0])}
+        for step in steps:
+            step.look_at((), repeat(fields, len(records)))
+            assert step.transform.reshape is not None
+            fields = step.transform.reshape(fields.copy(), records.topic)
 
 
 def _run(step: Step, before: Transformed) -> Transformed:
+    step.look_at((record.key for record in before.records), (record.value for record in before.records))
     outcomes = _outcomes(step.transform.apply if step.predicate is None else step.apply, before.records)
     if set(map(type, outcomes)) == {Record}:
         return Transformed(outcomes, before.origins, before.rejected)  # type: ignore[arg-type]

@@ -1,22 +1,25 @@
 """Masks, removes, renames and inserts fields of JSON objects without decoding their values.
 
-The transforms work once, on an object of placeholders. Its result says where each column of the batch goes.
+The transforms work once, on an object of placeholders. Its result says where each column of the batch goes. The few
+rows that may have a copy of a removed value are listed, for the transforms to take them as records.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import repeat
-from operator import attrgetter
-from typing import Any
+from operator import attrgetter, contains
+from typing import Any, NamedTuple
 
 import msgspec
 
 from moldau.connect.encoded_records import JsonValues
+from moldau.connect.transforms.removal.suspects import indexes, searched_texts, suspect_rows
 
 _MOST_FIELDS = 200
+_NULL = msgspec.Raw(b"null")
 _encode = msgspec.json.Encoder().encode
 
 
@@ -26,12 +29,22 @@ class Column:
 
     index: int
     must_be_text: bool = False
+    is_removed: bool = False  # from a log record, whose other fields may have copies
+    constants: list[str] = field(default_factory=list)  # the inserted texts that may have a copy too
+    signs: set[str] = field(default_factory=set)  # the names of removed fields, as any text of a row may have them
+
+
+class Reshaped(NamedTuple):
+    """`suspects` are the indexes of the rows that the transforms must take as records instead."""
+
+    utf8: list[bytes]
+    suspects: list[int]
 
 
 Reshape = Callable[[dict[str, Any], str], dict[str, Any]]  # of fields, which are columns or constants, and the topic
 
 
-def reshaped(values: JsonValues, topic: str, steps: Sequence[Reshape]) -> JsonValues | None:
+def reshaped(values: JsonValues, topic: str, steps: Sequence[Reshape]) -> Reshaped | None:
     """None unless all objects have the same fields. They all get the order of the first."""
     first = msgspec.json.decode(values.utf8[0])
     if not isinstance(first, dict) or len(first) > _MOST_FIELDS:
@@ -51,7 +64,28 @@ def reshaped(values: JsonValues, topic: str, steps: Sequence[Reshape]) -> JsonVa
         map(attrgetter(f"field_{each.index}"), rows) if isinstance(each, Column) else repeat(each, len(rows))
         for each in fields.values()
     ]
-    return JsonValues(list(map(_encode, map(_struct(tuple(fields), (Any,) * len(fields)), *sources))))
+    utf8 = list(map(_encode, map(_struct(tuple(fields), (Any,) * len(fields)), *sources)))
+    return Reshaped(utf8, _suspects(values.utf8, rows, columns))
+
+
+def _suspects(contents: Sequence[bytes], rows: Sequence[Any], columns: Sequence[Column]) -> list[int]:
+    names = {name for column in columns for name in column.signs}
+    removed = [(column, _searched_texts(column, rows)) for column in columns if column.is_removed]
+    if not names and not removed:
+        return []
+    suspects = suspect_rows(contents, [texts for _, texts in removed], names)
+    for column, texts in removed:
+        for constant in column.constants:
+            suspects.update(indexes(map(contains, repeat(constant.encode()), texts)))
+    return sorted(suspects)
+
+
+def _searched_texts(column: Column, rows: Sequence[Any]) -> list[bytes]:
+    values = map(attrgetter(f"field_{column.index}"), rows)
+    if column.must_be_text:
+        return list(map(str.encode, values))
+    contents = list(values)
+    return [] if contents.count(_NULL) == len(contents) else searched_texts(list(map(bytes, contents)))
 
 
 @lru_cache(64)

@@ -13,9 +13,12 @@ from types import GeneratorType
 from typing import Any
 
 from moldau.connect.records import TOPIC_NAME, Schema
-from moldau.connect.settings import BadSettings
+from moldau.connect.settings import BadSettings, declared
 from moldau.connect.transforms.base import Outcome, Predicate, Record, Transform, TransformFailed
 from moldau.connect.transforms.data import parsed
+from moldau.connect.transforms.removal.copies import scalar_text, scalars
+from moldau.connect.transforms.removal.fields import FieldRemoval, MasksCopies
+from moldau.connect.transforms.removal.names import NamedValues
 from moldau.connect.transforms.schemas import SchemaFitter
 from moldau.worker.user_code import describe_user_error, require_sync, sync_result
 
@@ -40,12 +43,14 @@ def load_user_object(target: str) -> Any:
     return found
 
 
-class FunctionTransform(Transform):
-    """Calls a function with each record."""
+class FunctionTransform(MasksCopies):
+    """Calls a function with each record. If it deletes a field of a log record, the field's copies are masked."""
 
     def __init__(self, function: Callable[[Record], Any], settings: Mapping[str, str]) -> None:
-        _check(function, settings, Transform)
-        super().__init__({})
+        unknown = {name: text for name, text in settings.items() if name not in declared(MasksCopies)}
+        _check(function, unknown, Transform)
+        super().__init__(settings)
+        self._removal = FieldRemoval(self, self.copies, NamedValues(()))
         self._function = function
         self._fitter = SchemaFitter()
         self._valid_topic: object = object()  # the last that was checked
@@ -73,6 +78,7 @@ class FunctionTransform(Transform):
             if number is not None and (type(number) is not int or not 0 <= number < 1 << 63):
                 raise TransformFailed(f"a record's {name} must be None or an int of at least 0, not {number!r}")
         record.headers = _headers(record.headers) if record.headers else ()
+        self._mask_copies(record, parsed(before.value))
         record.offset = before.offset
         if before.offset is not None:
             record.partition = before.partition
@@ -81,6 +87,20 @@ class FunctionTransform(Transform):
         if record.key_schema is not None:
             record.key_schema = self._schema(record.key_schema, record.key, before.key)
         return record
+
+    def _mask_copies(self, record: Record, before: Any) -> None:
+        after = record.value
+        if type(before) is not dict or type(after) is not dict or before.keys() <= after.keys():
+            return
+        if self._removal.applies_to(before):
+            # A value that is in a new field was renamed or converted.
+            moved = {scalar_text(item) for name in after.keys() - before.keys() for item in scalars(after[name])}
+            removed = [
+                (name, value)
+                for name, value in before.items()
+                if name not in after and not moved.issuperset(map(scalar_text, scalars(value)))
+            ]
+            record.value = self._removal.without_copies(record, before, after, removed)
 
     def _schema(self, schema: object, data: Any, before: Any) -> Schema | None:
         if not isinstance(schema, Schema):

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple, TypeVar
 from moldau.connect.settings import BadSettings, Secret, Setting, declared
 from moldau.connect.transforms.base import Predicate, Transform
 from moldau.connect.transforms.chain import Step
+from moldau.connect.transforms.missing_fields import DEFAULT_RECORDS, MissingFields
 from moldau.connect.transforms.python_function import FunctionPredicate, FunctionTransform, load_user_object
 from moldau.worker.user_code import describe_user_error
 
@@ -76,6 +77,14 @@ PREDICATES: tuple[TransformPlugin, ...] = (
 _TYPE = Setting("type", str, doc="A built-in type, or python:MODULE:FUNCTION.")
 _PREDICATE = Setting("predicate", str, None, doc="The predicate that selects the records to transform.")
 _NEGATE = Setting("negate", bool, False, doc="Whether to transform the records that the predicate does not match.")
+_MISSING_FIELDS = Setting(
+    "missing.fields.records",
+    int,
+    DEFAULT_RECORDS,
+    least=0,
+    doc="After this many records, the step warns of each field that it names and none had. 0: never.",
+)
+_STEP_SETTINGS: list[Setting[Any]] = [_TYPE, _PREDICATE, _NEGATE, _MISSING_FIELDS]
 
 
 def build_steps(settings: Mapping[str, str]) -> list[Step]:
@@ -89,7 +98,10 @@ def build_steps(settings: Mapping[str, str]) -> list[Step]:
     ]
     if problems:
         raise BadSettings(problems)
-    return [step for step in steps if step is not None]
+    chain = [step for step in steps if step is not None]
+    for index, step in enumerate(chain, 1):
+        step.transform.later_fields = {field.name for later in chain[index:] for field in later.transform.named_fields}
+    return chain
 
 
 def chain_settings(settings: Mapping[str, str]) -> dict[str, Setting[Any]]:
@@ -97,7 +109,7 @@ def chain_settings(settings: Mapping[str, str]) -> dict[str, Setting[Any]]:
     found: dict[str, Setting[Any]] = {}
     for group, plugins in (("transforms", TRANSFORMS), ("predicates", PREDICATES)):
         for name, own in _by_alias(group, settings, {}).items():
-            known: list[Setting[Any]] = [_TYPE, _PREDICATE, _NEGATE] if group == "transforms" else [_TYPE]
+            known: list[Setting[Any]] = _STEP_SETTINGS.copy() if group == "transforms" else [_TYPE]
             with suppress(BadSettings):
                 if isinstance(kind := _find(own, plugins), type):
                     known += declared(kind).values()
@@ -143,18 +155,24 @@ def _step(name: str, own: Mapping[str, str], predicates: Mapping[str, Predicate 
         raise BadSettings({"predicate": f"{predicate} is not listed in `predicates`"})
     if "negate" in own and not predicate:
         raise BadSettings({"negate": "there is no predicate to negate"})
-    try:
-        negate = _NEGATE.parse(own.get("negate", "false"))
-    except ValueError as error:
-        raise BadSettings({"negate": str(error)}) from None
+    negate, most_records = _parsed(_NEGATE, own), _parsed(_MISSING_FIELDS, own)
     kind, type_name = _find(own, TRANSFORMS), own["type"].strip()
-    rest = {key: text for key, text in own.items() if key not in ("type", "predicate", "negate")}
+    rest = {key: text for key, text in own.items() if all(key != setting.name for setting in _STEP_SETTINGS)}
     transform: Transform
     if isinstance(kind, type) and issubclass(kind, Transform):
         transform = kind(rest, on_key=type_name.endswith("$Key"))
     else:
         transform = FunctionTransform(kind, rest)
-    return Step(name, type_name, transform, predicates.get(predicate), negate)
+    selector = predicates.get(predicate)
+    fields = [*transform.named_fields, *(selector.named_fields if selector and not transform.on_key else ())]
+    return Step(name, type_name, transform, selector, negate, MissingFields(name, fields, most_records))
+
+
+def _parsed(setting: Setting[T], own: Mapping[str, str]) -> Any:
+    try:
+        return setting.parse(own[setting.name]) if setting.name in own else setting.default
+    except ValueError as error:
+        raise BadSettings({setting.name: str(error)}) from None
 
 
 def _predicate(own: Mapping[str, str]) -> Predicate:

@@ -16,19 +16,10 @@ from moldau.connect.transforms import Record
 from moldau.connect.transforms.chain import Chain
 from moldau.connect.transforms.java.date_format import DAY_MS, DateFormat
 from moldau.connect.transforms.registry import build_steps, chain_settings
+from tests.support.apps.log_transforms import chain_of_steps as chain_of
+from tests.support.apps.log_transforms import settings_of_steps as settings_of
 
 MINE = "python:tests.support.apps.transform_functions:"
-
-
-def settings_of(*steps: tuple[str, dict[str, str]]) -> dict[str, str]:
-    settings = {"transforms": ",".join(f"t{index}" for index in range(len(steps)))}
-    for index, (kind, own) in enumerate(steps):
-        settings |= {f"transforms.t{index}.{name}": text for name, text in {"type": kind, **own}.items()}
-    return settings
-
-
-def chain_of(*steps: tuple[str, dict[str, str]]) -> Chain:
-    return Chain(build_steps(settings_of(*steps)))
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,8 @@ from typing import Any
 
 import msgspec
 
-from moldau.connect.records import SameKeyRecords
+from moldau.connect import SourceConnector
+from moldau.connect.records import Positions, SameKeyRecords, SourceRecord
 from moldau.connect.transforms import Record
 from moldau.connect.transforms.chain import Chain
 from moldau.connect.transforms.registry import build_steps
@@ -26,6 +27,28 @@ def settings_of(kind: str, own: dict[str, str]) -> dict[str, str]:
 def chain_of(kind: str, own: dict[str, str] | None = None) -> Chain:
     """One step with the name t."""
     return Chain(build_steps(settings_of(kind, own or {})))
+
+
+def settings_of_steps(*steps: tuple[str, dict[str, str]]) -> dict[str, str]:
+    """The steps have the names t0, t1 and so on."""
+    settings = {"transforms": ",".join(f"t{index}" for index in range(len(steps)))}
+    for index, (kind, own) in enumerate(steps):
+        settings |= {f"transforms.t{index}.{name}": text for name, text in {"type": kind, **own}.items()}
+    return settings
+
+
+def chain_of_steps(*steps: tuple[str, dict[str, str]]) -> Chain:
+    return Chain(build_steps(settings_of_steps(*steps)))
+
+
+def batches_of(source: SourceConnector) -> list[Sequence[SourceRecord]]:
+    """All that a source has, as it gives it to the worker."""
+    source.once = True
+    source.start(Positions())
+    try:
+        return [batch.records for batch in iter(lambda: source.poll(0), None) if batch.records]
+    finally:
+        source.stop()
 
 
 def one_by_one(chain: Chain, values: Sequence[Any]) -> list[Any]:

@@ -77,13 +77,19 @@ class FileValues:
             return self._parsed(self._parser, file, texts, most, now_ms)
         if size * oversized.WORST_GROWTH <= most:
             return texts
-        return [part for text in texts for part in self._text_pieces(file, text, most)]
+        parts = [part for text in texts for part in self._text_pieces(file, text, most)]
+        return parts if len(parts) == len(texts) else oversized.SplitValues(parts, texts, most)
 
     def _parsed(self, parser: ValueParser, file: str, texts: Sequence[str], most: int, now_ms: int) -> Sequence[Any]:
         texts, own = parser.without_blanks(texts), {"file": file, **self._node}
         if self._as_data:
             assert isinstance(parser, DataParser)
-            return [value for text in texts for value in self._data(parser, file, text, most)]
+            rows = [(text, parser.data(text)) for text in texts]
+            values = [value for text, fields in rows for value in self._data(fields, file, text, most)]
+            if all(value is fields for value, (_, fields) in zip(values, rows, strict=False)):
+                return values
+            whole = [{_UNPARSED: text} if fields is None else fields for text, fields in rows]
+            return oversized.SplitValues(values, whole, most, text_field=_UNPARSED)
         if not self.are_encoded:
             return self._fitting(file, texts, parser.values(texts, own, now_ms), own, most)
         return self._fitting_json(file, texts, parser.encoded(texts, own, now_ms), own, most)
@@ -113,8 +119,7 @@ class FileValues:
         parser = self._parser.with_header(*block.texts())
         return parser, [start for _, start, _ in block.lines()[: parser.table.header.line_count]]
 
-    def _data(self, parser: DataParser, file: str, text: str, most: int) -> list[dict[str, Any]]:
-        fields = parser.data(text)
+    def _data(self, fields: dict[str, Any] | None, file: str, text: str, most: int) -> list[dict[str, Any]]:
         if fields is not None and oversized.size_of(fields) <= most:
             return [fields]
         if fields is not None or oversized.size_of({_UNPARSED: text}) > most:
@@ -138,16 +143,17 @@ class FileValues:
         *,
         measure_all: bool = False,
     ) -> list[dict[str, Any]]:
-        fitting = []
+        fitting, is_split = [], False
         short = -1 if measure_all else most // _GROWTH
         for text, value in zip(texts, values, strict=True):
             if len(text) <= short or oversized.size_of(value) <= most:
                 fitting.append(value)
                 continue
             self._too_large(file)
+            is_split = True
             bare = {name: each for name, each in value.items() if name in COMMON or name in own} | {"message": ""}
             fitting += [{**bare, "message": part} for part in oversized.pieces(text, most - oversized.size_of(bare))]
-        return fitting
+        return oversized.SplitValues(fitting, values, most) if is_split else fitting
 
     def _fitting_json(
         self, file: str, texts: Sequence[str], encoded: list[bytes], own: Mapping[str, Any], most: int
@@ -162,7 +168,7 @@ class FileValues:
                 fitting += map(
                     _encode, self._fitting(file, [text], [msgspec.json.decode(value)], own, most, measure_all=True)
                 )
-        return fitting
+        return oversized.SplitValues(fitting, list(map(msgspec.json.decode, encoded)), most)
 
     def _text_pieces(self, file: str, text: str, most: int) -> list[str]:
         parts = list(oversized.pieces(text, most))

@@ -143,7 +143,12 @@ class SinkTask:
             require_sink_rights(self._connection, self._config, group_of(self._config.name), topics, dead_letters)
             if not self._start():
                 return
-            chain = self._config.make_chain(self._task.counts)
+            chain = self._chain = self._config.make_chain(self._task.counts)
+            if chain.removes_data and dead_letters is not None:
+                logger.warning(
+                    "%s: dead letters in %s keep the data that its transforms remove; remove it in the source instead",
+                    *(self._config.name, dead_letters),
+                )
             self._conversion = SinkConversion(
                 self._config, chain, takes_rows=sink.takes_rows, tolerates=sink.skips_bad_records
             )
@@ -199,6 +204,7 @@ class SinkTask:
         self._task.working()
         try:
             self._read_and_write()
+            self._chain.warn_of_missing_fields(is_last_call=True)
         finally:
             self._delivery.await_in_flight()  # also where reading fails: the records before that are good
         if not self._commit(draining=True):
@@ -241,6 +247,7 @@ class SinkTask:
                 messages = self._read()
             if messages or self._held:
                 self._put_or_hold(messages)
+            self._chain.warn_of_missing_fields(is_last_call=False)
             if not is_paused and not self._target.left_s:
                 self._do_what_is_due()
             if messages or self._held or self._target.is_on or is_paused:

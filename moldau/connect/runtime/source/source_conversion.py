@@ -12,6 +12,7 @@ import msgspec
 
 from moldau.connect.converters import ConversionFailed, Converter
 from moldau.connect.encoded_records import EncodedSameKeyRecords, JsonValues
+from moldau.connect.files.oversized import SplitValues
 from moldau.connect.log_keys import has_log_fields, log_header
 from moldau.connect.records import TOPIC_NAME, EncodedRecords, SameKeyRecords, SourceRecord
 from moldau.connect.runtime.config import ConnectorConfig
@@ -43,6 +44,14 @@ def to_record(record: SourceRecord) -> Record:
     return Record(*_FIELDS(record))
 
 
+def before_split(records: Sequence[SourceRecord]) -> Sequence[SourceRecord]:
+    """The records with each oversized value whole. The same object if there is none."""
+    if not isinstance(records, SameKeyRecords) or not isinstance(records.values, SplitValues):
+        return records
+    key = records.plain_key if isinstance(records, EncodedSameKeyRecords) else records.key
+    return SameKeyRecords(records.topic, key, records.values.whole)
+
+
 class SourceConversion:
     """The steps between a source task's connector and its producer."""
 
@@ -72,9 +81,15 @@ class SourceConversion:
             return self._encoded(_Transformed(records, range(len(records)), ()), log_headers)
         if self._pending is None or self._pending[0] is not records:
             self._pending = records, self._transformed(records)
+        if log_headers and self._chain.masked_keys:  # a masked key is no id either
+            log_headers = {**log_headers, **{key: (log_header(key),) for key in self._chain.masked_keys}}
         result = self._encoded(self._pending[1], log_headers)
         self._pending = None
         return result
+
+    def warn_of_missing_fields(self, *, is_last_call: bool) -> None:
+        """See `Chain.warn_of_missing_fields`."""
+        self._chain.warn_of_missing_fields(is_last_call=is_last_call)
 
     def _log_headers(self, records: Sequence[SourceRecord]) -> _HeadersByKey:
         """The header for each of a log source's keys, unless sinks will recognize the lines by their fields."""
@@ -89,6 +104,24 @@ class SourceConversion:
         return {key: (log_header(key),) for key in keys if type(key) is str}
 
     def _transformed(self, given: Sequence[SourceRecord]) -> _Transformed:
+        if not self._chain.removes_data or (whole := before_split(given)) is given:
+            return self._chained(given)
+        assert isinstance(given, SameKeyRecords)
+        assert isinstance(given.values, SplitValues)
+        fitted, result = given.values.fitted, self._chained(whole)
+        if isinstance(records := result.records, SameKeyRecords):
+            values = [piece for value in records.values for piece in fitted(value)]
+            return _Transformed(SameKeyRecords(records.topic, records.key, values), range(len(values)), result.failed)
+        pieces, origins = [], []
+        for record, origin in zip(records, result.origins, strict=True):
+            assert isinstance(record, Record)
+            for piece in fitted(record.value):
+                schema = record.value_schema if piece is record.value else None
+                pieces.append(record.replace(value=piece, value_schema=schema))
+                origins.append(origin)
+        return _Transformed(pieces, origins, result.failed)
+
+    def _chained(self, given: Sequence[SourceRecord]) -> _Transformed:
         if isinstance(given, EncodedSameKeyRecords):
             given = SameKeyRecords(given.topic, given.plain_key, JsonValues(given.values))
         if isinstance(given, SameKeyRecords):

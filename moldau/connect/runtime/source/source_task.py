@@ -208,6 +208,7 @@ class SourceTask:
             if self._new and (time.monotonic() >= due or source.wants_commit or (batch is None and self._task.once)):
                 self._commit(source)
                 due = time.monotonic() + interval_s
+            self._conversion.warn_of_missing_fields(is_last_call=False)
             if batch is None and self._task.once:
                 break
             # Only after a commit: otherwise short runs could follow each other forever without progress.
@@ -216,6 +217,7 @@ class SourceTask:
             if not self._new and self._certificates.is_outdated():
                 raise CertificatesRenewed
         self._commit(source)
+        self._conversion.warn_of_missing_fields(is_last_call=True)
         return True
 
     def _pause(self) -> None:

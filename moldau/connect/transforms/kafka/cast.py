@@ -12,7 +12,7 @@ from msgspec import structs
 
 from moldau.connect.records import Schema, SchemaType
 from moldau.connect.settings import BadSettings, Setting
-from moldau.connect.transforms.base import TransformFailed
+from moldau.connect.transforms.base import NamedField, TransformFailed
 from moldau.connect.transforms.data import DataTransform, ReadsStructs, fields_of, require_items, struct_like
 from moldau.connect.transforms.java.date_format import DAY_MS
 from moldau.connect.transforms.java.values import (
@@ -60,6 +60,7 @@ class Cast(ReadsStructs, DataTransform):
                 raise BadSettings({"spec": f"{entry} casts the whole key or value, so it must be the only entry"})
             else:
                 self._whole = _TARGETS[name.lower()]
+        self.named_fields = list(map(NamedField, self._casts))
         self._schemas = SchemaCache(self._derive)
 
     def without_schema(self, data: Any) -> Any:

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import glob
+import re
+from abc import abstractmethod
+from collections.abc import Collection, Sequence
+from contextlib import suppress
 from datetime import date, datetime, time
 from decimal import Decimal
 from itertools import groupby, repeat
@@ -13,11 +17,15 @@ import msgspec
 
 from moldau.connect.records import SameKeyRecords, Schema, SchemaType
 from moldau.connect.settings import BadSettings, Setting
-from moldau.connect.transforms.base import Record, TransformFailed
-from moldau.connect.transforms.data import DataTransform, ReadsStructs, fields_of, require_items, struct_like
+from moldau.connect.transforms.base import NamedField, Record, TransformFailed
+from moldau.connect.transforms.data import DataTransform, ReadsStructs, fields_of, parsed, require_items, struct_like
 from moldau.connect.transforms.java.values import DECIMAL, EPOCH, datetime_of, float32, wrapped
 from moldau.connect.transforms.json_columns import Column
-from moldau.connect.transforms.schemas import INTEGER_BITS, SchemaCache
+from moldau.connect.transforms.removal.copies import MASK
+from moldau.connect.transforms.removal.fields import FieldRemoval, MasksCopies, parts_of
+from moldau.connect.transforms.removal.names import NamedValues
+from moldau.connect.transforms.removal.origin_key import ORIGIN_FIELDS
+from moldau.connect.transforms.schemas import INTEGER_BITS, SchemaCache, SchemaFitter
 
 _SUFFIX = "End it with ! to make it required."
 # By the attribute of the record that is inserted.
@@ -28,6 +36,7 @@ _INSERTED: dict[str, SchemaType] = {
     "timestamp": "timestamp",
     "static": "string",
 }
+_PLAIN_TEXT = re.compile(r"[\w .,/\[\]*#@-]*")  # it has neither a pair nor an escape
 _EMPTY: dict[type, Any] = {
     bool: False,
     int: 0,
@@ -114,17 +123,79 @@ class InsertField(ReadsStructs):
         return struct_like(schema, [*schema.fields.items(), *((name, each) for _, name, each in self._inserted)])
 
 
-class MaskField(ReadsStructs, DataTransform):
+class _RemovesFields(MasksCopies, ReadsStructs, DataTransform):
+    """Does what Java's class does. In a log record, it first removes the fields' parts and masks their copies."""
+
+    def _prepare_removal(self, names: Collection[str], mask: str | None = None) -> None:
+        self._named = frozenset(names)
+        copies = self.copies if self.removes_data and not self.on_key else "keep"
+        self._removal = FieldRemoval(self, copies, NamedValues(map(glob.escape, names)), mask)
+        self._fitter = SchemaFitter()
+
+    @abstractmethod
+    def _without_log_fields(self, record: Record, fields: dict[str, Any]) -> dict[str, Any]:
+        """The fields that Java's part gets."""
+
+    @abstractmethod
+    def _of_dicts(self, values: Sequence[dict[str, Any]]) -> list[Any]:
+        """`without_schema` for a batch."""
+
+    @abstractmethod
+    def _simply_removed(self, names: Collection[str]) -> Collection[str] | None:
+        """Those of a log record's fields that it removes. None if it does more to them than Java's part."""
+
+    def apply(self, record: Record) -> Record:
+        if self._removal.is_on and type(fields := parsed(record.value)) is dict and self._removal.applies_to(fields):
+            record.value = self._without_log_fields(record, fields)
+            if record.value_schema is not None and record.value.keys() != fields.keys():
+                record.value_schema = self._fitter.fit(record.value_schema, record.value)
+        return super().apply(record)
+
+    def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords | None:
+        values = records.values
+        if self.on_key or not _are_dicts(values):
+            return self._removal.apply_to_each(records) if self._removal.is_on else super().apply_same_key(records)
+        names = set().union(*values) if self._removal.is_on else set()
+        if not self._removal.applies_to(names):
+            return SameKeyRecords(records.topic, records.key, self._of_dicts(values))
+        if (removed := self._simply_removed(names)) is None:
+            return self._removal.apply_to_each(records)
+        return self._removal.apply_to_suspects(records, self._of_dicts(values), removed)
+
+    def _parts(self, fields: Collection[str]) -> list[str]:
+        return list(parts_of(fields, self._named.__contains__, self.later_fields))
+
+    def _note_columns(self, fields: dict[str, Any], names: Collection[str]) -> None:
+        """Have the rows with a copy of these columns take the way of `apply`. Raises ValueError if all must."""
+        columns = [value for value in map(fields.get, names) if isinstance(value, Column)]
+        if any(not isinstance(fields[name], Column) and fields[name] for name in names if name in fields):
+            raise ValueError("a constant is removed")
+        others = [value for value in fields.values() if isinstance(value, Column)]
+        if not others or len(columns) > self.most_values:
+            raise ValueError("there are no columns, or too many")
+        others[0].signs |= self._removal.pair_names(names)
+        constants = [value for value in fields.values() if type(value) is str and value]
+        if any(not _PLAIN_TEXT.fullmatch(text) for text in constants):
+            raise ValueError("a constant may have a copy")
+        for column in columns:
+            column.is_removed = True
+            column.constants += constants
+
+
+class MaskField(_RemovesFields):
     """Replaces fields by the empty value of their type, or by a fixed one."""
 
     fields = Setting("fields", list[str], doc="The fields to mask.")
     replacement = Setting("replacement", str, None, doc="The value for masked text and numbers; by default '' and 0.")
+    removes_data = True
 
     def prepare(self) -> None:
         require_items(self.settings, "fields", *(["replacement"] if self.replacement is not None else []))
         self._names, self._text = self.fields, self.replacement
         self.reshape = None if self.on_key else self._reshape
         self._number = Decimal(self._text) if self._text and DECIMAL.fullmatch(self._text) else None
+        self.named_fields = [NamedField(name, has_parts=True) for name in self._names]
+        self._prepare_removal(self._names, self._text or MASK)
 
     def without_schema(self, data: Any) -> Any:
         fields = fields_of(data).copy()
@@ -132,14 +203,14 @@ class MaskField(ReadsStructs, DataTransform):
             fields[name] = self._masked(name, fields.get(name), "")
         return fields
 
-    def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords | None:
-        values = records.values
-        if self.on_key or not _are_dicts(values):
-            return super().apply_same_key(records)
+    def _of_dicts(self, values: Sequence[dict[str, Any]]) -> list[Any]:
         if any(set(map(type, map(dict.get, values, repeat(name)))) != {str} for name in self._names):
-            return super().apply_same_key(records)
+            return list(map(self.without_schema, values))
         masks = dict.fromkeys(self._names, self._text or "")
-        return SameKeyRecords(records.topic, records.key, [each | masks for each in values])
+        return [fields | masks for fields in values]
+
+    def _simply_removed(self, names: Collection[str]) -> Collection[str] | None:
+        return None if self._parts(names) or not self._named.isdisjoint(ORIGIN_FIELDS) else self._named
 
     def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]:
         fields = self.read_struct(data, schema)
@@ -148,8 +219,23 @@ class MaskField(ReadsStructs, DataTransform):
                 fields[name] = self._masked(name, fields.get(name), schema.fields[name].type)
         return fields, schema
 
+    def _without_log_fields(self, record: Record, fields: dict[str, Any]) -> dict[str, Any]:
+        names = [*(name for name in self._names if name in fields), *self._parts(fields)]
+        masked = fields | {name: self._masked_part(name, fields[name]) for name in names}
+        return self._removal.without_copies(record, fields, masked, [(name, fields[name]) for name in names])
+
+    def _masked_part(self, name: str, value: Any) -> Any:
+        """The replacement was chosen for the named field, so it may not fit the type of a part."""
+        with suppress(TransformFailed):
+            return self._masked(name, value, "")
+        return _EMPTY.get(type(parsed(value)))
+
     def _reshape(self, fields: dict[str, Any], topic: str) -> dict[str, Any]:
         del topic
+        if self._removal.applies_to(fields):
+            if self._simply_removed(fields) is None:
+                raise ValueError("parts and keys are masked record by record")
+            self._note_columns(fields, self._names)
         for name in self._names:
             if isinstance(value := fields.get(name), Column):
                 value.must_be_text, value = True, ""
@@ -175,7 +261,7 @@ class MaskField(ReadsStructs, DataTransform):
         return wrapped(int(self._number), INTEGER_BITS.get(schema_type, 64)) if kind is int else self._number
 
 
-class ReplaceField(ReadsStructs, DataTransform):
+class ReplaceField(_RemovesFields):
     """Removes and renames fields."""
 
     exclude = Setting("exclude", list[str], None, doc="The fields to remove.")
@@ -194,7 +280,13 @@ class ReplaceField(ReadsStructs, DataTransform):
             if not new or ":" in new:
                 raise BadSettings({"renames": f"{entry} is not OLD:NEW"})
             self._renames[old] = new
-        self.reshape = None if self.on_key else lambda fields, _: self.without_schema(fields)
+        self.reshape = None if self.on_key else self._reshape
+        self.removes_data = bool(self._excluded or self._included)
+        self.named_fields = [
+            *(NamedField(name, has_parts=True) for name in sorted(self._excluded)),
+            *map(NamedField, (*sorted(self._included), *self._renames)),
+        ]
+        self._prepare_removal(self._excluded)
         self._schemas = SchemaCache(self._derive)
 
     def without_schema(self, data: Any) -> Any:
@@ -204,20 +296,41 @@ class ReplaceField(ReadsStructs, DataTransform):
             fields.pop(name, None)
         return {renames.get(name, name): each for name, each in fields.items()} if renames else fields
 
-    def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords | None:
-        if self.on_key or not _are_dicts(records.values):
-            return super().apply_same_key(records)
-        values: list[dict[str, Any]] = []
-        for names, alike in groupby(records.values, tuple):
+    def _of_dicts(self, values: Sequence[dict[str, Any]]) -> list[Any]:
+        results: list[dict[str, Any]] = []
+        for names, alike in groupby(values, tuple):
             sources = self.without_schema(dict(zip(names, names, strict=True)))  # the old name of each new one
             if len(sources) < 2:
-                values += map(self.without_schema, alike)
+                results += map(self.without_schema, alike)
             else:
-                values += map(dict, map(zip, repeat(tuple(sources)), map(itemgetter(*sources.values()), alike)))
-        return SameKeyRecords(records.topic, records.key, values)
+                results += map(dict, map(zip, repeat(tuple(sources)), map(itemgetter(*sources.values()), alike)))
+        return results
+
+    def _simply_removed(self, names: Collection[str]) -> Collection[str] | None:
+        return None if self._parts(names) else self._removed_names(names)
 
     def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]:
         return self.without_schema(self.read_struct(data, schema)), self._schemas.get(schema)
+
+    def _without_log_fields(self, record: Record, fields: dict[str, Any]) -> dict[str, Any]:
+        kept = fields.copy()
+        removed = [(name, kept.pop(name)) for name in self._removed_names(fields)]
+        return self._removal.without_copies(record, fields, kept, removed)
+
+    def _removed_names(self, fields: Collection[str]) -> Collection[str]:
+        if self._included:
+            return [name for name in fields if name not in self._included or name in self._excluded]
+        parts = (name for name in self._parts(fields) if name not in self._renames)
+        return {*parts, *self._excluded.intersection(fields)}
+
+    def _reshape(self, fields: dict[str, Any], topic: str) -> dict[str, Any]:
+        del topic
+        if self._removal.applies_to(fields):
+            names = self._removed_names(fields)
+            self._note_columns(fields, names)
+            fields = {name: value for name, value in fields.items() if name not in names}
+        reshaped: dict[str, Any] = self.without_schema(fields)
+        return reshaped
 
     def _derive(self, schema: Schema) -> Schema:
         kept = (self._included or schema.fields.keys()) - self._excluded

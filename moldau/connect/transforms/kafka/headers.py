@@ -10,7 +10,7 @@ from typing import Any
 
 from moldau.connect.records import Schema
 from moldau.connect.settings import BadSettings, Setting
-from moldau.connect.transforms.base import Record, Transform
+from moldau.connect.transforms.base import NamedField, Record, Transform
 from moldau.connect.transforms.data import ReadsStructs, field_schema, require_items, struct_like
 from moldau.connect.transforms.java import values
 from moldau.connect.transforms.schemas import SchemaCache
@@ -60,6 +60,7 @@ class HeaderFrom(ReadsStructs):
         if len(self.fields) != len(self.headers):
             raise BadSettings({"headers": "must have one name for each of fields"})
         self._pairs = list(zip(self.fields, self.headers, strict=True))
+        self.named_fields = list(map(NamedField, self.fields))
         self._moves = self.operation == "move"
         self._schemas = SchemaCache(self._derive)
 

@@ -11,7 +11,7 @@ from msgspec import structs
 from moldau.connect.converters.inference import infer_schema
 from moldau.connect.records import Schema
 from moldau.connect.settings import BadSettings, Setting
-from moldau.connect.transforms.base import Record, TransformFailed
+from moldau.connect.transforms.base import NamedField, Record, TransformFailed
 from moldau.connect.transforms.data import (
     DataTransform,
     ReadsStructs,
@@ -55,6 +55,7 @@ class ExtractField(ReadsStructs, DataTransform):
             self._path = field_path(self.field) if self.syntax == "V2" else [self.field]
         except ValueError as error:
             raise BadSettings({"field": str(error)}) from None
+        self.named_fields = [NamedField(".".join(self._path), is_nested=len(self._path) > 1)]
 
     def without_schema(self, data: Any) -> Any:
         for name in self._path:
@@ -183,6 +184,7 @@ class ValueToKey(ReadsStructs):
     def prepare(self) -> None:
         require_items(self.settings, "fields")
         self._names = self.fields
+        self.named_fields = list(map(NamedField, self._names))
         self._schemas = SchemaCache(
             lambda schema: Schema("struct", fields={name: field_schema(schema, name) for name in self._names})
         )

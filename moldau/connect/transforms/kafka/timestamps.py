@@ -7,7 +7,7 @@ from typing import Any
 
 from moldau.connect.records import Schema, SchemaType
 from moldau.connect.settings import BadSettings, Setting
-from moldau.connect.transforms.base import TransformFailed
+from moldau.connect.transforms.base import NamedField, TransformFailed
 from moldau.connect.transforms.data import DataTransform, ReadsStructs, fields_of, parsed, struct_like
 from moldau.connect.transforms.java.date_format import DAY_MS, DateFormat
 from moldau.connect.transforms.java.values import clamped, datetime_of, millis_of, truncated_division
@@ -39,6 +39,7 @@ class TimestampConverter(ReadsStructs, DataTransform):
         except ValueError as error:
             raise BadSettings({"format": str(error)}) from None
         self._name, self._target, self._per_second = self.field, _TARGETS[self.target], _PER_SECOND[self.precision]
+        self.named_fields = [NamedField(self._name)] if self._name else []
         self._schemas = SchemaCache(self._derive)
 
     def without_schema(self, data: Any) -> Any:

@@ -9,7 +9,7 @@ from typing import Any, ClassVar
 from moldau.connect.patterns import timeout_setting
 from moldau.connect.records import SameKeyRecords, Texts
 from moldau.connect.settings import declared
-from moldau.connect.transforms.base import Transform
+from moldau.connect.transforms.base import NamedField, Transform
 from moldau.connect.transforms.logs.expression import Expression, compile_expression
 
 
@@ -21,6 +21,7 @@ class LogTransform(Transform):
 
     def __init__(self, settings: Mapping[str, str], *, on_key: bool = False) -> None:
         fixed = declared(type(self))
+        self.named_fields: list[NamedField] = []
         self.named = {
             name: text
             for name, text in settings.items()
@@ -33,7 +34,7 @@ class LogTransform(Transform):
         source = self.named[setting] if setting in self.named else self.settings[setting]
         if source is None:
             return lambda _value, _record: default
-        return compile_expression(setting, source, self.timeout_ms)
+        return compile_expression(setting, source, self.timeout_ms, self.named_fields)
 
     def kept(self, records: SameKeyRecords, keeps: Sequence[Any]) -> SameKeyRecords:
         """The records for which `keeps` is true. It counts the others."""

@@ -8,7 +8,7 @@ from typing import Any
 from moldau.connect.patterns import timeout_setting
 from moldau.connect.records import TOPIC_NAME, SameKeyRecords
 from moldau.connect.settings import BadSettings, Setting
-from moldau.connect.transforms.base import Outcome, Predicate, Record
+from moldau.connect.transforms.base import NamedField, Outcome, Predicate, Record
 from moldau.connect.transforms.logs.base import LogTransform
 from moldau.connect.transforms.logs.expression import compile_expression
 from moldau.connect.transforms.logs.operations import as_text
@@ -24,7 +24,8 @@ class Condition(Predicate):
     timeout_ms = timeout_setting()
 
     def prepare(self) -> None:
-        self._test = compile_expression("condition", self.condition, self.timeout_ms)
+        self.named_fields: list[NamedField] = []
+        self._test = compile_expression("condition", self.condition, self.timeout_ms, self.named_fields)
 
     def test(self, record: Record) -> bool:
         return bool(self._test(readable(record.value), record))
@@ -69,7 +70,7 @@ class Route(LogTransform):
         self._texts = parts[::2]
         if not TOPIC_NAME.fullmatch("x".join(self._texts)):
             raise BadSettings({"topic": "use letters, digits, '.', '_', '-', and expressions in braces"})
-        self._parts = [compile_expression("topic", each, self.timeout_ms) for each in parts[1::2]]
+        self._parts = [compile_expression("topic", each, self.timeout_ms, self.named_fields) for each in parts[1::2]]
         self._test = self.expression("condition", True)
         self._topics: set[str] = set()
 

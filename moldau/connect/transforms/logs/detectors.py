@@ -12,6 +12,8 @@ from collections.abc import Callable, Iterator
 from itertools import chain
 from typing import NamedTuple
 
+from moldau.connect.transforms.logs.secrets import SIGNS, find_secrets
+
 Spans = Iterator[tuple[int, int]]
 Hints = Callable[[bytes], Iterator[int]]
 
@@ -181,32 +183,10 @@ _PHONE = (
     r"|(?:\([2-9][0-9]{2}\) ?|(?:1-)?[2-9][0-9]{2}-)[2-9][0-9]{2}-[0-9]{4})(?![0-9]|-[0-9])"
 )
 
-_SECRET_WORDS = "password|passwd|passphrase|secret|token|authorization|cookie|(?:api|access|private|secret)[_-]?key"
-SECRET_NAME = re.compile(rf"(?:{_SECRET_WORDS})\Z", re.IGNORECASE | re.ASCII)
-# The last group of each is the secret.
-_SECRETS = [
-    re.compile(each, re.ASCII | re.DOTALL)
-    for each in (
-        rf"(?i:{_SECRET_WORDS})\\?[\"']? ?[=:] ?"
-        r"""(?:\\"([^"]++)|"((?:[^"\\]++|\\.)+)|'([^']++)|((?:(?i:bearer|basic|token) )?[^\s&"']++))""",
-        r"Bearer ([\w.~+/=-]{8,}+)",
-        r"://[^\s/:@]{0,256}+:([^\s/]{1,256})@",
-        r"(-----BEGIN [A-Z ]{0,20}PRIVATE KEY-----.*?(?:-----END [A-Z ]{0,20}PRIVATE KEY-----|\Z))",
-        r"(?<![\w-])(eyJ[\w-]{8,}+\.[\w-]{4,}+\.[\w-]*+|A[KS]IA[A-Z0-9]{16}\b"
-        r"|(?:gh[pousr]_|github_pat_|glpat-|xox[abprs]-|[sr]k_live_)[\w-]{16,}+)",
-    )
-]
-_SECRET_PARTS = b"passw passphrase secret token authorization cookie key bearer :// :\\ eyj akia asia".split()
-_SECRET_PARTS += b"ghp_ gho_ ghu_ ghs_ ghr_ github_pat_ glpat- xox k_live_".split()
-
-
-def _secrets(text: str) -> Spans:
-    return (found.span(found.lastindex or 0) for pattern in _SECRETS for found in pattern.finditer(text))
-
 
 def _secret_hints(content: bytes) -> Iterator[int]:
     lower = content.lower()
-    return chain.from_iterable(positions(lower, part) for part in _SECRET_PARTS)
+    return chain.from_iterable(positions(lower, sign) for sign in SIGNS)
 
 
 def _whole(found: re.Match[str]) -> int:
@@ -222,6 +202,6 @@ BUILT_IN = {
         Detector("ipv6", _checked(_IPV6, _ipv6_length), _hints_by(rb":(?=:|(?:[0-9A-Fa-f]{1,4}:){5})"), 3),
         Detector("iban", _checked(_IBAN, _iban_length), _hints_by(rb"[A-Z](?=[A-Z][0-9]{2}[ 0-9A-Z]{11})"), 15),
         Detector("phone", _checked(_PHONE, _whole), _hints_by(rb"\+(?=[1-9])|-(?<=[0-9]{3}-)(?=[0-9]{4})"), 9),
-        Detector("secret", _secrets, _secret_hints, 6),
+        Detector("secret", find_secrets, _secret_hints, 6),
     )
 }

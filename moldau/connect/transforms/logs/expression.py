@@ -12,11 +12,12 @@ import warnings
 from collections.abc import Callable
 from typing import Any, NoReturn
 
+from moldau.connect.parsing.severity import PLAIN
 from moldau.connect.patterns import Pattern
 from moldau.connect.settings import BadSettings
-from moldau.connect.transforms.base import Record
+from moldau.connect.transforms.base import NamedField, Record
 from moldau.connect.transforms.logs import operations
-from moldau.connect.transforms.logs.operations import Binary, as_severity, as_text, severity_rank
+from moldau.connect.transforms.logs.operations import Binary, as_level, as_severity, as_text, severity_rank
 from moldau.connect.transforms.logs.paths import field_of, path_of, readable
 
 Expression = Callable[[Any, Record], Any]  # of a record's readable value, and the record
@@ -40,8 +41,13 @@ _ARITHMETIC: dict[type, Binary] = {
 }
 
 
-def compile_expression(setting: str, source: str, timeout_ms: int) -> Expression:
-    """Raises BadSettings with the position of the mistake. The result raises only PatternTimeout."""
+def compile_expression(
+    setting: str, source: str, timeout_ms: int, named_fields: list[NamedField] | None = None
+) -> Expression:
+    """Raises BadSettings with the position of the mistake. The result raises only PatternTimeout.
+
+    The fields of the value that the expression reads are appended to `named_fields`.
+    """
     if not source.strip():
         raise BadSettings({setting: "must not be empty"})
     # The parentheses allow line breaks.
@@ -59,7 +65,7 @@ def compile_expression(setting: str, source: str, timeout_ms: int) -> Expression
         raise _mistake(setting, source, line, column, why + hint) from None
     except (ValueError, RecursionError, MemoryError):
         raise BadSettings({setting: "the expression is nested too deeply, or has a null character"}) from None
-    return _Compiler(setting, source, timeout_ms).compile(tree.body)
+    return _Compiler(setting, source, timeout_ms, [] if named_fields is None else named_fields).compile(tree.body)
 
 
 def _mistake(setting: str, source: str, line: int, column: int, why: str) -> BadSettings:
@@ -68,7 +74,8 @@ def _mistake(setting: str, source: str, line: int, column: int, why: str) -> Bad
 
 
 class _Compiler:
-    def __init__(self, setting: str, source: str, timeout_ms: int) -> None:
+    def __init__(self, setting: str, source: str, timeout_ms: int, named_fields: list[NamedField]) -> None:
+        self._named_fields = named_fields
         self._setting = setting
         self._source = source
         self._timeout_ms = timeout_ms
@@ -137,7 +144,10 @@ class _Compiler:
 
     def _field(self, node: ast.expr) -> Expression:
         owner, name = self._reference(node)
+        if owner is None and name == "level":
+            return lambda value, _: _level_of(value)
         if owner is None:
+            self._named_fields.append(NamedField(name, is_nested=True))
             return lambda value, _: field_of(value, name)
         return _applied(lambda data: field_of(data, name) if isinstance(data, dict) else None, owner)
 
@@ -160,6 +170,10 @@ class _Compiler:
             return _applied(operations.comparison(_ORDERS[type(sign)]), *sides)
         if is_severity:
             sides = _applied(_severities, sides[0]), _applied(_severities, sides[1])
+        elif _is_level(left) and isinstance(sign, ast.Eq | ast.NotEq | ast.In | ast.NotIn):
+            sides = _as_levels(*sides)
+        elif _is_level(right) and isinstance(sign, ast.Eq | ast.NotEq):
+            sides = _as_levels(sides[1], sides[0])
         if isinstance(sign, ast.Is | ast.IsNot) and ast.unparse(right) not in ("None", "True", "False", *_CONSTANTS):
             self._reject(right, "`is` compares only with None, True and False; use ==")
         test = _applied(operations.is_in if isinstance(sign, ast.In | ast.NotIn) else operations.equal, *sides)
@@ -219,6 +233,31 @@ def _first(parts: list[Expression], truth: bool) -> Expression:
         return result
 
     return parts[0] if len(parts) == 1 else evaluate
+
+
+def _is_level(node: ast.expr) -> bool:
+    return isinstance(node, ast.Name) and node.id == "level"
+
+
+def _level_of(value: Any) -> Any:
+    """Most parsers write only the severity, and earlier releases removed the level."""
+    level = field_of(value, "level")
+    if level is None and (severity := field_of(value, "severity")) != PLAIN:
+        return severity if severity_rank(severity) is not None else None
+    return level
+
+
+def _as_levels(level: Expression, other: Expression) -> tuple[Expression, Expression]:
+    """The sides of a comparison with `level`. Each name on the other side that means the level becomes equal to it."""
+
+    def spelled_alike(value: Any, record: Record) -> Any:
+        own, wanted = level(value, record), other(value, record)
+        is_severity = field_of(value, "level") is None
+        if type(wanted) is list:
+            return [as_level(name, own, is_severity=is_severity) for name in wanted]
+        return as_level(wanted, own, is_severity=is_severity)
+
+    return level, spelled_alike
 
 
 def _severities(value: Any) -> Any:

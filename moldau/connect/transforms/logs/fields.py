@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+from functools import lru_cache
+from itertools import chain
 from typing import Any
 
 import msgspec
@@ -9,13 +12,16 @@ from msgspec import structs
 
 from moldau.connect.records import SameKeyRecords, Schema
 from moldau.connect.settings import BadSettings, Setting
-from moldau.connect.transforms.base import Record, Transform, TransformFailed
+from moldau.connect.transforms.base import NamedField, Record, Transform, TransformFailed
 from moldau.connect.transforms.data import fields_of, parsed, require_items
 from moldau.connect.transforms.logs.base import LogTransform
 from moldau.connect.transforms.logs.paths import Path, glob_matcher, path_of, place_for, taken, with_field
+from moldau.connect.transforms.removal.fields import FieldRemoval, MasksCopies, parts_of
+from moldau.connect.transforms.removal.names import NamedValues, owners
 from moldau.connect.transforms.schemas import SchemaCache, SchemaFitter
 
-_NESTING = (dict, list, tuple, msgspec.Raw)
+_NESTING = frozenset((dict, list, tuple, msgspec.Raw))
+_CACHED_NAMES_LENGTH = 8192
 
 
 def complete_fields(data: Any, schema: Schema | None) -> dict[str, Any]:
@@ -76,64 +82,99 @@ class AddFields(LogTransform):
         return fields
 
 
-class DropFields(Transform):
-    """Removes the fields whose dotted names match a glob."""
+class DropFields(MasksCopies):
+    """Removes the fields whose dotted names match a glob, with their flattened parts and their copies."""
 
     fields = Setting("fields", list[str], doc="Globs of the fields to remove, such as kubernetes.labels.*.")
     exceptions = Setting("except", list[str], [], doc="Globs of the fields that stay nevertheless.")
+    removes_data = True
 
     def prepare(self) -> None:
         require_items(self.settings, "fields")
         self._drops, self._stays = glob_matcher(self.fields), glob_matcher(self.exceptions)
         self._has_exceptions = bool(self.exceptions)
+        self.named_fields = [NamedField(glob, True, True, True) for glob in (*self.fields, *self.exceptions)]
+        named = NamedValues(self.fields, self._stays if self._has_exceptions else None)
+        self._removal = FieldRemoval(self, self.copies, named)
+        self._parts = lru_cache(256)(self._parts_of)
         self._schemas = SchemaCache(self._derive)
         self._fitter = SchemaFitter()
 
     def apply(self, record: Record) -> Record:
-        record.value = self._without(record.value)
-        if record.value_schema is not None:
-            record.value_schema = self._schemas.get(record.value_schema)
-            if self._has_exceptions and record.value is not None:  # whether a map stays depends on its keys
+        schema, fields = record.value_schema, parsed(record.value)
+        is_log = type(fields) is dict and self._removal.applies_to(fields)
+        removed: list[tuple[str, Any]] = []
+        record.value = kept = self._without(fields if is_log else record.value, removed, is_log)
+        if is_log:
+            record.value = self._removal.without_copies(record, fields, kept, removed)
+        if schema is not None:
+            record.value_schema = self._schemas.get(schema, is_log)
+            # Whether a map stays depends on its keys, and a name may have been masked.
+            if (self._has_exceptions or record.value is not kept) and record.value is not None:
                 fields = complete_fields(record.value, record.value_schema) if record.value_schema.fields else None
+                if record.value is not kept:
+                    fields = record.value
                 record.value_schema = self._fitter.fit(record.value_schema, fields or record.value)
         return record
 
     def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords:
-        return SameKeyRecords(records.topic, records.key, list(map(self._without, records.values)))
+        values = records.values
+        if set(map(type, values)) != {dict} or not _NESTING.isdisjoint(map(type, chain(*map(dict.values, values)))):
+            return self._removal.apply_to_each(records)
+        names = set().union(*values)
+        if set(map(type, names)) != {str}:
+            return self._removal.apply_to_each(records)
+        dropped = {name for name in names if self._drops(name) and not self._stays(name)}
+        if not dropped.issuperset(self._parts_of(tuple(names), "", True)):
+            return self._removal.apply_to_each(records)
+        results = [{name: value for name, value in fields.items() if name not in dropped} for fields in values]
+        return self._removal.apply_to_suspects(records, results, dropped)
 
-    def _without(self, data: Any, prefix: str = "", inside_dropped: bool = False) -> Any:
+    def _parts_of(self, names: tuple[str, ...], prefix: str, is_log: bool) -> Collection[str]:
+        """The dotted names that go because a parser made them from a field that is dropped."""
+        parts = parts_of({prefix + name: None for name in names}, self._drops, self.later_fields, is_log=is_log)
+        return {name for name in parts if not any(map(self._stays, owners(name, is_log=False)))}
+
+    def _without(
+        self, data: Any, removed: list[tuple[str, Any]], is_log: bool, prefix: str = "", inside_dropped: bool = False
+    ) -> Any:
+        """Appends the dotted names and the values that it drops to `removed`."""
         if isinstance(data, list | tuple):
-            return [self._without(each, prefix) for each in data]
+            return [self._without(item, removed, is_log, prefix) for item in data]
         if type(data) is msgspec.Raw:
             fields = parsed(data)
-            rest = self._without(fields, prefix) if isinstance(fields, dict | list) else fields
+            rest = self._without(fields, removed, is_log, prefix) if isinstance(fields, dict | list) else fields
             if rest == fields:
                 return data
             return msgspec.Raw(msgspec.json.encode(rest)) if prefix else rest  # a nested one may be a string's JSON
         if not isinstance(data, dict):
             return data
+        names = tuple(map(str, data))
+        parts = (self._parts if sum(map(len, names)) <= _CACHED_NAMES_LENGTH else self._parts_of)(names, prefix, is_log)
         kept = {}
         for name, value in data.items():
             dotted = f"{prefix}{name}"
             if self._has_exceptions and self._stays(dotted):
                 kept[name] = value
-            elif not (inside_dropped or self._drops(dotted)):
-                kept[name] = self._without(value, f"{dotted}.") if type(value) in _NESTING else value
-            elif self._has_exceptions and type(value) is dict and (rest := self._without(value, f"{dotted}.", True)):
+            elif not (inside_dropped or dotted in parts or self._drops(dotted)):
+                kept[name] = self._without(value, removed, is_log, f"{dotted}.") if type(value) in _NESTING else value
+            elif not self._has_exceptions or type(value) is not dict:
+                removed.append((dotted, value))
+            elif rest := self._without(value, removed, is_log, f"{dotted}.", True):
                 kept[name] = rest
         return kept
 
-    def _derive(self, schema: Schema, prefix: str = "", inside_dropped: bool = False) -> Schema:
+    def _derive(self, schema: Schema, is_log: bool, prefix: str = "", inside_dropped: bool = False) -> Schema:
         if schema.type == "array" and schema.items is not None:
-            return structs.replace(schema, items=self._derive(schema.items, prefix))
-        kept = {}
+            return structs.replace(schema, items=self._derive(schema.items, is_log, prefix))
+        kept, parts = {}, self._parts_of(tuple(schema.fields), prefix, is_log)
         for name, field in schema.fields.items():
             dotted = prefix + name
             if self._stays(dotted):
                 kept[name] = field
-            elif not (inside_dropped or self._drops(dotted)):
-                kept[name] = self._derive(field, f"{dotted}.")
-            elif (rest := self._derive(field, f"{dotted}.", True)).fields:
+            elif not (inside_dropped or dotted in parts or self._drops(dotted)):
+                kept[name] = self._derive(field, is_log, f"{dotted}.")
+            elif (rest := self._derive(field, is_log, f"{dotted}.", True)).fields:
                 kept[name] = rest
         return schema if kept == schema.fields else structs.replace(schema, fields=kept, default=None)
 
@@ -149,6 +190,8 @@ class RenameFields(Transform):
         self._pairs = [[name.strip() for name in entry.split(":")] for entry in self.renames]
         if bad := [":".join(pair) for pair in self._pairs if len(pair) != 2 or not all(pair)]:
             raise BadSettings({"renames": f"{bad[0]} is not OLD:NEW"})
+        new_names = {new for _, new in self._pairs}
+        self.named_fields = [NamedField(old, is_nested=True) for old, _ in self._pairs if old not in new_names]
         self._schemas = SchemaCache(_moved)
         self._fitter = SchemaFitter()
 

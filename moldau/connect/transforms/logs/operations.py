@@ -62,6 +62,18 @@ def as_severity(value: Any) -> Any:
     return (type(value) in (str, int) and severity.severity_of_level(value)) or value
 
 
+def as_level(name: Any, level: Any, *, is_severity: bool) -> Any:
+    """`level` if `name` is another spelling of it, or else `name`.
+
+    A severity and a number have fewer grades or other names than the logger, so any name of their severity counts.
+    """
+    if type(name) is not str or not name.isalpha() or severity_rank(name) is None or type(level) not in (str, int):
+        return name
+    if is_severity or str(level).isdigit():
+        return level if as_severity(name) == as_severity(level) else name
+    return level if name.lower() == str(level).lower() else name
+
+
 def severity_rank(value: Any) -> int | None:
     return _RANKS.get(as_severity(value)) if type(value) in (str, int) else None
 

@@ -8,7 +8,7 @@ from moldau.connect.parsing.parsed_line import ParsedLine, renamed
 from moldau.connect.parsing.settings import ParserSettings
 from moldau.connect.parsing.severity import PLAIN, stated_severity
 from moldau.connect.settings import BadSettings, Setting
-from moldau.connect.transforms.base import Record, Transform, TransformFailed
+from moldau.connect.transforms.base import NamedField, Record, Transform, TransformFailed
 from moldau.connect.transforms.data import parsed
 from moldau.connect.transforms.schemas import SchemaFitter
 
@@ -32,6 +32,7 @@ class Parse(ParserSettings, Transform):
         self._parse = self.value_parser(self.counts).parse
         self._schemas = SchemaFitter()
         self._field, self._target = self.field, self.target
+        self.named_fields = [NamedField(self._field, is_nested=True)]
 
     def apply(self, record: Record) -> Record | None:
         if record.value is None:

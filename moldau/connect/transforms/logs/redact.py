@@ -10,21 +10,30 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
+import msgspec
+
 from moldau.connect.encoded_records import JsonValues
 from moldau.connect.patterns import Match, Pattern
 from moldau.connect.records import SameKeyRecords, Schema, Texts
 from moldau.connect.settings import BadSettings, Secret, Setting
-from moldau.connect.transforms.base import Record
+from moldau.connect.transforms.base import NamedField, Record
 from moldau.connect.transforms.data import parsed
 from moldau.connect.transforms.logs.base import LogTransform
 from moldau.connect.transforms.logs.detectors import AT_SIGN, BUILT_IN, Detector, Spans
 from moldau.connect.transforms.logs.paths import glob_matcher
 from moldau.connect.transforms.logs.redactor import Redactor, Replacer
+from moldau.connect.transforms.removal.copies import Copies, RemovedValue, neighbours_of, scalar_text
+from moldau.connect.transforms.removal.fields import MasksCopies, may_contain, undone_on_error
+from moldau.connect.transforms.removal.names import is_log_record, line_field, owners
+from moldau.connect.transforms.removal.occurrences import replaced
+from moldau.connect.transforms.removal.origin_key import mask_origin_key
+from moldau.connect.transforms.removal.pieces import SplitLines
 from moldau.connect.transforms.schemas import SchemaFitter
 
 logger = logging.getLogger(__name__)
 
 _SEPARATORS = re.compile(r"%20|\\xa0|[\W_]")
+_SHORTEST_KNOWN_SECRET = 6
 
 
 class _Mask:
@@ -60,7 +69,7 @@ class _KeyedHash:
         return hmac.digest(self._key, found.encode(errors="surrogatepass"), "sha256")
 
 
-class Redact(LogTransform):
+class Redact(MasksCopies, LogTransform):
     """Replaces matches in values and headers. `regex.NAME` adds a pattern."""
 
     patterns = Setting(
@@ -71,9 +80,12 @@ class Redact(LogTransform):
     mode = Setting("mode", str, "mask", allowed=("mask", "hash"), doc="With hash, equal data stays recognizable.")
     replacement = Setting("replacement", str, None, doc="The mask, by default [REDACTED]. {pattern} is its name.")
     hash_secret = Setting("hash.secret", Secret, None, doc="For mode=hash: a secret of at least 16 characters.")
-    keys = Setting("keys", bool, None, doc="Whether to redact record keys. By default only with mode=hash.")
+    keys = Setting(
+        "keys", bool, None, doc="Whether to redact record keys. By default with mode=hash, and those of log sources."
+    )
     headers = Setting("headers", bool, True, doc="Whether to redact the values of headers.")
     prefixes = ("regex.",)
+    removes_data = True
 
     def prepare(self) -> None:
         self._redactor = Redactor(self._detectors(), self._replacer())
@@ -84,23 +96,33 @@ class Redact(LogTransform):
         self._redacts_keys = self.mode == "hash" if self.keys is None else self.keys
         self._checks_keys = self.keys is None
         self._has_warned = False
+        self._copies = self.copies
+        self.named_fields += [NamedField(glob, True, True, True) for glob in (*self.fields, *self.exceptions)]
+        # Lines are split between words, so only a pattern of several words can be in two pieces.
+        self._reads_across = bool(self.named) or "secret" in (self.patterns or ())
+        self._split_lines = SplitLines(follows_keys="secret" in (self.patterns or ()))
         self._fitter = SchemaFitter()
 
     def apply(self, record: Record) -> Record:
+        value, key = record.value, record.key
         with self._counting() as counts:
-            (value,) = self._values([record.value])
-            key = self._key(record.key, counts, 1)
-            if record.headers and self.headers:
-                record.headers = [(name, self._redactor.field(name, each)) for name, each in record.headers]
-            record.value_schema = self._schema(record.value_schema, value, record.value)
-            record.key_schema = self._schema(record.key_schema, key, record.key)
-            record.value, record.key = value, key
+            is_suspect = bool(record.headers or self._redactor.suspects([value]))
+            if is_suspect or self._split_lines.is_open(record):
+                self._redact(record)
+            if record.key is key:
+                record.key = self._key(key, counts, 1)
+            record.value_schema = self._schema(record.value_schema, record.value, value)
+            record.key_schema = self._schema(record.key_schema, record.key, key)
         return record
 
     def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords:
-        with self._counting() as counts:
-            values = self._values(records.values)
-            return SameKeyRecords(records.topic, self._key(records.key, counts, len(records)), values)
+        with undone_on_error(self, self._split_lines), self._counting() as counts:
+            values, keys = self._values(records)
+            if not keys:
+                return SameKeyRecords(records.topic, self._key(records.key, counts, len(records)), values)
+            if keys != [keys[0]] * len(records):
+                raise ValueError("the records no longer have one key")
+            return SameKeyRecords(records.topic, keys[0], values)
 
     @contextmanager
     def _counting(self) -> Iterator[Counter[str]]:
@@ -111,24 +133,114 @@ class Redact(LogTransform):
         if counts:
             self.counts.update(counts)
 
-    def _values(self, values: Sequence[Any]) -> Sequence[Any]:
+    def _values(self, records: SameKeyRecords) -> tuple[Sequence[Any], list[Any]]:
+        """The redacted values, and the key of each record that got another."""
+        values, record = records.values, Record(records.topic, None, records.key)
         suspects = self._redactor.suspects(values)
-        if not suspects:
-            return values
-        if isinstance(values, Texts):
-            utf8 = list(values.utf8)
-            for index in suspects:
-                utf8[index] = self._redactor.value(utf8[index])
-            return Texts(utf8)
-        if isinstance(values, JsonValues) and self._takes_all:
-            utf8 = list(values.utf8)
-            for index, hints in suspects.items():
-                utf8[index] = self._redactor.hinted_json(utf8[index], hints)
-            return JsonValues(utf8)
-        result = list(values)
-        for index in suspects:
-            result[index] = self._value(result[index])
-        return result
+        if not suspects and not self._split_lines.endings:
+            return values, []
+        is_encoded = isinstance(values, Texts) or (isinstance(values, JsonValues) and self._takes_all)
+        result = list(values.utf8 if is_encoded and isinstance(values, Texts | JsonValues) else values)
+        # The shortcut does not look at the key, and a log record's key repeats a field.
+        reads_hints = is_encoded and isinstance(values, JsonValues) and not self._reads_across
+        reads_hints = reads_hints and not self._redactor.suspects([records.key])
+        keys = []
+        for index in range(len(values)) if self._reads_across else suspects:
+            if index not in suspects and not self._split_lines.is_open(record):
+                continue
+            if reads_hints and (content := self._redactor.hinted_json(result[index], suspects[index])) is not None:
+                result[index] = content
+                continue
+            record.value = result[index] if isinstance(values, Texts) else values[index]
+            self._redact(record)
+            result[index] = bytes(record.value) if is_encoded else record.value
+            if record.key is not records.key:
+                keys.append(record.key)
+                record.key = records.key
+        if is_encoded:
+            return Texts(result) if isinstance(values, Texts) else JsonValues(result), keys
+        return result, keys
+
+    def _redact(self, record: Record) -> None:
+        """Redact the value and the headers, and the key if it repeats a field of a log record."""
+        self._redactor.matches.clear()
+        self._redactor.secret_fields.clear()
+        if record.headers and self.headers:
+            record.headers = [(name, self._redactor.field(name, each)) for name, each in record.headers]
+        given = record.value
+        if (fields := self._log_fields(given)) is None:
+            record.value = self._value(self._continued(record, given))
+            if self._redactor.matches and (fields := self._log_fields(_as_json(given))) is not None:
+                copies = self._copies_in(fields, self._matches())
+                record.value = copies.in_value("", record.value)  # a converter passed the record's JSON as text
+                self._redactor.found["copies_masked"] += copies.masked
+            return
+        clean = self._log_value(record, fields)
+        if clean is not fields:
+            record.value = msgspec.Raw(msgspec.json.encode(clean)) if type(given) is msgspec.Raw else clean
+            if self._checks_keys and self.mode == "mask":
+                mask_origin_key(self, record, fields, clean)
+
+    def _log_fields(self, value: Any) -> dict[str, Any] | None:
+        """The fields of a value in which the copies of matches are masked."""
+        try:
+            fields = None if self._copies == "keep" else parsed(value)
+        except (ValueError, RecursionError, msgspec.DecodeError):
+            return None  # malformed JSON is redacted as it is
+        return fields if type(fields) is dict and (self._copies == "mask" or is_log_record(fields)) else None
+
+    def _log_value(self, record: Record, given: dict[str, Any]) -> dict[str, Any]:
+        redactor, fields = self._redactor, given
+        name = line_field(fields)
+        line = fields.get(name)
+        if type(line) is str and not self._is_exempt(name) and (rest := self._continued(record, line)) is not line:
+            fields = fields | {name: rest}
+        counts = dict(redactor.found)
+        clean: dict[str, Any] = self._value(fields)
+        # A pattern may have masked a part of such a secret in the line, after which the rest would not be recognized.
+        known = [text for text in dict.fromkeys(redactor.secret_fields) if len(text) >= _SHORTEST_KNOWN_SECRET]
+        if known:
+            redactor.found.clear()
+            redactor.found.update(counts)
+            redactor.known_secrets = known[: self.most_values]
+            try:
+                clean = self._value(fields)
+            finally:
+                redactor.known_secrets = ()
+        matches = self._matches()
+        if not matches or not (record.headers or may_contain(clean, matches)):
+            return clean
+        copies = self._copies_in(fields, matches)
+        clean = copies.in_fields(clean, self._is_exempt)
+        if record.headers and self.headers:
+            record.headers = [(name, copies.in_value(name, value)) for name, value in record.headers]
+        if copies.masked:
+            redactor.found["copies_masked"] += copies.masked
+        return clean
+
+    def _matches(self) -> dict[str, tuple[str, bool]]:
+        """The record's matches, each with its replacement and whether it is a number."""
+        matches = {text: (mask, is_number) for _, text, mask, is_number in self._redactor.matches if text not in mask}
+        return {text: matches[text] for text in self.searched(matches) if scalar_text(text)}
+
+    def _copies_in(self, fields: dict[str, Any], matches: dict[str, tuple[str, bool]]) -> Copies:
+        neighbours = {scalar_text(fields[name]): texts for name, texts in neighbours_of(fields).items()}
+        values = [RemovedValue(text, *match, neighbours.get(text, ())) for text, match in matches.items()]
+        return Copies(values, masks_equal=True)
+
+    def _continued(self, record: Record, value: Any) -> Any:
+        """A text without the rest of a match that began in the previous piece of its line."""
+        if not self._reads_across or type(value) not in (str, bytes):
+            return value
+        text = value if type(value) is str else value.decode(errors="surrogateescape")
+        spans = self._split_lines.continued(record, text, self._redactor.spans)
+        if not spans:
+            return value
+        name = "secret" if "secret" in (self.patterns or ()) else next(iter(self.named)).removeprefix("regex.")
+        text, _ = replaced(
+            text, [(start, end, self._redactor.replacement(name, text[start:end])) for start, end in spans]
+        )
+        return text if type(value) is str else text.encode(errors="surrogateescape")
 
     def _value(self, value: Any) -> Any:
         if self._takes_all or not isinstance(fields := parsed(value), dict):
@@ -141,7 +253,7 @@ class Redact(LogTransform):
             dotted = f"{prefix}{name}"
             if self._is_exempt(dotted):
                 return value
-            is_chosen = inside_chosen or self._is_chosen(dotted)
+            is_chosen = inside_chosen or self._is_chosen(dotted) or any(map(self._is_chosen, owners(dotted)))
             if isinstance(value, dict):
                 return self._chosen(value, f"{dotted}.", is_chosen)
             if isinstance(value, list | tuple):
@@ -149,7 +261,7 @@ class Redact(LogTransform):
                 return value if all(new is old for new, old in zip(items, value, strict=True)) else items
             # JSON that a source passed as it is may have a chosen field, so all of it is redacted.
             has_fields = not is_chosen and isinstance(parsed(value), dict | list)
-            return self._redactor.field(name, value) if is_chosen or has_fields else value
+            return self._redactor.field(dotted, value) if is_chosen or has_fields else value
 
         return self._redactor.fields(fields, redact, names=inside_chosen)
 
@@ -197,6 +309,12 @@ class Redact(LogTransform):
         if self.hash_secret is None or len(self.hash_secret.value) < 16:
             raise BadSettings({"hash.secret": "mode=hash needs a secret of at least 16 characters"})
         return _KeyedHash(self.hash_secret.value)
+
+
+def _as_json(value: Any) -> msgspec.Raw | None:
+    if type(value) is str:
+        value = value.encode(errors="replace")
+    return msgspec.Raw(value) if type(value) is bytes and value.startswith(b"{") else None
 
 
 def _custom(name: str, pattern: Pattern) -> Detector:

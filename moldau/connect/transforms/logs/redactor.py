@@ -16,11 +16,13 @@ import msgspec
 
 from moldau.connect.encoded_records import JsonValues
 from moldau.connect.records import Texts
-from moldau.connect.transforms.logs.detectors import SECRET_NAME, Detector, is_card, positions
+from moldau.connect.transforms.logs.detectors import Detector, is_card, positions
+from moldau.connect.transforms.logs.secrets import is_secret_name, is_secret_option
+from moldau.connect.transforms.removal.copies import is_json, scalar_text, unused_name
+from moldau.connect.transforms.removal.occurrences import SearchedText
 
 _PACK = msgspec.msgpack.Encoder().encode  # unlike JSON, it has texts and bytes as they are
-_IS_JSON = msgspec.json.Decoder(msgspec.Raw).decode
-_JSON_TOKEN = re.compile(r'("(?>(?:[^"\\]++|\\.)*)")(\s*+:)?|(-?[0-9][0-9.eE+-]*+)|[{}\]]', re.DOTALL)
+_JSON_TOKEN = re.compile(r'("(?>(?:[^"\\]++|\\.)*)")(\s*+:)?|(-?[0-9][0-9.eE+-]*+)|[{}\[\]]', re.DOTALL)
 _LEAST_CARD, _MOST_CARD = 4 * 10**12, 10**19
 _MOST_NAMES = 4096
 _CHUNK = 64  # values that are searched together; larger copies leave the cache and cause page faults
@@ -36,10 +38,13 @@ class Replacer(Protocol):
 
 
 class Redactor:
-    """`found` counts the matches by detector."""
+    """`found` counts the matches by detector, and `matches` lists them. The caller clears both."""
 
     def __init__(self, detectors: Sequence[Detector], replacer: Replacer) -> None:
         self.found: Counter[str] = Counter()
+        self.matches: list[tuple[str, str, str, bool]] = []  # detector, text, replacement, whether it is a number
+        self.secret_fields: list[str] = []  # the matches that only the name of their field revealed
+        self.known_secrets: Sequence[str] = ()  # it finds these in any text
         self._detectors = detectors
         self._replacer = replacer
         self._shortest = min(each.shortest for each in detectors)
@@ -69,15 +74,20 @@ class Redactor:
                 found.setdefault(first + index, []).append(at - starts[index])
         return found
 
-    def hinted_json(self, content: bytes, hints: Sequence[int]) -> bytes:
-        """`value` for JSON. In the usual case, it reads only the strings that have a hint."""
-        strings = None if self._secrets or b"\\" in content else _strings_at(content, hints)
+    def hinted_json(self, content: bytes, hints: Sequence[int]) -> bytes | None:
+        """`value` for JSON that reads only the strings with a hint. None if there may be more to do, such as a copy."""
+        strings = None if self._secrets or b"\\" in content or b"%" in content else _strings_at(content, hints)
         if not strings:
-            return bytes(self.value(msgspec.Raw(content)))
+            return None
+        self.matches.clear()
         for start, end in strings:
             text = content[start:end].decode()
             if (clean := self.text(text)) is not text:
                 content = content[: start - 1] + msgspec.json.encode(clean) + content[end + 1 :]
+        for _, match, _, _ in self.matches:
+            if match.encode() in content:
+                self.found.subtract(detector for detector, _, _, _ in self.matches)
+                return None
         return content
 
     def value(self, value: Any, is_secret: bool = False) -> Any:
@@ -85,9 +95,12 @@ class Redactor:
         if isinstance(value, str):
             return self._secret(value) if is_secret else self.text(value)
         if isinstance(value, dict):
-            return self.fields(value, self.field)
+            return self.fields(value, (lambda _, part: self.value(part, True)) if is_secret else self.field)
         if isinstance(value, list | tuple):
-            items = [self.value(each, is_secret) for each in value]
+            items = [
+                self.value(item, is_secret or (self._secrets and is_secret_option(before)))
+                for before, item in zip((None, *value), value, strict=False)
+            ]
             return value if all(new is old for new, old in zip(items, value, strict=True)) else items
         if isinstance(value, bytes | msgspec.Raw):
             text = bytes(value).decode(errors="surrogateescape")
@@ -112,12 +125,12 @@ class Redactor:
         if not renamed:
             return result
         used: Counter[Any] = Counter(name for name in fields if name not in renamed)
-        return {_unused(renamed[name], used) if name in renamed else name: each for name, each in result.items()}
+        return {unused_name(renamed[name], used) if name in renamed else name: each for name, each in result.items()}
 
     def text(self, text: str) -> str:
         if len(text) < self._shortest:
             return text
-        if text[0] in '{["' and _is_json(text):
+        if text[0] in '{["' and is_json(text):
             return self._json(text, False)
         spans = [
             (start, -end, each.name)
@@ -125,16 +138,29 @@ class Redactor:
             if len(text) >= each.shortest
             for start, end in each.find(text)
         ]
+        if self.known_secrets:
+            searched = SearchedText(text)
+            spans += [(start, -end, "secret") for known in self.known_secrets for start, end in searched.find(known)]
         if not spans:
             return text
         parts: list[str] = []
         at = 0
         for start, negated_end, name in sorted(spans):
             if start >= at:
-                parts += (text[at:start], self._replacer.text(name, text[start:-negated_end]))
-                self.found[name] += 1
+                parts += (text[at:start], self.replacement(name, text[start:-negated_end]))
             at = max(at, -negated_end)  # a match that overlaps the previous one goes with it
         return "".join(parts) + text[at:]
+
+    def replacement(self, name: str, match: str) -> str:
+        """Count a match of the detector `name`, and return what takes its place."""
+        self.found[name] += 1
+        replacement = self._replacer.text(name, match)
+        self.matches.append((name, match, replacement, False))
+        return replacement
+
+    def spans(self, text: str) -> dict[tuple[int, int], str]:
+        """The matches in a plain text, with the names of their detectors."""
+        return {span: detector.name for detector in self._detectors for span in detector.find(text)}
 
     def _name(self, name: Any) -> Any:
         clean = self.value(name)
@@ -145,13 +171,13 @@ class Redactor:
         return clean
 
     def _is_secret_name(self, name: Any) -> bool:
-        return type(name) is str and SECRET_NAME.search(name[-20:]) is not None
+        return type(name) is str and is_secret_name(name)
 
     def _secret(self, text: str) -> str:
         if not text:
             return text
-        self.found["secret"] += 1
-        return self._replacer.text("secret", text)
+        self.secret_fields.append(text)
+        return self.replacement("secret", text)
 
     def _number(self, number: Any, is_secret: bool) -> Any:
         if not is_secret:
@@ -160,32 +186,41 @@ class Redactor:
                 return number
             if not is_card(str(int(number))):
                 return number
-        self.found["secret" if is_secret else "card"] += 1
-        return type(number)(self._replacer.number(str(number if is_secret else int(number))))
+        name, digits = ("secret", str(number)) if is_secret else ("card", str(int(number)))
+        self.found[name] += 1
+        self.matches.append((name, scalar_text(number) or digits, self._replacer.text(name, digits), True))
+        return type(number)(self._replacer.number(digits))
 
     def _json(self, text: str, is_secret: bool) -> str:
         """It changes only the tokens that have a match, so the rest keeps its layout and its digits."""
         used: Counter[Any] = Counter()
+        in_secret = [is_secret]  # for each open object and array
+        follows_option = False
 
         def redact(token: re.Match[str]) -> str:
-            nonlocal is_secret
+            nonlocal is_secret, follows_option
             literal, colon, digits = token.groups()
             if digits:
                 number = Decimal(digits) if len(digits) <= 40 and "e" not in digits.lower() else None
                 clean = number if number is None else self._number(number, is_secret)
                 return digits if clean is number else str(clean)
             if not literal:
-                is_secret = False
+                if token[0] in "{[":
+                    in_secret.append(is_secret)
+                elif len(in_secret) > 1:
+                    in_secret.pop()
+                is_secret, follows_option = in_secret[-1], False
                 return token[0]
             before = json.loads(literal, strict=False) if "\\" in literal else literal[1:-1]
             if colon:
-                is_secret = self._secrets and self._is_secret_name(before)
+                is_secret, follows_option = in_secret[-1] or (self._secrets and self._is_secret_name(before)), False
                 after = before if before in self._clean_names else self._name(before)
             else:
-                after = self.value(before, is_secret)
+                after = self.value(before, is_secret or follows_option)
+                follows_option = self._secrets and is_secret_option(before)
             if after is before:
                 return token[0]
-            after = _unused(after, used) if colon else after
+            after = unused_name(after, used) if colon else after
             return json.dumps(after, ensure_ascii="\\u" in literal) + (colon or "")
 
         clean = _JSON_TOKEN.sub(redact, text)
@@ -205,21 +240,3 @@ def _strings_at(content: bytes, hints: Sequence[int]) -> list[tuple[int, int]] |
             return None
         strings.append((content.rfind(b'"', 0, at) + 1, end))
     return strings
-
-
-def _is_json(text: str) -> bool:
-    try:
-        _IS_JSON(text)
-    except (ValueError, RecursionError, msgspec.DecodeError):
-        return False
-    return True
-
-
-def _unused(name: Any, used: Counter[Any]) -> Any:
-    """Names that became the same get a number, so that no value is lost."""
-    unique = name
-    while used[unique]:
-        used[name] += 1
-        unique = f"{name}{used[name]}"
-    used[unique] += 1
-    return unique

@@ -12,6 +12,7 @@ import time
 from abc import abstractmethod
 from collections import OrderedDict
 from hashlib import blake2b
+from itertools import starmap
 from typing import Any
 
 import msgspec
@@ -53,14 +54,18 @@ class Sample(LogTransform):
     by = Setting("by", str, None, doc="An expression, such as trace_id. Records with the same result stay together.")
     exceptions = Setting("except", str, None, doc=_EXCEPT)
     rate_field = Setting("rate.field", str, "sample_rate", doc="The field for the rate. If empty, none is added.")
+    most_keys = Setting("max.keys", int, 100_000, least=1, doc="The different values whose repetitions are counted.")
 
     def prepare(self) -> None:
         self._by, self._is_exempt = self.expression("by"), self.expression("except")
         self._rate, self._field = self.rate, self.rate_field
+        self._most_keys = self.most_keys
+        self._repetitions: dict[bytes, int] = {}
+        self._generation = 0  # how often `_repetitions` was full
         self._fitter = SchemaFitter()
 
     def apply(self, record: Record) -> Record | None:
-        if (rate := self._rate_of(record.value, record)) is None:
+        if (rate := self._rate_of(*self._facts(record.value, record))) is None:
             self.counts["dropped"] += 1
             return None
         before, record.value = record.value, self._noted(record.value, rate, record)
@@ -70,22 +75,37 @@ class Sample(LogTransform):
 
     def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords:
         shared = Record(records.topic, None, records.key)
-        rates = ((each, self._rate_of(each, shared)) for each in records.values)
+        facts = [self._facts(value, shared) for value in records.values]  # this may raise, so it changes no state
+        rates = zip(records.values, starmap(self._rate_of, facts), strict=True)
         values = [self._noted(each, rate, shared) for each, rate in rates if rate is not None]
         self.counts["dropped"] += len(records) - len(values)
         return SameKeyRecords(records.topic, records.key, values)
 
-    def _rate_of(self, data: Any, record: Record) -> int | None:
-        """How many records this one stands for, or None to drop it."""
+    def _facts(self, data: Any, record: Record) -> tuple[int, bytes | None, bool]:
+        """The earlier rate, the hash (None if the record passes), and whether equal hashes are unrelated records."""
         value = readable(data)
         before = value.get(self._field) if type(value) is dict else None
         before = before if type(before) is int and before > 0 else 1
         if value is None or self._is_exempt(value, record):
-            return before
-        if _is_missing(identity := self._by(value, record)):
-            identity = [data, record.offset]
+            return before, None, False
+        is_alone = _is_missing(identity := self._by(value, record))
         # With the earlier rate in the hash, a second sampling is independent of the first.
-        return before * self._rate if int.from_bytes(_digest([identity, before])) % self._rate == 0 else None
+        digest = _digest([[data, record.offset] if is_alone else identity, before])
+        return before, digest, is_alone and record.offset is None
+
+    def _rate_of(self, before: int, digest: bytes | None, may_repeat: bool) -> int | None:
+        """How many records this one stands for, or None to drop it."""
+        if digest is None:
+            return before
+        if may_repeat:  # a source has no offset that tells identical lines apart
+            if len(self._repetitions) >= self._most_keys and digest not in self._repetitions:
+                self._repetitions.clear()
+                self._generation += 1
+            earlier = self._repetitions.get(digest, 0)
+            self._repetitions[digest] = earlier + 1
+            if earlier or self._generation:
+                digest = _digest([digest, earlier, self._generation])
+        return before * self._rate if int.from_bytes(digest) % self._rate == 0 else None
 
     def _noted(self, data: Any, rate: int, record: Record) -> Any:
         if not self._field or not isinstance(fields := parsed(data), dict):

@@ -65,7 +65,7 @@ def test_what_is_true(source: str) -> None:
         ("a and\n  b && c", "at line 2, column 6"),
         ("'é' == a and open('x')", "at column 14: there is no function open"),
         ("user-agent == 'x'", "value['user-agent']"),
-        ("severity > 'eror'", "at column 12: the severities are"),
+        ("severity > 'errro'", "at column 12: the severities are"),
         ("matches(a, '(')", "at column 12: invalid regular expression"),
         ("matches(a, b)", "must be a text in quotes"),
         (r"matches(a, '\bx')", "backspace"),
@@ -125,6 +125,13 @@ def test_keep_and_drop_read_fields_text_and_json(run: Any) -> None:
     keep, drop = (chain_of(kind, {"condition": "severity >= 'error'"}) for kind in ("Keep", "Drop"))
     assert (run(keep, values), run(drop, values)) == (values[:3], values[3:])
     assert keep.counts["transforms.t.dropped"] == keep.counts["transform_records_dropped"] == 3
+
+
+@pytest.mark.parametrize("condition", ["level == 'debug'", "'DEBUG' == level", "level in ('debug', 'x')"])
+def test_level_is_found_however_the_parser_stored_it(condition: str) -> None:
+    debug = [{"severity": "debug"}, {"level": "Debug"}, {"level": "20", "severity": "debug"}, "DEBUG: disk"]
+    others = [{"severity": "info"}, {"severity": "plain"}, {"level": "trace", "severity": "debug"}, {"level": "gold"}]
+    assert one_by_one(chain_of("Drop", {"condition": condition}), debug + others) == others
 
 
 def test_a_condition_is_a_predicate_of_any_transform() -> None:

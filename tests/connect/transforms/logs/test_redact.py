@@ -45,6 +45,17 @@ FOUND = {
         """Password=«hunter2»&a=1 "api_key": "«a \\" b»" tokens=5""",
         "Authorization: «Basic dXNlcg==» postgres://u:«p@ss»@db/x Bearer «abcdefghij»",
         f"«eyJhbGciOiJub25lIn0.eyJhIjoxfQ.» «AKIA{'A' * 16}» «ghp_{'a' * 36}»",
+        """{"user"=>"ann", "password"=>"«a b»"} password => «x» :token => '«it''s»'""",
+        """password:    «y» secret := «z» pwd == «a» pwd -> «b»""",
+        "Cookie: «theme=dark; session=abc» sent, Authorization: «ApiKey abc» ok map[Authorization:«[Basic abc]»]",
+        "password:\n  Enter it again",
+        'Authorization: «Digest username="ann", response="6629"» ok',
+        "Server=db;Pwd=«two words»;User=ann DB_PASS=«x» dbPass=«y» bypass=no PWD=/root OLDPWD=/ --- PASS: TestA",
+        "<password>«a b»</password> <w:Password Type='t'><![CDATA[«<x>»]]></w:Password> <password/> <tokens>5</tokens>",
+        "mysql --password «x» --db-pass '«a b»' -token «t» --password-stdin a --password --help ['--token', '«t»']",
+        "ALTER USER ann PASSWORD '«a b»'; IDENTIFIED BY '«x»' PASSWORD('«y»') unexpected token '<' password for ann",
+        r"""password=«a&b'c»&n=1 \x22token\x22:\x22«a b»\x22 {\"secret\":\"«a \\\" b»\",\"n\":1} 'token': b'«x»'""",
+        'password: «correct horse battery»\nn: 1 {"token": «{"a": "}", "b": [1]}», "n": 1} user[password]=«x»',
         "«-----BEGIN RSA PRIVATE" + " KEY-----\nabc\n-----END RSA PRIVATE KEY-----» end",
     ],
 }
@@ -73,6 +84,13 @@ def test_all_types_are_searched_and_kept() -> None:
     assert repr(value) == before
     assert redacted({MAIL: 1, "bob@example.com": 2}) == {X: 1, f"{X}2": 2}
     assert redacted({"db": {"Password": ["x", 5]}, "n": 5}, patterns="secret") == {"db": {"Password": [X, 0]}, "n": 5}
+
+
+def test_all_that_belongs_to_a_secret_field_is_masked() -> None:
+    value = {"token": {"a": "t", "b": [{"c": "t"}]}, "pwd_": "t", "cookie.id": "t", "argv": ["--password", "t", "k"]}
+    value |= {"DB_PASS": "t", "PWD": "k", "compass": "k"}
+    clean = json.dumps(value).replace('"t"', f'"{X}"')
+    assert json.dumps(redacted(value, patterns="secret")) == redacted(json.dumps(value), patterns="secret") == clean
 
 
 @pytest.mark.parametrize("kind", [bytes.decode, bytes, msgspec.Raw])
@@ -157,7 +175,8 @@ def test_the_prefilter_misses_nothing(name: str, monkeypatch: pytest.MonkeyPatch
 def test_long_and_malformed_values_end_in_linear_time() -> None:
     """With quadratic time, each would take minutes."""
     chain = chain_of("Redact", {"patterns": ",".join(BUILT_IN)})
-    for unit in ("a", "@", "a@a.", "4", "4111 ", ":", "1.", "AA11 ", "eyJ", "://a:", 'token="\\', "[", '{"a":', "+1"):
+    units = ("a", "@", "a@a.", "4", "4111 ", ":", "1.", "AA11 ", "eyJ", "://a:", 'token="\\', "[", '{"a":', "+1")
+    for unit in (*units, "token", "token=[", "<token ", "--token ", "cookie:a;", "token:a b=", "\\", "password:x\n"):
         (clean,) = as_batch(chain, [f"{unit * (60_000 // len(unit))} {MAIL}"])
         assert MAIL not in clean
 

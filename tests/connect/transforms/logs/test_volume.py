@@ -33,6 +33,14 @@ def test_rates_multiply_and_a_missing_field_is_no_group() -> None:
     assert {each["sample_rate"] for each in kept} == {9}
 
 
+@pytest.mark.parametrize("run", [one_by_one, as_batch])
+@pytest.mark.parametrize("most_keys", ["1", "1000"])
+def test_sample_keeps_its_share_of_identical_lines(run: Any, most_keys: str) -> None:
+    kept = run(chain_of("Sample", {"rate": "10", "max.keys": most_keys}), ["ping", "pong"] * 1000)
+    assert 60 < kept.count("ping") < 140
+    assert 60 < kept.count("pong") < 140
+
+
 def test_sample_extends_the_schema() -> None:
     record = Record("t", {"n": 1}, value_schema=Schema("struct", fields={"n": Schema("int8")}))
     chain_of("Sample", {"rate": "1"}).apply([record])

@@ -1,0 +1,121 @@
+"""Finds secrets in a text, in linear time: by the name before them, or by their own form. A secret is found whole."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from functools import lru_cache
+
+from moldau.connect.transforms.removal.assignments import QUOTE, Span, is_bare, value_span
+from moldau.connect.transforms.removal.names import owners
+
+_PASSWORDS = ("password", "passwd", "passphrase")
+# The short words must begin a name or a part of it: not bypass, or OLDPWD.
+_WORDS = (
+    r"(?i:password|passwd|passphrase|secret|token|authorization|cookie|(?:api|access|private|secret)[_-]?key)"
+    r"|(?<![A-Za-z])(?i:pwd|pass)|(?<=[a-z])P(?:wd|ass)|(?<=%[0-9A-F]{2})(?i:pwd|pass)"
+)
+_NAME = re.compile(rf"(?:{_WORDS})\Z", re.ASCII)
+_OPTION = re.compile(rf"--?[\w.-]{{0,64}}?(?:{_WORDS})", re.ASCII)
+_WORD = re.compile(rf"(?=[PpSsTtAaCcIi])(?:(?P<word>{_WORDS})|(?i:identified (?:with \w{{1,64}} )?by))", re.ASCII)
+_BEFORE_OPTION = re.compile(r"(?<![\w-])--?(?:\w[\w.-]*)?\Z", re.ASCII)
+_BEFORE_ELEMENT = re.compile(r"<[\w:.-]*\Z", re.ASCII)
+_AT_LINE_START = re.compile(r"(?:\A|\n)[ \t]*[\w.-]*\Z", re.ASCII)
+_LONGEST_NAME = 96
+
+_SIGN = re.compile(
+    rf"(?P<quote>{QUOTE})?\]?+[ \t]*+(?P<sign>={{1,3}}+>?|->|:=|:|%3[AD]|\\x3[AD])"
+    r"""(?:\s++(?=["'\[])|[ \t]*+)(?:=>[ \t]*+)?"""
+)
+_AFTER_OPTION = re.compile(rf"(?:{QUOTE},?+)?[ \t]*+(?<=[ \t,])(?!--)")
+_BEFORE_LITERAL = re.compile(rf"(?:[ \t]++\(?|\()(?=[EN]?{QUOTE})")
+_ELEMENT = re.compile(r"(?:\s[^<>]{0,256}+)?(?<!/)>(?:<!\[CDATA\[(.*?)(?:\]\]>|\Z)|([^<]*+))", re.DOTALL)
+_PARAMETER = r"""[\w-]++=(?:\\?"[^"]*+"|[^\s,"'\\]*+)"""
+_CREDENTIALS = re.compile(rf"""(?P<scheme>[A-Za-z][\w-]{{0,31}}+) ++(?:{_PARAMETER}(?:, *+{_PARAMETER})*|(?=\S))""")
+_SCHEMES = {"basic", "bearer", "token", "apikey", "api-key", "digest", "negotiate", "ntlm", "oauth", "aws4-hmac-sha256"}
+_COOKIE = r"""[^\s=;"']++(?:=(?:\\?"[^";\s]*+"|[^\s;"'\\]*+))?"""
+_COOKIES = re.compile(rf"{_COOKIE}(?:; *+{_COOKIE})*")
+_TO_SEMICOLON = re.compile(r"""[^;="'\n]{1,256}+(?=;)""")
+_REST_OF_LINE = re.compile(r"[^\n=:]*+(?=\n|\Z)")
+
+# The last group of each is the secret.
+_FORMS = [
+    re.compile(form, re.ASCII | re.DOTALL)
+    for form in (
+        r"Bearer ([\w.~+/=-]{8,}+)",
+        r"://[^\s/:@]{0,256}+:([^\s/]{1,256})@",
+        r"(-----BEGIN [A-Z ]{0,20}PRIVATE KEY[A-Z ]{0,6}-----.*?(?:-----END [A-Z ]{0,40}-----|\Z))",
+        r"(?<![\w-])(eyJ[\w-]{8,}+\.[\w-]{4,}+\.[\w-]*+|A[KS]IA[A-Z0-9]{16}\b"
+        r"|(?:gh[pousr]_|github_pat_|glpat-|xox[abprs]-|[sr]k_live_)[\w-]{16,}+)",
+    )
+]
+# In lower case, a text with a secret has one of these.
+SIGNS = (
+    *b"pass pwd secret token authorization cookie key identified bearer :// :\\ eyj akia asia".split(),
+    *b"ghp_ gho_ ghu_ ghs_ ghr_ github_pat_ glpat- xox k_live_".split(),
+)
+
+
+def is_secret_name(name: str) -> bool:
+    """Return whether a field with this name holds a secret, or a part of one."""
+    return _is_secret_name(name[-256:])
+
+
+def is_secret_option(argument: object) -> bool:
+    """Return whether the next argument of a command line is a secret."""
+    return type(argument) is str and argument.startswith("-") and _OPTION.fullmatch(argument) is not None
+
+
+def find_secrets(text: str) -> Iterator[Span]:
+    """Yield the start and end of each secret."""
+    position = 0
+    while word := _WORD.search(text, position):
+        position = word.end()
+        if (span := _value_after(word, text)) is not None and span[0] < span[1]:
+            yield span
+            position = span[1]
+    for form in _FORMS:
+        yield from (match.span(match.lastindex or 0) for match in form.finditer(text))
+
+
+@lru_cache(4096)
+def _is_secret_name(name: str) -> bool:
+    # PWD is the working directory.
+    return any(_NAME.search(part, max(0, len(part) - 20)) and part != "PWD" for part in (name, *owners(name)))
+
+
+def _value_after(word: re.Match[str], text: str) -> Span | None:
+    name, end = (word["word"] or "password").lower(), word.end()
+    before = text[max(0, word.start() - _LONGEST_NAME) : word.start()]
+    if word["word"] and (sign := _SIGN.match(text, end)):
+        return _assigned(word[0], before, sign, text)
+    if _BEFORE_OPTION.search(before) and (gap := _AFTER_OPTION.match(text, end)):
+        return value_span(text, gap.end())
+    if _BEFORE_ELEMENT.search(before) and (element := _ELEMENT.match(text, end)):
+        return element.span(element.lastindex or 0)
+    # SQL. Not for the others, because of messages such as: unexpected token '<'
+    if name in (*_PASSWORDS, "secret") and (gap := _BEFORE_LITERAL.match(text, end)):
+        return value_span(text, gap.end())
+    return None
+
+
+def _assigned(word: str, before: str, sign: re.Match[str], text: str) -> Span | None:
+    name, start = word.lower(), sign.end()
+    is_whole_word = not (sign["quote"] or before[-1:].isalnum() or before.endswith(("_", "-", ".")))
+    # The working directory in the log of sudo, and the results of tests.
+    if is_whole_word and ((word == "PWD" and text.startswith("/", start)) or (name, sign["sign"]) == ("pass", ":")):
+        return None
+    if not is_bare(text, start):
+        return value_span(text, start, in_json=bool(sign["quote"]))
+    end = value_span(text, start)[1]
+    if name == "cookie" and (cookies := _COOKIES.match(text, start)):
+        return start, max(end, cookies.end())
+    is_header = (name, sign["sign"]) == ("authorization", ":")
+    if (credentials := _CREDENTIALS.match(text, start)) and (is_header or credentials["scheme"].lower() in _SCHEMES):
+        after = credentials.end()
+        return start, value_span(text, after)[1] if text[after - 1] == " " or is_bare(text, after) else after
+    # A connection string and a line of settings allow spaces without quotes.
+    if before.rstrip().endswith(";") and (value := _TO_SEMICOLON.match(text, start)):
+        return start, max(end, value.end())
+    is_setting = name in _PASSWORDS and sign[0] != "=" and len(before) < _LONGEST_NAME and _AT_LINE_START.search(before)
+    return start, rest.end() if is_setting and (rest := _REST_OF_LINE.match(text, end)) else end

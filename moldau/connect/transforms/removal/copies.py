@@ -1,0 +1,244 @@
+"""Masks the copies of removed values in what remains of a log record.
+
+A parser leaves copies: `message` is often the whole line. But other data can be equal by chance, so the less
+distinctive a value is, the fewer places count:
+
+    a pair with the field's name        any text
+    a distinctive value                 any text, and names
+    a word of three or more characters  the message
+    anything shorter                    a text that also has the field before or after it, and so is the parsed line
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from decimal import Decimal
+from functools import cached_property
+from typing import Any, NamedTuple
+
+import msgspec
+
+from moldau.connect.parsing.parsed_line import COMMON
+from moldau.connect.transforms.removal.assignments import value_span
+from moldau.connect.transforms.removal.names import NamedValues, json_text, json_tokens, owners
+from moldau.connect.transforms.removal.occurrences import Mask, SearchedText, replaced
+
+MASK = "[REDACTED]"
+COMPUTED = COMMON - {"message"}  # parsers compute these, so they neither have nor are copies
+
+_IS_JSON = msgspec.json.Decoder(msgspec.Raw).decode
+_MESSAGES = ("message", "rest")  # the second has the parts of a line that a parser has no field for
+_NO_VALUES = frozenset(("", "-", "null"))
+_SHORTEST_WORD, _SHORTEST_CODE, _SHORTEST_DISTINCTIVE = 3, 6, 12
+_FIELD_NAME = re.compile(r"[A-Za-z_][A-Za-z_.-]*+[0-9]{0,2}")
+_MOST_SIGNS = 64  # with more names, it is faster to read each text than to search it for them
+_NOTHING_NAMED = NamedValues(())
+
+
+class RemovedValue(NamedTuple):
+    """`neighbours` are the texts of the fields before and after it."""
+
+    text: str
+    replacement: str
+    is_number: bool = False
+    neighbours: Sequence[str] = ()
+
+    @property
+    def is_distinctive(self) -> bool:
+        """Whether other data is unlikely to contain it by chance."""
+        return len(self.text) >= (_SHORTEST_DISTINCTIVE if self.text.isalpha() else _SHORTEST_CODE)
+
+
+def scalar_text(value: Any) -> str | None:
+    """Return a text, number or boolean as a line would have it. None for anything else, and for an empty value."""
+    if type(value) is str:
+        return None if value in _NO_VALUES or value.isspace() else value
+    if type(value) in (int, Decimal):
+        return str(value)
+    if type(value) in (float, bool, msgspec.Raw):
+        return scalar_text(msgspec.json.encode(value).decode(errors="replace").removesuffix(".0"))
+    return None
+
+
+def scalars(value: Any) -> Iterator[Any]:
+    """Yield all that is nested in a value."""
+    if isinstance(value, dict | list | tuple):
+        for item in value.values() if isinstance(value, dict) else value:
+            yield from scalars(item)
+    else:
+        yield value
+
+
+def neighbours_of(fields: Mapping[Any, Any]) -> dict[Any, list[str]]:
+    """Return for each field the texts of the nearest fields with a value."""
+    texts = [(name, text) for name, value in fields.items() if name not in COMMON and (text := scalar_text(value))]
+    return {
+        name: [text for _, text in (*texts[max(0, index - 1) : index], *texts[index + 1 : index + 2])]
+        for index, (name, _) in enumerate(texts)
+    }
+
+
+def is_json(text: str) -> bool:
+    """Return whether the text is a valid JSON value."""
+    try:
+        _IS_JSON(text)
+    except (ValueError, RecursionError, msgspec.DecodeError):
+        return False
+    return True
+
+
+def unused_name(name: Any, used: Counter[Any]) -> Any:
+    """Number the names that became the same, so that no value is lost."""
+    unique = name
+    while used[unique]:
+        used[name] += 1
+        unique = f"{name}{used[name]}"
+    used[unique] += 1
+    return unique
+
+
+class Copies:
+    """The copies of the values that one step removed from one record. What has none is returned as the same object.
+
+    `names` are the removed fields, and `kept` the record's others. With `masks_equal`, a field that only has the same
+    value is masked too. Otherwise it is listed in `equal_fields`: it is a duplicate or a copy that the user wants.
+    """
+
+    def __init__(
+        self,
+        values: Sequence[RemovedValue],
+        *,
+        masks_equal: bool,
+        names: Collection[str] = (),
+        kept: Collection[str] = (),
+        named: NamedValues = _NOTHING_NAMED,
+        replacement: str = MASK,
+    ) -> None:
+        self.masked = 0
+        self.equal_fields: list[str] = []
+        self._values = values
+        self._distinctive = {value.text: value for value in values if value.is_distinctive}
+        self._in_names = [value for value in self._distinctive.values() if not _FIELD_NAME.fullmatch(value.text)]
+        self._masks_equal = masks_equal
+        self._names = names
+        self._kept = kept
+        self._named = named
+        self._replacement = replacement
+        signs = names if len(names) <= _MOST_SIGNS else ("",)
+        self._signs = {*(value.text for value in values), *signs, *named.literals, "\\", "%", '""', "\x1b"}
+
+    def in_fields(
+        self, fields: dict[Any, Any], is_exempt: Callable[[str], bool] | None = None, prefix: str = ""
+    ) -> Any:
+        """Return the fields without copies, in their values and names."""
+        result, renamed = fields, {}
+        for name, value in fields.items():
+            dotted = f"{prefix}{name}"
+            if dotted in COMPUTED or (is_exempt is not None and is_exempt(dotted)):
+                continue
+            if (clean := self.in_value(dotted, value, is_exempt)) is not value:
+                result = fields.copy() if result is fields else result
+                result[name] = clean
+            if self._in_names and type(name) is str and (clean := self._in_name(name)) is not name:
+                renamed[name] = clean
+        if not renamed:
+            return result
+        used = Counter(name for name in fields if name not in renamed)
+        return {unused_name(renamed[name], used) if name in renamed else name: value for name, value in result.items()}
+
+    def in_value(self, name: str, value: Any, is_exempt: Callable[[str], bool] | None = None) -> Any:
+        """Return the value of the field `name` without copies. It keeps its type."""
+        if type(value) is str:
+            return self._in_text(name, value) if any(map(value.__contains__, self._signs)) else value
+        if isinstance(value, dict):
+            return self.in_fields(value, is_exempt, f"{name}.")
+        if isinstance(value, list | tuple):
+            items = [self.in_value(name, item, is_exempt) for item in value]
+            return value if all(new is old for new, old in zip(items, value, strict=True)) else items
+        if type(value) is bytes:
+            text = value.decode(errors="surrogateescape")
+            clean = self.in_value(name, text)
+            return value if clean is text else clean.encode(errors="surrogateescape")
+        if type(value) in (int, float, Decimal) and self._distinctive and scalar_text(value) in self._distinctive:
+            return type(value)(0) if self._is_equal_masked(name) else value
+        return value
+
+    def _is_equal_masked(self, name: str) -> bool:
+        if self._masks_equal:
+            self.masked += 1
+        else:
+            self.equal_fields.append(name)
+        return self._masks_equal
+
+    def _in_text(self, name: str, text: str) -> str:
+        is_message = name.rpartition(".")[2] in _MESSAGES
+        if not is_message and text in self._distinctive:
+            return self._distinctive[text].replacement if self._is_equal_masked(name) else text
+        if text.lstrip().startswith(("{", "[")) and is_json(text):
+            return self._in_json(text)
+        masks = [(start, end, self._replacement) for start, end in self._named.spans(text, self._names) if start < end]
+        named_values = {text[start:end] for start, end, _ in masks}
+        searched = SearchedText(text)
+        for value in self._values:
+            is_certain = value.is_distinctive or (is_message and len(value.text) >= _SHORTEST_WORD)
+            if is_certain or (value.text not in named_values and _is_in_parsed_line(value, text, searched)):
+                within_words = len(value.text) >= _SHORTEST_DISTINCTIVE
+                spans = searched.find(value.text, is_number=value.is_number, within_words=within_words)
+                masks += [(start, end, value.replacement) for start, end in spans]
+        return self._replaced(text, masks)
+
+    def _in_name(self, name: str) -> str:
+        if not (values := [value for value in self._in_names if value.text in name]):
+            return name
+        searched = SearchedText(name)
+        return self._replaced(
+            name, [(*span, value.replacement) for value in values for span in searched.find(value.text)]
+        )
+
+    def _in_json(self, text: str) -> str:
+        """The JSON stays valid, and keeps its layout."""
+        masks: list[Mask] = []
+        done = 0
+        for name, token, (start, end), is_name in json_tokens(text):
+            if start < done:
+                continue
+            is_removed = not is_name and self._is_removed(name)
+            if token in ("{", "["):
+                if (is_removed and not self._named.has_exceptions) or name in self._emptied:
+                    done = value_span(text, start, in_json=True)[1]
+                    masks.append((start, done, json.dumps(self._replacement)))
+                continue
+            value = json_text(token) if token[0] == '"' else token
+            if is_removed and token != "null":
+                clean = self._replacement
+            elif is_name:
+                clean = self._in_name(value)
+            else:  # the names of a message's own fields vary, such as msg and text
+                clean = self.in_value(name if token[0] != '"' or " " not in value else "message", value)
+            if clean != value:
+                self.masked += is_removed
+                masks.append((start, end, json.dumps(clean, ensure_ascii="\\u" in token)))
+        self.masked += sum(text[start] in "{[" for start, _, _ in masks)
+        return replaced(text, masks)[0]
+
+    def _is_removed(self, name: str) -> bool:
+        return any(map(self._names.__contains__, (name, *owners(name, is_log=False)))) or self._named.selects(name)
+
+    @cached_property
+    def _emptied(self) -> set[str]:
+        """The JSON objects of which all flattened fields are gone. Their names may be data too."""
+        parents = {parent for name in self._names for parent in owners(name, is_log=False)}
+        parents -= {parent for name in self._kept for parent in owners(str(name), is_log=False)}
+        return {name for name in parents if not any(map(self._kept.__contains__, (name, *owners(name, is_log=False))))}
+
+    def _replaced(self, text: str, masks: list[Mask]) -> str:
+        text, count = replaced(text, masks)
+        self.masked += count
+        return text
+
+
+def _is_in_parsed_line(value: RemovedValue, text: str, searched: SearchedText) -> bool:
+    return any(other not in (text, value.text) and other in searched for other in value.neighbours)

@@ -1,0 +1,225 @@
+"""Completes the removal of fields from a log record, for the transforms that drop or mask them by name."""
+
+from __future__ import annotations
+
+import logging
+import re
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from itertools import repeat
+from typing import Any
+
+import msgspec
+
+from moldau.connect.parsing.severity import severity_of_level
+from moldau.connect.records import SameKeyRecords
+from moldau.connect.settings import Setting
+from moldau.connect.transforms.base import Record, Transform
+from moldau.connect.transforms.removal.copies import (
+    COMPUTED,
+    MASK,
+    Copies,
+    RemovedValue,
+    neighbours_of,
+    scalar_text,
+    scalars,
+)
+from moldau.connect.transforms.removal.names import NamedValues, is_log_record, line_field, owners
+from moldau.connect.transforms.removal.occurrences import replaced
+from moldau.connect.transforms.removal.origin_key import mask_origin_key
+from moldau.connect.transforms.removal.pieces import SHORTEST_PIECE, SplitLines
+from moldau.connect.transforms.removal.suspects import searched_texts, suspect_rows
+
+logger = logging.getLogger(__name__)
+
+_encode = msgspec.json.Encoder().encode
+_MOST_WARNINGS = 20
+_MOST_COLUMNS = 64  # with more, a search of each record alone is faster
+_LEVEL_FIELD = re.compile("level|lvl|severity|priority", re.IGNORECASE)
+
+
+class MasksCopies(Transform):
+    """The settings of each transform that removes data."""
+
+    copies = Setting(
+        "copies",
+        str,
+        "auto",
+        allowed=("auto", "mask", "keep"),
+        doc="Whether removed values are masked elsewhere in the record: auto (in log records), mask or keep.",
+    )
+    most_values = Setting(
+        "copies.max.values", int, 1000, least=1, doc="The values of one record whose copies are searched."
+    )
+
+    def searched(self, texts: Collection[str]) -> Collection[str]:
+        """Return the texts whose copies are searched. Each costs a pass over the record, so their number is bounded."""
+        if len(texts) <= self.most_values:
+            return texts
+        self.counts["values_not_searched"] += len(texts) - self.most_values
+        return dict.fromkeys(sorted(texts, key=len, reverse=True)[: self.most_values])
+
+
+class FieldRemoval:
+    """One step's state. `mask` is None if the step drops its fields, and otherwise the text for their copies."""
+
+    def __init__(self, transform: MasksCopies, copies: str, named: NamedValues, mask: str | None = None) -> None:
+        self.named = named
+        self.is_on = copies != "keep"
+        self.split_lines = SplitLines()
+        self._copies = copies
+        self._transform = transform
+        self._counts = transform.counts
+        self._is_masking = mask is not None
+        self._replacement = mask or MASK
+        self._warned: set[str] = set()
+
+    def applies_to(self, fields: Collection[Any]) -> bool:
+        """Return whether copies are masked in a value with these fields."""
+        return is_log_record(fields) if self._copies == "auto" else self._copies == "mask"
+
+    def without_copies(
+        self, record: Record, before: dict[str, Any], after: dict[str, Any], removed: Sequence[tuple[str, Any]]
+    ) -> dict[str, Any]:
+        """Return `after` without copies of `removed`, which are dotted names and values.
+
+        It also changes the record's headers and, for a mask, the key.
+        """
+        after = self._without_continuation(record, after)
+        removed = [(name, value) for name, value in removed if not _is_computed(name, value)]
+        items = {
+            (text, name): item for name, value in removed for item in scalars(value) if (text := scalar_text(item))
+        }
+        texts = self._transform.searched(dict.fromkeys(text for text, _ in items))
+        names = _names_in_line((name for name, _ in removed), after)
+        if self._is_masking:
+            mask_origin_key(self._transform, record, before, after)
+        if record.key is not None and texts and "the key" not in self._warned:
+            key_texts = set(map(scalar_text, scalars(record.key)))
+            if not key_texts.isdisjoint(texts):
+                self._warn("the key", "MaskField$Value masks the key of a log source along with its field")
+        if not record.headers and not may_contain(after, texts, self.pair_names(names)):
+            return after
+        neighbours = neighbours_of(before)
+        values = [
+            RemovedValue(text, self._replacement, type(item) is not str, neighbours.get(name, ()))
+            for (text, name), item in items.items()
+            if text in texts
+        ]
+        copies = Copies(
+            values,
+            masks_equal=self._is_masking,
+            names=names,
+            kept=after,
+            named=self.named,
+            replacement=self._replacement,
+        )
+        after = copies.in_fields(after)
+        if record.headers:
+            record.headers = [(name, copies.in_value(name, value)) for name, value in record.headers]
+        if copies.masked:
+            self._counts["copies_masked"] += copies.masked
+        for name in copies.equal_fields:
+            self._warn(name, "remove that too, unless it is meant to stay")
+        return after
+
+    def apply_to_each(self, records: SameKeyRecords) -> SameKeyRecords:
+        """Implement `apply_same_key` by the step's `apply`. Raises ValueError if the keys diverge."""
+        results = [Record(records.topic, value, records.key) for value in records.values]
+        with undone_on_error(self._transform, self.split_lines):
+            for record in results:
+                self._transform.apply(record)
+            key = results[0].key if results else records.key
+            if any(record.key != key for record in results):
+                raise ValueError("the records no longer have one key")
+        return SameKeyRecords(records.topic, key, [record.value for record in results])
+
+    def apply_to_suspects(self, records: SameKeyRecords, results: list[Any], names: Collection[str]) -> SameKeyRecords:
+        """The same for dicts, given `results` in which only the fields `names` are removed. It takes them over."""
+        values = records.values
+        if len(names) > min(_MOST_COLUMNS, self._transform.most_values):
+            return self.apply_to_each(records)
+        contents = list(map(_encode, values))
+        columns = (searched_texts(list(map(_encode, map(dict.get, values, repeat(name))))) for name in names)
+        with undone_on_error(self._transform, self.split_lines):
+            for index in sorted(suspect_rows(contents, columns, self.pair_names(names))):
+                record = Record(records.topic, values[index], records.key)
+                self._transform.apply(record)
+                results[index] = record.value
+        return SameKeyRecords(records.topic, records.key, results)
+
+    def pair_names(self, removed: Iterable[str]) -> set[str]:
+        """Return texts of which each pair that must be masked has one in its name."""
+        return {*self.named.literals, *(name.rstrip("_").rpartition(".")[2] for name in removed)}
+
+    def _without_continuation(self, record: Record, fields: dict[str, Any]) -> dict[str, Any]:
+        message = fields.get(name := line_field(fields))
+        if type(message) is not str or (len(message) < SHORTEST_PIECE and not self.split_lines.endings):
+            return fields
+        spans = self.split_lines.continued(record, message, self.named.spans)
+        message, count = replaced(message, [(start, end, self._replacement) for start, end in spans])
+        if not count:
+            return fields
+        self._counts["copies_masked"] += count
+        return fields | {name: message}
+
+    def _warn(self, place: str, remedy: str) -> None:
+        if place not in self._warned and len(self._warned) < _MOST_WARNINGS:
+            self._warned.add(place)
+            logger.warning(
+                "A transform removed a field from a log record, but %s has the same value; %s", place, remedy
+            )
+
+
+def may_contain(fields: dict[str, Any], texts: Iterable[str], names: Collection[str] = ()) -> bool:
+    """Return False if the fields have none of the texts, and no pair with one of the names. Most records have none."""
+    try:
+        content = _encode(fields).decode()
+    except (TypeError, ValueError):
+        return True
+    if "\\" in content or "%" in content or any(map(content.__contains__, texts)):
+        return True
+    has_pair = "=" in content or "'" in content or "`" in content or "&quot;" in content
+    return has_pair and (len(names) > _MOST_COLUMNS or any(map(content.__contains__, names)))
+
+
+def parts_of(
+    names: Collection[Any], is_named: Callable[[str], bool], spared: Collection[str], *, is_log: bool = True
+) -> Iterator[str]:
+    """Yield the names that a parser made from a named field. One in `spared` is not taken for a duplicate."""
+    for name in names:
+        if type(name) is str and ("." in name or "_" in name):
+            # The third field with one name gets an underscore and a number.
+            numbered = name.rstrip("0123456789")
+            own = numbered if is_log and numbered[-1] == "_" and numbered in names else name
+            if any(map(is_named, owners(own, is_log=is_log and name not in spared))):
+                yield name
+
+
+@contextmanager
+def undone_on_error(transform: Transform, split_lines: SplitLines) -> Iterator[None]:
+    """Restore a step's state if the block raises, so that the chain can repeat the batch record by record."""
+    counts, endings = transform.counts.copy(), split_lines.endings.copy()
+    try:
+        yield
+    except Exception:
+        transform.counts.clear()
+        transform.counts.update(counts)
+        split_lines.endings = endings
+        raise
+
+
+def _is_computed(name: str, value: Any) -> bool:
+    """A level stays as the severity in any case, and its word is common in messages."""
+    return name in COMPUTED or (_LEVEL_FIELD.search(str(name)) is not None and severity_of_level(value) is not None)
+
+
+def _names_in_line(removed: Iterable[str], kept: Collection[str]) -> set[str]:
+    """The line has `host_` as `host`, and a field of Parse's `target.field` without that prefix."""
+    names = set()
+    for name in removed:
+        names |= {name, name.rstrip("_")}
+        target, _, rest = name.partition(".")
+        if target in kept and rest and rest not in kept:
+            names.add(rest)
+    return names

@@ -1,0 +1,103 @@
+"""The names that belong to a field of a log record, and where a text has a value under such a name."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Collection, Iterable, Iterator
+from typing import Any
+
+from moldau.connect.transforms.logs.paths import glob_matcher
+from moldau.connect.transforms.removal.assignments import QUOTE, Span, value_span
+
+UNPARSED = "unparsed_line"  # what a file of plain data has instead of a message
+
+_PAIR = re.compile(rf"(?<![\w.@-])(?P<name>[\w.@-]{{1,256}}+)(?:=|(?P<quoted>{QUOTE})\s{{0,64}}+:\s{{0,64}}+)")
+_JSON_TOKEN = re.compile(r'("(?>(?:[^"\\]++|\\.)*)")(\s*+:\s*+)?|[{}\[\]]|[^\s,{}\[\]"]++', re.DOTALL)
+_LONGEST_NAME = 1024  # with longer ones, the work for all of a name's parents would be quadratic
+_WILDCARD = re.compile(r"[*?]|\[[^\]]*\]")
+
+
+def is_log_record(fields: Collection[Any]) -> bool:
+    """Return whether these are the fields of a log record, of which earlier steps may have removed some."""
+    if "message" in fields:
+        return "severity" in fields or "timestamp" in fields or "file" in fields or "sender" in fields
+    return ("severity" in fields and "timestamp" in fields) or UNPARSED in fields
+
+
+def line_field(fields: Collection[Any]) -> str:
+    """Return the name of the field that has the piece of a split line."""
+    return UNPARSED if UNPARSED in fields else "message"
+
+
+def owners(name: str, *, is_log: bool = True) -> Iterator[str]:
+    """Yield the names of the fields that a parser may have made this one from.
+
+    `user.email` is a part of `user`. In a log record, `host_` was `host` in the line, and `id_all` has each `id`.
+    """
+    name = name[:_LONGEST_NAME]
+    while True:
+        if is_log and (original := name.removesuffix("_all").rstrip("_")) != name:
+            yield original
+        name, dot, _ = name.rpartition(".")
+        if not dot:
+            return
+        yield name
+
+
+class NamedValues:
+    """Finds the values of some fields in texts that were not parsed, such as the pieces of a long line."""
+
+    def __init__(self, globs: Iterable[str], is_exception: Callable[[str], bool] | None = None) -> None:
+        # A glob such as * says nothing about a text: any pair in a sentence would match it.
+        leaves = {glob: glob.removesuffix(".*").rpartition(".")[2] for glob in globs}
+        literals = {glob: max(_WILDCARD.split(leaf), key=len) for glob, leaf in leaves.items()}
+        usable = [glob for glob, literal in literals.items() if literal]
+        self.literals = frozenset(literals[glob] for glob in usable)  # a text with a match has one of them
+        self._matches = glob_matcher(usable)
+        self._matches_leaf = glob_matcher([leaves[glob] for glob in usable])
+        self._is_exception = is_exception
+        self.has_exceptions = is_exception is not None
+
+    def selects(self, name: str) -> bool:
+        """Return whether the dotted name is one of the fields, or a part of one."""
+        names = (name, *owners(name))
+        return any(map(self._matches, names)) and not (self._is_exception and any(map(self._is_exception, names)))
+
+    def spans(self, text: str, also: Collection[str] = ()) -> Iterator[Span]:
+        """Yield the values in `name=value` and `"name": value`, also for the names in `also`."""
+        if not also and not any(literal in text for literal in self.literals):
+            return
+        position = 0
+        while pair := _PAIR.search(text, position):
+            name, position, in_json = pair["name"], pair.end(), pair["quoted"] is not None
+            # A fragment of JSON does not show which object a name is in.
+            if name in also or self.selects(name) or (in_json and self._matches_leaf(name)):
+                start, position = value_span(text, position, in_json=in_json)
+                if start < position or position == len(text):
+                    yield start, position
+
+
+def json_tokens(text: str) -> Iterator[tuple[str, str, Span, bool]]:
+    """Yield the names and values of valid JSON: the dotted name, the token, its span, and whether it is a name.
+
+    An object or array is its opening bracket.
+    """
+    parents: list[str] = []
+    name = ""
+    for token in _JSON_TOKEN.finditer(text):
+        if token[2]:
+            own = json_text(token[1])
+            name = (f"{parents[-1]}.{own}" if parents[-1] else own)[:_LONGEST_NAME]
+            yield name, token[1], token.span(1), True
+        elif token[0] in ("}", "]"):
+            name = parents.pop()
+        else:
+            yield name, token[0], token.span(), False
+            if token[0] in ("{", "["):
+                parents.append(name)
+
+
+def json_text(literal: str) -> str:
+    """Return the text of a JSON string."""
+    return str(json.loads(literal, strict=False)) if "\\" in literal else literal[1:-1]

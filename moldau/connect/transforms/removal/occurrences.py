@@ -1,0 +1,113 @@
+"""Finds a known value in a text, also where the text has it escaped, and replaces spans."""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Sequence
+from urllib.parse import unquote
+
+from moldau.connect.transforms.removal.assignments import Span
+
+Mask = tuple[int, int, str]  # a span and its replacement
+
+_BACKSLASHED = re.compile(r"(?:\\u[0-9a-fA-F]{4})+|(?:\\x[0-9a-fA-F]{2})+|\\.|\"\"|\x1b\[[0-9;:]{0,32}[mK]", re.DOTALL)
+_PERCENT_ENCODED = re.compile(r"(?:%[0-9a-fA-F]{2})+")
+_CONTROLS = {"n": "\n", "r": "\r", "t": "\t", "b": "\b", "f": "\f", '"': '"', "'": "'", "\\": "\\", "/": "/", "]": "]"}
+_MOST_LEVELS = 3  # JSON in JSON in JSON
+_ZEROS = re.compile(r"(?:\.0)?0*+")
+
+
+class SearchedText:
+    """A text and its decoded forms, which know the position of each character in the original."""
+
+    def __init__(self, text: str) -> None:
+        self._forms = [_Form(text)]
+        for _ in range(_MOST_LEVELS):
+            if not self._decode(_BACKSLASHED):
+                break
+        if "%" in text:
+            self._decode(_PERCENT_ENCODED)
+
+    def __contains__(self, value: str) -> bool:
+        return next(self.find(value), None) is not None
+
+    def find(self, value: str, *, is_number: bool = False, within_words: bool = False) -> Iterator[Span]:
+        """Yield the spans of `value`. A number may have more zeros at its ends."""
+        for form in self._forms:
+            text, end = form.text, 0
+            while (start := text.find(value, end)) >= 0:
+                floor, end = end, start + len(value)
+                if is_number:
+                    while start > floor and text[start - 1] == "0":
+                        start -= 1
+                    if ("." in value or text.startswith(".0", end)) and (zeros := _ZEROS.match(text, end)):
+                        end = zeros.end()
+                if within_words or not (_is_within_word(text, start) or _is_within_word(text, end)):
+                    yield form.original(start, is_end=False), form.original(end, is_end=True)
+
+    def _decode(self, escapes: re.Pattern[str]) -> bool:
+        encoded = self._forms[-1]
+        if escapes.search(encoded.text) is None:
+            return False
+        self._forms.append(encoded.decoded(escapes))
+        return True
+
+
+class _Form:
+    def __init__(self, text: str, encoded: _Form | None = None, changes: Sequence[tuple[Span, Span]] = ()) -> None:
+        self.text = text
+        self._encoded = encoded
+        self._changes = changes  # the span of each escape here, and in the encoded form
+        self._starts = [start for (start, _), _ in changes]
+
+    def decoded(self, escapes: re.Pattern[str]) -> _Form:
+        changes: list[tuple[Span, Span]] = []
+        shift = 0
+
+        def decode(escape: re.Match[str]) -> str:
+            nonlocal shift
+            plain, start = _unescaped(escape[0]), escape.start() - shift
+            changes.append(((start, start + len(plain)), escape.span()))
+            shift += len(escape[0]) - len(plain)
+            return plain
+
+        return _Form(escapes.sub(decode, self.text), self, changes)
+
+    def original(self, position: int, *, is_end: bool) -> int:
+        """A position within a run of escapes moves outwards."""
+        if self._encoded is None:
+            return position
+        if index := bisect_right(self._starts, position - is_end):
+            (_, end), (encoded_start, encoded_end) = self._changes[index - 1]
+            position = encoded_end + position - end if position >= end else encoded_end if is_end else encoded_start
+        return self._encoded.original(position, is_end=is_end)
+
+
+def replaced(text: str, masks: Iterable[Mask]) -> tuple[str, int]:
+    """Return the text with the spans replaced, and their number. Spans that overlap become one."""
+    parts: list[str] = []
+    done = 0
+    for start, end, replacement in sorted(masks, key=lambda mask: (mask[0], -mask[1])):
+        if start >= done:
+            parts += (text[done:start], replacement)
+        done = max(done, end)
+    result = "".join(parts) + text[done:]
+    return (text, 0) if result == text else (result, len(parts) // 2)
+
+
+def _is_within_word(text: str, position: int) -> bool:
+    pair = text[position - 1 : position + 1] if position else ""
+    # Chinese and Japanese have no spaces between words.
+    return len(pair) == 2 and (pair.isdigit() or (pair.isalpha() and max(pair) < "\u3000"))
+
+
+def _unescaped(escape: str) -> str:
+    if escape[0] == "%":
+        return unquote(escape, errors="backslashreplace")
+    if escape[0] != "\\":
+        return '"' if escape == '""' else ""
+    if len(escape) == 2:
+        return _CONTROLS.get(escape[1], escape)
+    content = bytes.fromhex(escape.replace(escape[:2], ""))
+    return content.decode("utf-16-be" if escape[1] == "u" else "utf-8", errors="backslashreplace")

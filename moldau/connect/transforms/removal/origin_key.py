@@ -1,0 +1,27 @@
+"""The key of a log record, which repeats the field with its file, sender or host."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from moldau.connect.log_keys import HEADER, log_header
+from moldau.connect.transforms.base import Record, Transform
+
+ORIGIN_FIELDS = ("file", "sender", "host")
+
+
+def mask_origin_key(transform: Transform, record: Record, before: dict[str, Any], after: dict[str, Any]) -> bool:
+    """Give the key the mask of the field that it repeats, and return whether it changed.
+
+    Such a key is no id, so records are not lost if it becomes the same for all of them.
+    """
+    key = record.key
+    for name in ORIGIN_FIELDS if type(key) is str else ():
+        if before.get(name) == key and type(masked := after.get(name)) is str and masked != key:
+            record.key = masked
+            transform.masked_keys.add(masked)
+            transform.counts["keys_redacted"] += 1
+            if record.headers:  # a checksum would reveal an address
+                record.headers = [log_header(masked) if header[0] == HEADER else header for header in record.headers]
+            return True
+    return False

@@ -1,0 +1,62 @@
+"""Follows a value that must be masked from one piece of a split line into the next.
+
+Pieces have no mark, and a sink's transforms see them too. They are consecutive records with the same key, of which all
+but the last are long. So the end of each long text is remembered, and searched again together with the next text.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Hashable, Iterable
+
+from moldau.connect.transforms.base import Record
+from moldau.connect.transforms.removal.assignments import Span, abridged
+
+SHORTEST_PIECE = 1024  # in characters; record.max.bytes is at least 8192, and a line is split in halves
+_SHORTEST_WITHOUT_BOUNDARY = 3500
+_BOUNDARIES = " \n\t,<>/"
+_CONTEXT = 160  # enough for the name before a value
+_MOST_STREAMS = 4096
+_KEY_BEGINS = re.compile(r"-----BEGIN [A-Z ]{0,20}PRIVATE KEY")
+_KEY_CONTINUES = re.compile(r"\s*+(?:[A-Za-z0-9+/=]*+\s*+\Z|-----END |Proc-Type: |DEK-Info: )")
+
+
+class SplitLines:
+    """The ends of the texts that the next record of the same file or sender may continue."""
+
+    def __init__(self, *, follows_keys: bool = False) -> None:
+        """`follows_keys`: whether a private key that is logged line by line continues in short records too."""
+        self.endings: dict[Hashable, str] = {}
+        self._follows_keys = follows_keys
+
+    def is_open(self, record: Record) -> bool:
+        """Return whether the record may continue the previous one."""
+        return bool(self.endings) and _stream(record) in self.endings
+
+    def continued(self, record: Record, text: str, find: Callable[[str], Iterable[Span]]) -> list[Span]:
+        """Return the spans of `text` that `find` needs the previous piece for, and remember how `text` ends."""
+        before = self.endings.pop(_stream(record), "") if self.endings else ""
+        if len(text) < SHORTEST_PIECE and self._is_in_key(before) and not _KEY_CONTINUES.match(text):
+            before = ""
+        whole = before + text
+        is_piece = len(text) >= SHORTEST_PIECE and (text[-1] in _BOUNDARIES or len(text) >= _SHORTEST_WITHOUT_BOUNDARY)
+        if not (before or is_piece or self._is_in_key(whole)):
+            return []
+        spans = list(find(whole))
+        unfinished = min((start for start, end in spans if end == len(whole)), default=None)
+        if is_piece or (unfinished is not None and self._is_in_key(whole)):
+            start = len(whole) if unfinished is None else unfinished
+            if len(self.endings) >= _MOST_STREAMS:
+                del self.endings[next(iter(self.endings))]
+            self.endings[_stream(record)] = whole[max(0, start - _CONTEXT) : start] + abridged(whole[start:])
+        cut = len(before)
+        own = {(start + cut, end + cut) for start, end in find(text)} if cut else set(spans)
+        return [(max(0, start - cut), end - cut) for start, end in spans if cut < end and (start, end) not in own]
+
+    def _is_in_key(self, text: str) -> bool:
+        start = text.rfind("-----BEGIN ") if self._follows_keys else -1
+        return start >= 0 and _KEY_BEGINS.match(text, start) is not None and text.find("-----END ", start) < 0
+
+
+def _stream(record: Record) -> Hashable:
+    return record.topic, record.partition, hash(repr(record.key))

@@ -1,0 +1,58 @@
+"""Finds the few log records of a batch that may have a copy of a removed value, by searching their JSON.
+
+The others need only lose the fields, which is many times faster. It must miss nothing that `Copies` would mask.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from itertools import compress, count, repeat
+from operator import contains
+
+from moldau.connect.transforms.removal.pieces import SHORTEST_PIECE
+
+# An escape can be any character, and a name in quotes begins a pair.
+_SIGNS = (b"\\", b"%", b"'", b"`", b"&quot;")
+_ABSENT = b"\xff"  # no JSON has it
+
+
+def suspect_rows(contents: Sequence[bytes], columns: Iterable[Sequence[bytes]], names: Collection[str]) -> set[int]:
+    """Return their indexes. `columns` have what a copy of each row's value contains, and `names` are those of pairs."""
+    suspects = {0}  # it may continue the last batch, and it shows what the step should warn of
+    batch = b"".join(contents)
+    for sign in _SIGNS:
+        if sign[0] in batch:
+            suspects.update(indexes(map(contains, contents, repeat(sign))))
+    if b"=" in batch:
+        with_pairs = indexes(map(contains, contents, repeat(ord("="))))
+        signs = [name.encode(errors="replace") for name in names]
+        suspects.update(index for index in with_pairs if _names_pair(contents[index], signs))
+    if max(map(len, contents)) >= SHORTEST_PIECE:
+        long_rows = list(indexes(len(content) >= SHORTEST_PIECE for content in contents))
+        suspects.update(long_rows, (index + 1 for index in long_rows if index + 1 < len(contents)))
+    for texts in columns:
+        suspects.update(indexes(map((1).__lt__, map(bytes.count, contents, texts))))
+    return suspects
+
+
+def searched_texts(values: Sequence[bytes]) -> list[bytes]:
+    """Return what a copy of each JSON value contains. Empty if all are null."""
+    return [] if values.count(b"null") == len(values) else list(map(_searched_text, values))
+
+
+def indexes(flags: Iterable[object]) -> Iterable[int]:
+    return compress(count(), flags)
+
+
+def _names_pair(content: bytes, names: Sequence[bytes]) -> bool:
+    """Whether one of the names occurs in a string before an equals sign."""
+    texts = b" ".join(before.rpartition(b'"')[2] for before in content.split(b"=")[:-1])
+    return any(map(texts.__contains__, names))
+
+
+def _searched_text(value: bytes) -> bytes:
+    if value.startswith(b'"'):
+        return value[1:-1]
+    if value.startswith((b"[", b"{")):
+        return b""  # every row has it
+    return _ABSENT if value == b"null" else value.rstrip(b"0").rstrip(b".") if b"." in value else value

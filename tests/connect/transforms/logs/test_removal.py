@@ -1,0 +1,163 @@
+"""What else a log record loses with a field, and what it keeps."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from moldau.connect.converters.inference import infer_schema
+from moldau.connect.records import SameKeyRecords
+from moldau.connect.transforms import Record
+from tests.support.apps.log_transforms import chain_of, chain_of_steps, one_by_one
+
+X = "[REDACTED]"
+DROPS = [("DropFields", "fields"), ("ReplaceField$Value", "exclude")]
+REMOVALS = [*DROPS, ("MaskField$Value", "fields")]
+
+
+def log(message: str, **fields: Any) -> dict[str, Any]:
+    return {"timestamp": 1, "severity": "info", "message": message, **fields}
+
+
+def without(name: str, value: dict[str, Any], **own: str) -> Any:
+    return one_by_one(chain_of("DropFields", {"fields": name, **own}), [value])[0]
+
+
+def forget_tax_id(record: Record) -> Record:
+    del record.value["tax_id"]
+    record.value["name"] = record.value.pop("user")
+    return record
+
+
+@pytest.mark.parametrize(("kind", "setting"), DROPS)
+def test_flattened_and_renamed_parts_go_with_their_field(kind: str, setting: str) -> None:
+    parts = dict.fromkeys(("user.email", "user.address.zip", "user_", "user_3", "user_all", "user_.id"), "")
+    value = log("", user="", username="a", user_id="b", **parts)
+    schema = infer_schema(value)
+    (record,) = chain_of(kind, {setting: "user"}).apply([Record("t", value, value_schema=schema)]).records
+    assert record.value == log("", username="a", user_id="b")
+    assert list(record.value_schema.fields) == list(record.value)
+
+
+def test_the_parts_of_a_masked_field_keep_their_types() -> None:
+    chain = chain_of("MaskField$Value", {"fields": "user", "replacement": "x"})
+    assert one_by_one(chain, [log("", **{"user.name": "ann", "user.age": 41})]) == [
+        log("", **{"user.name": "x", "user.age": 0, "user": None})
+    ]
+
+
+def test_an_exception_keeps_its_parts() -> None:
+    value = log('{"k":{"pod":"p","labels":{"a":"1"}}}', **{"k.pod": "p", "k.labels.a": "1"})
+    kept = log('{"k":{"pod":"[REDACTED]","labels":{"a":"1"}}}', **{"k.labels.a": "1"})
+    assert without("k", value, **{"except": "k.labels"}) == kept
+
+
+def test_a_renamed_field_that_a_later_step_uses_stays() -> None:
+    chain = chain_of_steps(("DropFields", {"fields": "file"}), ("RenameFields", {"renames": "file_:file"}))
+    assert one_by_one(chain, [log("", file="/a.log", file_="cart.py")]) == [log("", file="cart.py")]
+
+
+@pytest.mark.parametrize(
+    ("value", "message"),
+    [
+        (log('{"a": 7, "b": 7, "c": {"a": 7}}', a=7, b=7), f'{{"a": "{X}", "b": 7, "c": {{"a": 7}}}}'),
+        (log('{"a":{"ann@example.com":1},"b":2}', **{"a.ann@example.com": 1}), f'{{"a":"{X}","b":2}}'),
+        (log("a=7 b=7", a="7", b="7"), f"a={X} b=7"),
+        (log("ann,7,177", user="ann", a="7", n="177"), f"ann,{X},177"),
+        (log("ann,007", user="ann", a=7), f"ann,{X}"),
+        (log("ann,1.50,1.55", user="ann", a=1.5), f"ann,{X},1.55"),
+        (log("ann and hannah", a="ann"), f"{X} and hannah"),
+        (log("GET /?to=ann%40example.com", a="ann@example.com"), f"GET /?to={X}"),
+        (log("id \x1b[1mT-5\x1b[0m5501.", a="T-55501"), f"id \x1b[1m{X}."),
+        (log("Started session 3", app="systemd", a=3), "Started session 3"),
+        (log('{"a": "cut off'), f'{{"a": "{X}'),
+        (log('INFO {"b": 1, "a": [1, "]"], "c": 2}'), f'INFO {{"b": 1, "a": {X}, "c": 2}}'),
+    ],
+)
+def test_the_message_loses_the_value_and_nothing_else(value: dict[str, Any], message: str) -> None:
+    assert without("a", value)["message"] == message
+
+
+def test_names_and_headers_lose_the_value() -> None:
+    value = log("", id="u-55501", **{"roles.u-55501": "admin"})
+    chain = chain_of("DropFields", {"fields": "id"})
+    (record,) = chain.apply([Record("t", value, None, None, [("h", b"for u-55501")], infer_schema(value))]).records
+    assert (record.value, record.headers) == (log("", **{f"roles.{X}": "admin"}), [("h", f"for {X}".encode())])
+    assert list(record.value_schema.fields) == list(record.value)
+    assert chain.counts["transforms.t.copies_masked"] == 2
+
+
+def test_other_data_stays() -> None:
+    value = log("no info", sort="created_at", created_at=200, status=200, path="/item/200", level="info")
+    assert without("sort,status,level,severity", value) == {
+        name: value[name] for name in ("timestamp", "message", "created_at", "path")
+    }
+
+
+def test_a_duplicate_stays_after_a_drop_with_a_warning_but_not_after_a_mask(caplog: pytest.LogCaptureFixture) -> None:
+    value = log("", host="web-01", node="web-01")
+    assert without("host", value) == log("", node="web-01")
+    assert "node has the same value" in caplog.text
+    assert one_by_one(chain_of("MaskField$Value", {"fields": "host"}), [value]) == [log("", host="", node=X)]
+
+
+@pytest.mark.parametrize(
+    ("kind", "own", "key"),
+    [
+        ("MaskField$Value", {"fields": "sender", "replacement": "x"}, "x"),
+        ("Redact", {"patterns": "ipv4"}, X),
+        ("Redact", {"patterns": "ipv4", "keys": "false"}, "10.1.2.3"),
+        ("DropFields", {"fields": "sender"}, "10.1.2.3"),
+    ],
+)
+def test_a_log_source_s_key_is_masked_with_its_field(kind: str, own: dict[str, str], key: str, caplog: Any) -> None:
+    values = [log("a", sender="10.1.2.3")] * 2
+    fast, simple = chain_of(kind, own), chain_of(kind, own)
+    assert fast.apply_same_key(SameKeyRecords("t", "10.1.2.3", values))[0].key == key
+    assert [record.key for record in simple.apply([Record("t", v, "10.1.2.3") for v in values]).records] == [key] * 2
+    assert fast.counts == simple.counts
+    assert fast.masked_keys == {key} - {"10.1.2.3"}
+    assert ("the key has the same value" in caplog.text) is (kind == "DropFields")
+
+
+@pytest.mark.parametrize(("kind", "setting"), [*REMOVALS, ("Redact", "fields")])
+def test_the_setting_copies_decides_for_other_records(kind: str, setting: str) -> None:
+    own = {setting: "to"}
+    row, line = (
+        {"message": "hi ann@example.com", "to": "ann@example.com"},
+        log("hi ann@example.com", to="ann@example.com"),
+    )
+    assert one_by_one(chain_of(kind, own), [row])[0]["message"] == row["message"]
+    assert one_by_one(chain_of(kind, own | {"copies": "mask"}), [row])[0]["message"] == f"hi {X}"
+    assert one_by_one(chain_of(kind, own | {"copies": "keep"}), [line])[0]["message"] == line["message"]
+
+
+def test_a_function_that_deletes_a_field_masks_its_copies_but_not_those_of_one_that_it_renames() -> None:
+    fields = {"user": "ann", "tax_id": "T-55501"}
+    (value,) = one_by_one(chain_of(f"python:{__name__}:forget_tax_id"), [log(json.dumps(fields), **fields)])
+    assert value == log(json.dumps({"user": "ann", "tax_id": X}), name="ann")
+
+
+def test_a_field_of_a_parsed_target_leaves_both_messages() -> None:
+    chain = chain_of_steps(("Parse", {"parser": "json", "target.field": "p"}), ("DropFields", {"fields": "p.pin"}))
+    (value,) = one_by_one(chain, [log('{"pin":42,"n":42}')])
+    assert value["message"] == value["p"]["message"] == f'{{"pin":"{X}","n":42}}'
+
+
+def test_a_secret_in_which_another_pattern_matches_leaves_the_line_whole() -> None:
+    value = log("ann,my ann@example.com key", password="my ann@example.com key")
+    assert one_by_one(chain_of("Redact", {"patterns": "secret,email"}), [value]) == [log(f"ann,{X}", password=X)]
+
+
+@pytest.mark.parametrize("kind", [str, str.encode])
+def test_a_log_record_that_a_converter_passes_as_text(kind: Any) -> None:
+    given, clean = (kind(json.dumps(log(f"ann,{pin}", user="ann", password=pin))) for pin in ("42", X))
+    assert one_by_one(chain_of("Redact", {"patterns": "secret"}), [given]) == [clean]
+
+
+def test_only_the_longest_of_very_many_values_are_searched() -> None:
+    chain = chain_of("DropFields", {"fields": "ids", "copies.max.values": "1"})
+    assert one_by_one(chain, [log("abc T-55501", ids=["abc", "T-55501"])]) == [log(f"abc {X}")]
+    assert chain.counts["transforms.t.values_not_searched"] == 1

@@ -1,0 +1,142 @@
+"""A removed value is in no piece of a split line, whether a source's transforms remove it or a sink's."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pytest
+
+from moldau.connect.files.follower import MAX_LINE_BYTES
+from moldau.connect.files.source import FileSource
+from moldau.connect.listeners.syslog import SyslogSource
+from moldau.connect.records import Positions, SameKeyRecords
+from moldau.connect.runtime.config import validate_config
+from moldau.connect.runtime.source.source_conversion import SourceConversion
+from moldau.connect.runtime.tasks import WorkerTask
+from moldau.connect.runtime.worker_settings import WorkerSettings
+from moldau.connect.transforms import Record
+from moldau.worker.backoff import Backoff
+from tests.support.apps.listener_rig import PATIENCE_S, connect
+from tests.support.apps.log_transforms import batches_of, chain_of, one_by_one, settings_of
+from tests.support.brokers.ports import free_port
+
+MOST = 8192
+STEPS = [
+    ("DropFields", {"fields": "password"}),
+    ("ReplaceField$Value", {"exclude": "password"}),
+    ("MaskField$Value", {"fields": "password"}),
+    ("Redact", {"patterns": "secret"}),
+]
+
+
+def line_of(parser: str, before: int, secret: int, after: int, random: Random) -> str:
+    """The secret is words with ZZ, and each other word is `kept`."""
+    head, tail = "kept " * before, "kept " * after
+    planted = "".join(f"ZZ{random.choice([' ', ',', '/', ' ] ', ' } '])}" for _ in range(secret))
+    if parser == "csv":
+        return f'{head},"{planted}",{tail}'
+    if parser == "logfmt":
+        return f'a="{head}" password="{planted}" b="{tail}"'
+    return json.dumps({"a": head, "password": random.choice([planted, {"c": [planted, 'ZZ"']}]), "b": tail})
+
+
+def conversion_of(settings: dict[str, str]) -> SourceConversion:
+    config = validate_config({"name": "s", "topic": "t", **settings}, WorkerSettings({}))
+    return SourceConversion(config, WorkerTask("s-0", print, Backoff(1, 1)))
+
+
+def written(path: Path, settings: dict[str, str], transforms: dict[str, str]) -> list[bytes]:
+    settings = {"file": str(path), "topic": "t", **settings}
+    conversion = conversion_of({"connector.class": "FileStreamSource", **settings, **transforms})
+    source = FileSource("s", settings)
+    source.converters = conversion.direct_converters
+    results = [conversion.convert(batch) for batch in batches_of(source)]
+    assert not any(failed for _, failed in results)
+    return [record.value for records, _ in results for record in records]
+
+
+@pytest.mark.parametrize(("kind", "own"), STEPS)
+@pytest.mark.parametrize("parser", ["json", "logfmt", "csv"])
+def test_a_source_removes_a_value_before_it_splits(parser: str, kind: str, own: dict[str, str], tmp_path: Path) -> None:
+    random = Random(parser)
+    sizes = [(2, 4000, 2), (2000, 3, 2000), (1500, 3000, 0)]
+    (tmp_path / "a").write_text("".join(line_of(parser, *size, random) + "\n" for size in sizes))
+    settings = {"parser": parser, "record.max.bytes": str(MOST)}
+    settings |= {"parser.csv.columns": "a,password,b"} if parser == "csv" else {}
+    values = written(tmp_path / "a", settings, settings_of(kind, own))
+    assert json.loads(values[0])["a"] == "kept kept "
+    assert len(values) > len(sizes)
+    assert max(map(len, values)) <= MOST
+    assert b"ZZ" not in b"".join(values)
+    assert b"".join(values).count(b"kept") >= 5504
+
+
+def test_pieces_keep_their_route_and_added_fields(tmp_path: Path) -> None:
+    (tmp_path / "a").write_text("kept " * 4000 + "\n")
+    steps = {"transforms": "t,h,add", "transforms.add.type": "AddFields", "transforms.add.fields.site": "shop"}
+    steps |= {"transforms.h.type": "InsertHeader", "transforms.h.header": "h", "transforms.h.value.literal": "v"}
+    settings = {"parser": "auto", "record.max.bytes": str(MOST)}
+    values = list(map(json.loads, written(tmp_path / "a", settings, settings_of("Redact", {}) | steps)))
+    assert {value["site"] for value in values} == {"shop"}
+    assert "".join(value["message"] for value in values) == "kept " * 4000
+
+
+def test_a_listener_removes_a_value_before_it_splits() -> None:
+    settings = {"parser": "csv", "parser.csv.columns": "a,password,b", "record.max.bytes": str(MOST)}
+    port = free_port()
+    settings |= {"topic": "t", "listeners": f"tcp://127.0.0.1:{port}"}
+    conversion = conversion_of({"connector.class": "SyslogSource", **settings, **settings_of(*STEPS[0])})
+    source = SyslogSource("s", settings)
+    source.start(Positions())
+    try:
+        with connect(port) as connection:
+            connection.sendall(f"<14>1 - web app - - - {line_of('csv', 2000, 2000, 0, Random(1))}\n".encode())
+            batch = source.poll(PATIENCE_S)
+    finally:
+        source.stop()
+    assert batch is not None
+    values = [record.value for record in conversion.convert(batch.records)[0]]
+    assert max(map(len, values)) <= MOST
+    assert (b"ZZ" in b"".join(values), b"".join(values).count(b"kept") >= 2000) == (False, True)
+
+
+@pytest.mark.parametrize(("kind", "own"), STEPS)
+@pytest.mark.parametrize("parser", ["json", "logfmt"])
+def test_a_value_is_followed_through_the_pieces_of_a_topic(parser: str, kind: str, own: Any, tmp_path: Path) -> None:
+    random = Random(parser)
+    # The cut in the middle moves through the name, the sign and the value.
+    sizes = [(1000, random.choice([1, 4, 9]), after) for after in range(985, 1015)] + [(9, 9000, 9), (1, 1, 1)]
+    (tmp_path / "a").write_text("".join(line_of(parser, *size, random) + "\n" for size in sizes))
+    pieces = list(map(json.loads, written(tmp_path / "a", {"parser": parser, "record.max.bytes": str(MOST)}, {})))
+    results = one_by_one(chain_of(kind, own), pieces)
+    assert "ZZ" not in str(results)
+    assert str(results).count("kept") == str(pieces).count("kept")
+    fast = chain_of(kind, own)
+    batches = [
+        fast.apply_same_key(SameKeyRecords("logs", None, pieces[at : at + 3])) for at in range(0, len(pieces), 3)
+    ]
+    assert [value for records, _ in batches for value in records.values] == results
+
+
+@pytest.mark.parametrize(("kind", "own"), [STEPS[0], STEPS[3]])
+def test_a_line_that_is_too_long_to_be_read_at_once(kind: str, own: dict[str, str], tmp_path: Path) -> None:
+    words = MAX_LINE_BYTES // 5 - 100
+    (tmp_path / "a").write_text(line_of("json", words, 1000, 3, Random(1)) + "\n")
+    values = written(tmp_path / "a", {"parser": "json"}, settings_of(kind, own))
+    assert (len(values), b"ZZ" in b"".join(values), b"".join(values).count(b"kept")) == (2, False, words + 3)
+
+
+def test_a_piece_continues_only_the_line_of_its_own_key() -> None:
+    records = [Record("t", "a " * 600 + 'token="b ', "one"), Record("t", 'c" d', "two"), Record("t", 'c" d', "one")]
+    results = chain_of("Redact", {"patterns": "secret"}).apply(records).records
+    assert [record.value for record in results[1:]] == ['c" d', '[REDACTED]" d']
+
+
+def test_a_private_key_that_is_logged_line_by_line() -> None:
+    begin, end = (f"-----{word} RSA PRIVATE" + " KEY-----" for word in ("BEGIN", "END"))
+    lines = [f"key {begin}", "MIIEow+/", "QUJD==", end, "QUJD", begin, "it was cut off", "QUJD"]
+    results = one_by_one(chain_of("Redact", {"patterns": "secret"}), lines)
+    assert results == ["key [REDACTED]", *["[REDACTED]"] * 3, "QUJD", "[REDACTED]", *lines[-2:]]
