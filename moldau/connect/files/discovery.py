@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from moldau.connect.files.file_system import COMPRESSED_NAMES, FileStat, LogFiles, is_folder
 from moldau.connect.files.globs import MAX_DEPTH, TOO_DEEP, matches, matches_path
-from moldau.connect.files.rotation_names import original_path
+from moldau.connect.files.rotation_names import is_temporary_copy, original_path
 
 
 class FileFinder:
@@ -40,7 +40,7 @@ class FileFinder:
         walked = [path for folder in self._folders for path in self._walk(folder, 0)]
         for pattern in self._patterns:
             found = matches(self._files, pattern, self.left_out)
-            fitting = [path for path in found if not path.startswith(self._without)]
+            fitting = [path for path in found if not path.startswith(self._without) and not is_temporary_copy(path)]
             if self._is_first and not fitting:
                 self.left_out[pattern] = "no file matches it"
             walked += fitting
@@ -77,7 +77,7 @@ class FileFinder:
             return
         for name in names:
             path = os.path.join(folder, name)
-            if path.startswith(self._without) or self._is_excluded(path):
+            if path.startswith(self._without) or self._is_excluded(path) or is_temporary_copy(path):
                 continue
             try:
                 kind = self._files.stat(path).kind

@@ -10,6 +10,7 @@ descriptor.
 
     renamed               same inode: read on; the old name is a new generation, from its first byte
     copied and truncated  the rest is read from the copy, which is found by its content
+    replaced by a copy    the copy is found by its content, and read on
     shorter, or other     a new generation, from its first byte
 
 A file's rotations share its key and are read oldest first. Among different files the newest goes first.
@@ -294,6 +295,8 @@ class FileFollower:
         for path in new:
             if self._generations.of_inode(self._matched[path].id):
                 self._continue_in_inode(path)
+            if self._detached:
+                self._continue_unread_in_copy(path)
             if self._polled_ms is not None:  # other files may have come and gone under this name
                 changed.update(key for key in (path, self._key(path)) if key in self._generations.by_key)
         if self._polled_ms is None:  # positions also remain of files that are no longer configured
@@ -436,6 +439,28 @@ class FileFollower:
             self.left_out[path] = error.strerror or "unreadable"
         finally:
             self._files.close(handle)
+
+    def _continue_unread_in_copy(self, path: str) -> None:
+        """A file that a copy replaces before its first line is read has no generation that a search could find."""
+        files = self._plain_files
+        for original in self._trackers.of(self._key(path)):
+            handle = self._trackers.handles.get(original.id)
+            if original.generation is not None or original.path != path or original.matched or handle is None:
+                continue
+            if not isinstance(files, OsLogFiles) or (both := self._opened(path, original.key)) is None:
+                continue
+            try:
+                size = original.stat.size
+                is_replaced = files.is_deleted(handle) and self._trackers.is_copy(both[0], size, original)
+            except OSError:
+                is_replaced = False
+            finally:
+                self._files.close(both[0])
+            if is_replaced:
+                self._trackers.remove(original)
+                self._track(path, original.key, None)
+                if (copy := self._open.get(both[1].id)) is not None:
+                    copy.skip_to = original.skip_to
 
     def _follow_new(self, path: str) -> None:
         key = self._key(path)
@@ -631,6 +656,10 @@ class FileFollower:
                 self._trackers.release(tracker)
             elif not self._once:
                 self._trackers.remove(tracker)
+                may_be_replaced = tracker.generation is None or tracker.generation in self._generations.closed
+                if may_be_replaced and tracker.key in self._matched:
+                    # rsync delivers the new file first, and then the rotated one with the last lines of this.
+                    self._search_ms[tracker.key] = self._now_ms
         return blocks
 
     def _close_if_deleted(self, tracker: TrackedFile) -> None:

@@ -7,7 +7,7 @@ import re
 from dataclasses import dataclass, field
 
 from moldau.connect.files.file_system import FileId, FileStat, LogFiles, resolved
-from moldau.connect.files.rotation_names import around_stem
+from moldau.connect.files.rotation_names import around_stem, is_temporary_copy
 
 _MAX_FOLDERS = 200
 _TOKEN = re.compile(r"\d+|[^\W\d_]+")
@@ -60,6 +60,8 @@ class DirectoryListings:
             return listing
         for name in names:
             path = os.path.join(folder, name)
+            if is_temporary_copy(path):
+                continue
             try:
                 found = self._files.stat(path)
             except OSError:

@@ -16,6 +16,8 @@ _DATE = re.compile(r"(?<!\d)(?:19|20)\d\d[-_.]?[01]\d[-_.]?[0-3]\d|(?<!\d)1\d{9}
 _NUMBERS = re.compile(r"[-_.]?\d+(?:[-_.:T]\d+)*Z?")
 _CALENDAR = "jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec|mon|tue|wed|thu|fri|sat|sun"
 _WORD = re.compile(r"([A-Za-z0-9]+)")
+# rsync's six random characters. Digits or a word there are more likely a date or an extension, unless after ".log".
+_TEMPORARY_COPY = re.compile(r"\.(?:.+\.(?![0-9]{6}|[a-z]{6})|.+\.log\.(?![0-9]{6}))[A-Za-z0-9]{6}|\.~tmp~")
 _CLEAR_GAP_NS = 2_000_000_000
 
 
@@ -34,6 +36,11 @@ def age_order(path: str) -> int:
 def uncompressed(path: str) -> str:
     """app.log.2.gz -> app.log.2"""
     return os.path.splitext(path)[0] if path.endswith(COMPRESSED_NAMES) else path
+
+
+def is_temporary_copy(path: str) -> bool:
+    """Whether rsync writes a file, or several, under this name before it renames them: .app.log.Xy12Ab, .~tmp~"""
+    return "/." in path and _TEMPORARY_COPY.fullmatch(os.path.basename(path)) is not None
 
 
 def is_dated(path: str) -> bool:

@@ -210,12 +210,30 @@ class RotationSearch:
             return
         is_open = name in self._located  # the deleted original is still being read
         self._located[name] = path
-        if is_open:
+        if is_open and not self._drop_original(name, path):
             return
         if not path.endswith(GZIP) or size > self._positions[name].end:
             sources.track(path, self._key, name)
         else:
             sources.finished_gzips[name] = found
+
+    def _drop_original(self, name: str, path: str) -> bool:
+        """Stop reading a generation's deleted file if the copy at `path` has replaced it, as rsync does it.
+
+        Other copies with no further lines are not continued: a writer may still append to the original.
+        """
+        trackers = self._sources.trackers
+        original = next(each for each in trackers.of(self._key) if each.generation == name)
+        if path.endswith(GZIP):
+            return False
+        if self._seen[path].size <= original.stat.size and path != original.path:
+            self._sources.older_copies[self._seen[path].id] = self._seen[path]
+            return False
+        with self._reading(path), self._opened(path) as (handle, _):
+            if trackers.is_copy(handle, original.stat.size, original):
+                trackers.remove(original)
+                return True
+        return False
 
     def _content_of(self, path: str, names: list[str]) -> tuple[str | None, int]:
         """The generation that a file holds, and the file's size."""

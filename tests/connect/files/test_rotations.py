@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gzip
+import itertools
 import os
 import random
 import shutil
@@ -125,3 +126,72 @@ def test_nuls_after_a_truncation_are_skipped(tmp_path: Path) -> None:
             os.truncate(log.name, 0)
             log.write(f"{text}\n".encode())
             assert [run(tmp_path, "*.log", positions)[0] for _ in range(2)] == [[text], []]
+
+
+@pytest.mark.parametrize("seed", range(amount("rotation_seeds", test=80, prove=5000)))
+def test_files_that_rsync_replaces_give_each_line_once(tmp_path: Path, seed: int) -> None:
+    rng, folder = random.Random(seed), tmp_path / "logs"  # a search also covers the folders beside it
+    folder.mkdir()
+    pattern, rotates = rng.choice(["app.log", "*.log", "*", None]), rng.random() < 0.5
+    remote = [b""]  # app.log, app.log.1, ...
+    written: list[str] = []
+    found: list[str] = []
+    positions: dict[str, FilePosition] = {}
+    clock = itertools.count(1_000_000, 100)
+
+    def start() -> FileFollower:
+        folders, patterns = ([], [f"{folder}/{pattern}"]) if pattern else ([str(folder)], [])
+        return FileFollower(OsLogFiles(), [], folders, positions, patterns=patterns)
+
+    def sync(look: float) -> None:
+        """In the order of the names. The last line of app.log may be incomplete."""
+        for age, content in enumerate(remote):
+            path = folder / (f"app.log.{age}" if age else "app.log")
+            if path.exists() and path.read_bytes() == content:
+                continue
+            temporary = path.with_name(f".{path.name}.Xy{rng.randrange(10_000):04}")
+            temporary.write_bytes(content)
+            os.utime(temporary, ns=(next(clock) * 10**6,) * 2)
+            if rng.random() < look:
+                found.extend(drain(follower, positions, next(clock)))
+            temporary.rename(path)
+
+    def write(count: int) -> None:
+        for _ in range(count):
+            written.append(f"line {len(written)} of the program that is followed")
+            remote[0] += f"{written[-1]}\n".encode()
+
+    follower = start()
+    for _ in range(12):
+        write(rng.randint(1, 3))
+        if rotates and found and rng.random() < 0.3:
+            remote.insert(0, b"")
+            write(2)
+        whole, remote[0] = remote[0], remote[0][: rng.choice([None, -5])]
+        sync(look=0.3)
+        remote[0] = whole
+        if rng.random() < 0.2:
+            follower.close()
+            follower = start()
+        found += drain(follower, positions, next(clock))
+    write(1)
+    sync(look=0)
+    for delay_ms in (0, 70_000, 71_000):
+        found += drain(follower, positions, next(clock) + delay_ms)
+    follower.close()
+    assert (sorted(found) == sorted(written)) if rotates else found == written, pattern
+    assert {position.key for position in positions.values()} == {f"{folder}/app.log"}
+
+
+def test_a_rotated_copy_that_arrives_after_the_new_file_gives_its_last_lines(tmp_path: Path) -> None:
+    log, first = tmp_path / "logs/app.log", "the first line of the program that is followed\n"
+    log.parent.mkdir()
+    log.write_text(first)
+    follower = FileFollower(OsLogFiles(), [str(log)], [], {})
+    assert len(drain(follower, {}, 1000)) == 1
+    log.with_name("new").write_text("new\n")
+    log.with_name("new").rename(log)
+    assert drain(follower, {}, 2000) == ["new"]
+    log.with_name("app.log.1").write_text(f"{first}last\n")
+    assert drain(follower, {}, 70_000) + drain(follower, {}, 71_000) == ["last"]
+    follower.close()
