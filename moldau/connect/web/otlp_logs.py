@@ -29,6 +29,7 @@ _SEVERITIES |= {"critical": 21, "fatal": 21}
 _IDS = {"trace_id": re.compile(r"[0-9a-fA-F]{32}"), "span_id": re.compile(r"[0-9a-fA-F]{16}")}
 _MILLIS = range(10**11, 10**13)  # 1973 to 2286; a time in another unit is outside, and stays an attribute
 _INT64 = range(-(1 << 63), 1 << 63)
+_EVENT_NAME = 12  # its number in a LogRecord
 _DEPTH_MAX = 30  # a level is three messages, and protobuf's readers stop at 100
 
 
@@ -216,6 +217,7 @@ class ProtobufLogs(LogEncoding):
         super().__init__(resource)
         self._kinds: dict[str, Any] = {"LogRecord": LogRecord, "Resource": Resource, "Scope": InstrumentationScope}
         self._response = ExportLogsServiceResponse
+        self._has_event_name = "event_name" in LogRecord.DESCRIPTOR.fields_by_name
 
     def name(self, field: str) -> str:
         return field
@@ -226,7 +228,10 @@ class ProtobufLogs(LogEncoding):
 
     def message(self, kind: str, fields: dict[str, Any]) -> bytes:
         try:
-            return bytes(self._kinds[kind](**fields).SerializeToString())
+            # The LogRecord of opentelemetry 1.28 lacks this field, and protobuf allows appending it.
+            event = None if self._has_event_name else fields.pop("event_name", None)
+            message = bytes(self._kinds[kind](**fields).SerializeToString())
+            return message if event is None else message + _field(_EVENT_NAME, event.encode())
         except ValueError as error:
             raise Invalid(f"it cannot be written as protobuf: {error}") from None
 

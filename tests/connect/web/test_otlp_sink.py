@@ -10,8 +10,9 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from google.protobuf import json_format
+from google.protobuf import descriptor_pb2, descriptor_pool, json_format, message_factory
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceRequest, ExportLogsServiceResponse
+from opentelemetry.proto.logs.v1 import logs_pb2
 
 from moldau.connect import BadSettings
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
@@ -147,3 +148,20 @@ def test_a_web_page_is_no_acknowledgement(server: WebServer, protocol: str) -> N
     with pytest.raises(ConnectorTaskFailed, match=r"Sign in.*check otlp\.endpoint"):
         delivery.run(records_of("a"))
     assert not any(delivery.committed.values())
+
+
+def test_an_event_name_is_sent_with_a_library_that_lacks_the_field(
+    server: WebServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pool = descriptor_pool.DescriptorPool()
+    for file in (*logs_pb2.DESCRIPTOR.dependencies, logs_pb2.DESCRIPTOR):
+        definition = descriptor_pb2.FileDescriptorProto.FromString(file.serialized_pb)
+        for message in definition.message_type:
+            for field in [field for field in message.field if field.name == "event_name"]:
+                message.field.remove(field)
+        pool.Add(definition)
+    without_field = pool.FindMessageTypeByName(logs_pb2.LogRecord.DESCRIPTOR.full_name)
+    monkeypatch.setattr(logs_pb2, "LogRecord", message_factory.GetMessageClass(without_field))
+    assert not Delivery(sink(server)).run(records_of({"message": "m", "event_name": "paid"})).rejected
+    (log,) = decoded(server.requests[0]).resource_logs[0].scope_logs[0].log_records
+    assert (log.event_name, plain(log.body), attributes(log.attributes)) == ("paid", "m", {})
