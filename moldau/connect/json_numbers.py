@@ -6,6 +6,8 @@ import math
 import re
 from decimal import Decimal, InvalidOperation
 
+import msgspec
+
 NON_FINITE = {"NaN": math.nan, "Infinity": math.inf, "-Infinity": -math.inf}  # as Kafka Connect writes them
 
 _DIGITS_AS_ZERO = bytes.maketrans(b"123456789.E+", b"0000000000e-")
@@ -33,6 +35,12 @@ def exact_number(text: str) -> float | Decimal:
         return Decimal(text)
     except InvalidOperation:
         raise ValueError(f"the number {text[:40]} is out of range") from None
+
+
+def number_as_written(text: str) -> float | msgspec.Raw:
+    """A number whose digits a float would change stays as it was written. Converters write a Decimal as bytes."""
+    number = exact_number(text)
+    return number if isinstance(number, float) else msgspec.Raw(text.encode())
 
 
 def non_finite_text(value: float) -> str:

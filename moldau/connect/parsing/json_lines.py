@@ -10,14 +10,14 @@ from typing import Any
 
 import msgspec
 
-from moldau.connect.json_numbers import exact_number
+from moldau.connect.json_numbers import number_as_written
 from moldau.connect.parsing.common_fields import CommonFields
 from moldau.connect.parsing.parsed_line import ParsedLine, set_aside
 
 _ESCAPED = re.compile(r"\\.", re.DOTALL)
 _LONGEST_PREFIX = 256
 _DEPTH_MAX = 128  # transforms and converters recurse, and Python's limit would fail their task at each restart
-_DECODE_EXACTLY = msgspec.json.Decoder(float_hook=exact_number).decode
+_DECODE_EXACTLY = msgspec.json.Decoder(float_hook=number_as_written).decode
 
 
 def parse_json(common: CommonFields, line: str) -> ParsedLine | None:
@@ -34,7 +34,7 @@ def parse_json(common: CommonFields, line: str) -> ParsedLine | None:
 
 
 def json_object(text: str) -> dict[str, Any] | None:
-    """The object with its nesting. A number whose digits a float would change is a Decimal. None for other text."""
+    """The object with its nesting. A number whose digits a float would change stays as JSON. None for other text."""
     try:
         fields = decoded(text, _DECODE_EXACTLY)
     except (ValueError, RecursionError, msgspec.DecodeError):

@@ -8,20 +8,13 @@ from typing import Any
 
 import msgspec
 
-from moldau.connect.json_numbers import exact_number
+from moldau.connect.json_numbers import number_as_written
 from moldau.connect.records import SameKeyRecords, Schema
 from moldau.connect.settings import BadSettings, Setting
 from moldau.connect.transforms.base import Record, Transform, TransformFailed
 from moldau.connect.transforms.schemas import SchemaCache
 
-
-def _number(text: str) -> float | msgspec.Raw:
-    """A number whose digits a float would change stays as it was written."""
-    number = exact_number(text)
-    return number if isinstance(number, float) else msgspec.Raw(text.encode())
-
-
-_DECODER = msgspec.json.Decoder(float_hook=_number)
+_DECODER = msgspec.json.Decoder(float_hook=number_as_written)
 
 
 def parsed(data: Any) -> Any:

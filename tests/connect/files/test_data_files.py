@@ -6,13 +6,13 @@ import csv
 import io
 import random
 from collections import Counter
-from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from moldau.connect import BadSettings
+from moldau.connect.converters.json_converter import JsonConverter
 from moldau.connect.files.positions import LineBlock
 from moldau.connect.files.records.csv_rows import CsvRowAssembler
 from moldau.connect.files.source import FileSource
@@ -130,10 +130,11 @@ def test_plain_csv_has_its_columns_and_no_others(tmp_path: Path) -> None:
 
 
 def test_plain_json_is_unchanged(tmp_path: Path) -> None:
-    line = '{"ts":1795531741,"msg":"up","file":{"tags":{}},"price":0.12345678901234567890}'
+    line = '{"ts":1795531741,"msg":"up","file":{"tags":{}},"rate":0.12345678901234567890,"prices":[12.50]}'
     values, counts = read(tmp_path / "a.json", f"{line}\n[1]\n", JSON)
-    row = {"ts": 1795531741, "msg": "up", "file": {"tags": {}}, "price": Decimal("0.12345678901234567890")}
-    assert (values, counts) == ([row, {"unparsed_line": "[1]"}], {"unparsed_lines": 1})
+    encode = JsonConverter({"schemas.enable": "false"}).for_topic("t").encode
+    assert [encode(value, None) for value in values] == [line.encode(), b'{"unparsed_line":"[1]"}']
+    assert counts == {"unparsed_lines": 1}
 
 
 def test_plain_data_that_is_too_large_is_sent_in_pieces(tmp_path: Path) -> None:

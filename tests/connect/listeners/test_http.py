@@ -49,7 +49,7 @@ def test_the_fields_of_an_object_and_of_its_parsed_message() -> None:
         listener.post(json.dumps(event | {"sender": "forged"}, indent=2))
     assert listener.values == [
         {"timestamp": 1795531741000, "severity": "warning", "message": "user=ann", "sender": "127.0.0.1", "node": "a"}
-        | {"http.status": 429, "sender_": "forged", "user": "ann"}
+        | {"level": "WARN", "http.status": 429, "sender_": "forged", "user": "ann"}
     ]
 
 
