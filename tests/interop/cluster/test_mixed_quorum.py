@@ -179,7 +179,10 @@ def test_apache_kafkas_controllers_join(tmp_path: Path) -> None:
             kafka.launch()
         for kafka in quorum.kafkas:
             kafka.wait_ready()
-        wait_for_voters(ports.values(), 1, 2, 3)
+        try:
+            wait_for_voters(ports.values(), 1, 2, 3)
+        finally:  # Kafka logs nothing here, so say whether it gave up on a record
+            assert all(kafka.running for kafka in quorum.kafkas), "a controller of Apache Kafka has exited"
         standby = Stored(quorum.kafkas[0].data_dir)
         names += fill_until_snapshot(quorum, standby, "late")
         ours, *_, theirs = standby.snapshots()

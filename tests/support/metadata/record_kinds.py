@@ -149,11 +149,17 @@ class Stored:
         ]
 
     def leave_transaction_open(self, epoch: int) -> None:
-        """As a controller of Apache Kafka's does that ends in the middle of one. The node must not run."""
+        """As a controller of Apache Kafka's does that ends in the middle of one. The node must not run.
+
+        Another record comes first, because our snapshot may end where the log does. Apache Kafka 4.3 exits when a
+        transaction begins directly after the snapshot that it has loaded. It opens one only to bootstrap a cluster.
+        """
         last = max(self._folder.glob("*.log"))
         there = whole_batches(last.read_bytes())
         end = max((entry.last_offset + 1 for entry in read_entries(there)), default=int(last.stem))
-        last.write_bytes(there + data_batch([record_serde.encode(metadata.BeginTransactionRecord())], end, epoch, 0))
+        for offset, record in enumerate((metadata.NoOpRecord(), metadata.BeginTransactionRecord()), end):
+            there += data_batch([record_serde.encode(record)], offset, epoch, 0)
+        last.write_bytes(there)
 
 
 def records_in(entries: Iterable[LogEntry]) -> Iterator[Any]:
