@@ -12,11 +12,11 @@ from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.files import Files, OpenFile
 from moldau.core.log.file_names import DAMAGE_FILE
 from moldau.core.log.leader_epoch_cache import LeaderEpochCache
-from moldau.core.log.segments.batch_scan import BASE_OFFSET, CHECKSUM, LAST_OFFSET_DELTA, LENGTH, PREFIX
+from moldau.core.log.segments.batch_scan import BASE_OFFSET, CHECKSUM, LAST_OFFSET_DELTA, LENGTH, MAGIC_BYTE, PREFIX
 from moldau.core.log.segments.damage import Damage, DamagedSegment, DamageKind, save_damage
 from moldau.core.log.segments.log_segment import FileSlice, LogSegment
 from moldau.core.log.segments.segment_verification import SegmentVerification, UnverifiedRange
-from moldau.core.protocol.batch import CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM
+from moldau.core.protocol.batch import CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC
 
 # Where a batch begins: the segment and the position in its file.
 LogPosition = tuple[LogSegment, int]
@@ -103,12 +103,16 @@ class LogReader:
             self.mark_damaged(str(error))
             raise
 
-    def verify_before_serving(self, offset: int, *, again: bool) -> None:
-        """Have the segment with `offset` checked before it is served; with `again`, even if it was checked before."""
+    def verify_before_serving(self, offset: int, leader_epoch: int, *, again: bool) -> None:
+        """Have the segment with `offset` checked before it is served; with `again`, even if it was checked before.
+
+        Followers reject a batch of a later epoch than `leader_epoch`, so that counts as damage too.
+        """
         segment = self.segment_of(offset)
         proof = segment.verification
         if segment.size and (proof is None or (proof.broken_at is None and (again or proof.below < segment.size))):
             segment.verification = SegmentVerification(segment.size, self.mark_damaged)
+            segment.verification.epoch_max = leader_epoch
 
     @property
     def size(self) -> int:
@@ -204,7 +208,7 @@ class LogReader:
                     break
                 first = header[BASE_OFFSET]
                 last = first + header[LAST_OFFSET_DELTA]
-                if google_crc32c.value(data[start + CRC_FROM : end]) != header[CHECKSUM]:
+                if header[MAGIC_BYTE] != MAGIC or google_crc32c.value(data[start + CRC_FROM : end]) != header[CHECKSUM]:
                     raise DamagedSegment(f"{self.directory}: the batch at offset {first} does not match its checksum")
                 if (start and first < offset) or not offset <= last < upto:
                     raise DamagedSegment(f"{self.directory}: found offset {first} where {offset} was expected")

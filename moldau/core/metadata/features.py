@@ -39,7 +39,7 @@ SUPPORTED = {
 
 # What this release supports. A node registers with `node_features`.
 NODE_FEATURES = {**SUPPORTED, TENANT_VERSION: FeatureRange(0, 1)}
-BROKER_FEATURES = {**NODE_FEATURES, LOG_ENDS_VERSION: FeatureRange(0, 1)}
+LOG_ENDS = {LOG_ENDS_VERSION: FeatureRange(0, 1)}  # brokers register with this too
 
 UNSUPPORTED_FEATURES = ("share.version", "streams.version")  # Apache Kafka's other features
 

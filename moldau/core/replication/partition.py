@@ -182,10 +182,10 @@ class Partition(LocalReplica):
         progress.broker_epoch, progress.start_offset = broker_epoch, start_offset
         progress.fetched(offset, self.log.written_offset, overseer.now_ms)
         if progress.repeats == SUSPICIOUS_REPEATS:  # its CRC check may have rejected what it got
-            self.log.verify_before_serving(offset, again=True)
+            self.log.verify_before_serving(offset, self.leader_epoch, again=True)
         if follower not in in_sync.isr:
             if offset < self.high_watermark:  # the follower's CRC check does not cover offsets
-                self.log.verify_before_serving(offset, again=False)
+                self.log.verify_before_serving(offset, self.leader_epoch, again=False)
             self.maybe_expand_isr()
         elif offset < self.high_watermark and (change := in_sync.without(follower)) is not None:
             log.warning("%s-%d: broker %d lost records and is not in sync", self.topic, self.index, follower)

@@ -8,8 +8,8 @@
 
 Each step is derived from the metadata and the disk, so a repair continues after a crash at any point.
 
-The only in-sync replica keeps leading, because most of its records are readable and nobody else has them all. The
-exception is a log that lost its tail: as leader it would make the other replicas truncate theirs.
+The only in-sync replica keeps leading unless another is eligible, because most of its records are readable and nobody
+else has them all. The exception is a log that lost its tail: as leader it would make the others truncate theirs.
 """
 
 from __future__ import annotations
@@ -129,7 +129,7 @@ class ReplicaRepairs:
     def _must_step_down(self, image: MetadataImage, state: PartitionImage, damage: Damage) -> bool:
         if damage.kind is DamageKind.TAIL and len(state.replicas) > 1:
             return True
-        others = (image.brokers.get(id) for id in state.isr if id != self._node_id)
+        others = (image.brokers.get(id) for id in (*state.isr, *state.eligible) if id != self._node_id)
         return state.leader != NO_LEADER and any(broker is not None and broker.live for broker in others)
 
     def _damage_of(self, key: Key, partition_log: PartitionLog) -> Damage | None:

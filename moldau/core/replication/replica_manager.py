@@ -14,7 +14,7 @@ from moldau.core.log.file_names import METADATA_TOPIC
 from moldau.core.log.log_dirs.log_directory import LogDirectory
 from moldau.core.log.log_dirs.log_manager import LogManager
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.segments.damage import DamageKind, missing_records
+from moldau.core.log.segments.damage import Damage, DamageKind, missing_records
 from moldau.core.metadata.brokers.log_directories import directory_of
 from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage, PartitionImage, ResourceType, TopicImage
 from moldau.core.metadata.topics.topic_names import INTERNAL_TOPICS
@@ -26,6 +26,7 @@ from moldau.core.replication.append.validation_queue import ValidationQueues
 from moldau.core.replication.fetcher.follower import Follower
 from moldau.core.replication.isr.handover import is_successor
 from moldau.core.replication.isr.isr_state import LOST_DIRECTORY, IsrState
+from moldau.core.replication.isr.log_ends import LogEndReporter
 from moldau.core.replication.partition import Partition
 from moldau.core.replication.peer_brokers import PeerBrokers
 from moldau.core.replication.repairs import ReplicaRepairs
@@ -36,6 +37,9 @@ log = logging.getLogger("moldau.replication")
 # The log of a replica that was reassigned away is kept this long. If it is assigned back, its leader may still rely on
 # the old fetch offset.
 REMOVED_REPLICA_RETENTION_MS = 10_000
+
+# A damaged replica is about to be replaced. If it fetched meanwhile, a leader with a shorter log would hand over to it.
+DAMAGED_FOLLOWER_DELAY_MS = 10_000
 
 # None: this broker does not lead the partition.
 LedPartition = Partition | None
@@ -58,6 +62,7 @@ class ReplicaManager:
         "failures",
         "followed",
         "index_memory",
+        "log_ends",
         "node_id",
         "now_ms",
         "on_became_leader",
@@ -92,6 +97,7 @@ class ReplicaManager:
         self.failures: dict[int, int] = {}  # batches for partitions that are not here, by error code
         self.refused = RejectedBatches()
         self.repairs = ReplicaRepairs(node_id, directories, self.get, self.followed.get, self._replace_damaged)
+        self.log_ends = LogEndReporter(node_id, directories)
         self._image: MetadataImage | None = None  # None before the first one, and once closed
         self.now_ms = 0  # as of the last tick: coarse, and free on the hot path
         self.on_became_leader: Callable[[Partition], None] | None = None
@@ -165,6 +171,7 @@ class ReplicaManager:
             self._reconfigure(image, before)
         if self.peers is not None:
             self.peers.flush()
+        self.log_ends.apply(image, before)
         if image.topics_by_id:
             for directory in self.directories.all:
                 directory.vanished.clear()  # a later topic of the same name has lost nothing
@@ -366,6 +373,8 @@ class ReplicaManager:
                 partition_log, len(topic.partitions), in_background, self.index_memory
             )
         self._report_directory(topic, index, state)
+        if partition_log.damage is not None and self.node_id not in state.isr:
+            follower.retry_at_ms = peers.now_ms + DAMAGED_FOLLOWER_DELAY_MS
         if state.leader != NO_LEADER:
             peers.follow(follower)
 
@@ -472,6 +481,10 @@ class ReplicaManager:
         if not partition_log.config.compacted:
             for start, end in gaps:
                 partition_log.mark_missing(missing_records(DamageKind.GAP, start, end))
+        epoch, begun = (partition_log.leader_epochs.entries or [(-1, 0)])[-1]
+        if epoch > state.leader_epoch and begun < partition_log.recovered_end and len(state.replicas) > 1:
+            reason = f"the batch at offset {begun} has the leader epoch {epoch}, which has not begun"
+            partition_log.mark_missing(Damage(DamageKind.TAIL, begun, partition_log.end_offset, reason))
         damage = partition_log.damage
         if damage is not None and damage.kind is DamageKind.TAIL and len(state.replicas) == 1:
             # No other replica has them, and new records are about to get their offsets.

@@ -201,6 +201,8 @@ class BrokerServer:
         )
         self._tenant_purge = TenantPurge(self.groups, self.transactions)
         self.directories.moves = self.moves = self._make_alter_log_dirs_manager()
+        self.member.lifecycle.log_ends = self.replicas.log_ends.report
+        self.replicas.log_ends.on_leaderless = partial(self._soon, self.member.lifecycle.run_now)
         self.replicas.on_became_leader = self._on_partition_led
         self.replicas.on_lost_leadership = self._on_partition_lost
         self.controller.on_image.append(self._image_changed)
@@ -393,7 +395,7 @@ class BrokerServer:
         rack = config.broker_rack or None
         online = self.directories.online_ids
         cordoned = self.directories.cordon(config.cordoned_log_dirs)
-        supported = features.node_features(has_authorizer=bool(config.authorizer_class_name))
+        supported = {**features.node_features(has_authorizer=bool(config.authorizer_class_name)), **features.LOG_ENDS}
         return LocalRegistration(config.node_id, self._random(16), endpoints, supported, online, rack, cordoned)
 
     def _assemble(self) -> None:

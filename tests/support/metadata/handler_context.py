@@ -35,9 +35,9 @@ def context(node: Node, **given: str) -> RequestContext:
     return RequestContext(cast(Any, services), "PLAINTEXT", "127.0.0.1", ("127.0.0.1", 9092))
 
 
-def started() -> Node:
+def started(**options: Any) -> Node:
     """A node that leads and is registered."""
-    node = Node()
+    node = Node(**options)
     node.controller.start(registration(directories=node.identity.directory_ids))
     node.log.sync()
     return node

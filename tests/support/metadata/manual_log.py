@@ -16,6 +16,7 @@ from moldau.core.log.leader_epoch_cache import LeaderEpochCache
 from moldau.core.log.partition_log import LogListener, PartitionLog
 from moldau.core.metadata import formatter as metadata_formatter
 from moldau.core.metadata.controller.quorum_controller import ControllerSettings, QuorumController
+from moldau.core.metadata.partitions.partition_change import DEFAULT_SETTINGS
 from moldau.core.metadata.topics.topic_creation import NewTopic, TopicDefaults
 from moldau.core.protocol.batch import HEADER, RecordBatch
 from moldau.core.quorum.config import QuorumConfig
@@ -144,6 +145,7 @@ class Node:
         worker: Executor | None = None,
         random: Random | None = None,
         side_by_side: bool = False,
+        topics: LogConfig = DEFAULT_SETTINGS,
     ) -> None:
         self.files = files or MemoryFiles()
         self.log = log or ManualLog()
@@ -164,7 +166,7 @@ class Node:
         bootstrap = metadata_formatter.read_bootstrap(self.files, DATA)
         settings = ControllerSettings(
             self.identity.cluster_id, defaults or TopicDefaults(), internal, bootstrap, side_by_side=side_by_side
-        )
+        )._replace(topics=lambda _image, _topic: topics)
         self.controller = QuorumController(self.quorum, settings, self.clock, self.random)
 
     def again(self) -> Node:

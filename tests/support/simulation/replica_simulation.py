@@ -16,7 +16,7 @@ from functools import partial
 from types import SimpleNamespace
 from typing import Any, cast
 
-from moldau.core.base.errors import ErrorCode
+from moldau.core.base.errors import CorruptData, ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.log.broker_config import CleanerConfig
 from moldau.core.log.config import KEY_VERSION, PAGE_CACHE, SYNCED, DirectoryConfig, LogConfig
@@ -218,7 +218,11 @@ def _as_sent(answer: Any) -> Any:
             for part in topic.partitions:
                 if part.records:
                     piece = part.records
-                    part.records = piece.read()
+                    try:
+                        piece.verify()
+                        part.records = piece.read()
+                    except CorruptData:  # a real connection is closed, and the next fetch gets this error
+                        part.records, part.error_code = None, ErrorCode.CORRUPT_MESSAGE
                     piece.release()
     return answer
 
@@ -487,7 +491,7 @@ class Simulation:
         for disk in self.disks.values():
             disk.now_ms = self.clock.wall_ms()
         self.nodes: dict[int, Node] = {}
-        self.controller = Controller(self)
+        self.controller = self.start_controller()
         self._numbers = 0
         self._value = 0
         self.acknowledged: dict[int, bytes] = {}  # by offset
@@ -495,12 +499,16 @@ class Simulation:
         self.watermarks: dict[int, int] = {}  # the highest seen in each leader epoch
         self.committed: dict[int, bytes] = {}  # batches that some leader called committed, by base offset
         self._checked = 0
-        for id in (1, 2, 3):
-            self.controller.epochs[id] = id
-        self.controller.offset = 10
-        for id in (1, 2, 3):
-            self.nodes[id] = Node(self, id, self.disks[id], id)
+        for id, epoch in self.controller.epochs.items():
+            self.nodes[id] = Node(self, id, self.disks[id], epoch)
         self.controller.publish()
+
+    def start_controller(self) -> Any:
+        """A controller that knows the three brokers and the topic."""
+        controller = Controller(self)
+        controller.epochs = {id: id for id in (1, 2, 3)}
+        controller.offset = 10
+        return controller
 
     def next_number(self) -> int:
         self._numbers += 1
@@ -742,10 +750,14 @@ class Simulation:
                 self.remember(partition, committed)
 
     def remember(self, partition: Partition, upto: int) -> None:
-        for batch in partition.log.batches(max(self._checked, partition.log.start_offset), upto):
+        for batch in map(self.compared, partition.log.batches(max(self._checked, partition.log.start_offset), upto)):
             base = RecordBatch(batch).base_offset
             assert self.committed.setdefault(base, batch) == batch, f"offset {base} was committed as another batch"
         self._checked = max(self._checked, upto)
+
+    def compared(self, batch: bytes) -> bytes:
+        """What must be equal in all copies of a batch."""
+        return batch
 
     def check(self) -> None:
         """After `heal`: nothing acknowledged is lost, and all replicas hold the same bytes."""
@@ -753,7 +765,7 @@ class Simulation:
         for node in self.nodes.values():
             log = node.log
             batches = log.batches(log.start_offset, log.written_offset)
-            contents.append({RecordBatch(batch).base_offset: batch for batch in batches})
+            contents.append({RecordBatch(batch).base_offset: self.compared(batch) for batch in batches})
         assert contents[0] == contents[1] == contents[2], "the replicas hold different bytes"
         for base, batch in self.committed.items():
             assert contents[0].get(base) == batch, f"the committed batch at offset {base} is gone"

@@ -23,6 +23,7 @@ from moldau.core.server.config.node_config import NodeConfig, parse_node_config
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.dispatch.error_responses import error_response
 from moldau.core.server.network.connections import ConnectionManager
+from moldau.core.server.network.session import NO_RESPONSE, CloseConnection
 from tests.support.faults.memory_files import MemoryFiles
 from tests.support.metadata.fast_path_requests import as_read
 from tests.support.virtual_cluster.network import Network
@@ -137,6 +138,8 @@ class BrokerProcess:
             return connections.table.handler(key)(ctx, request, version)
         except KafkaError as error:
             return error_response(api, request, version, error.code, error.message)
+        except CloseConnection:  # how a writer with acks=0 hears of an error; here it just goes on
+            return NO_RESPONSE
 
     def closing(self, listener: str) -> Callable[[], None] | None:
         """Who is to hear when the connection of the last request is gone."""

@@ -40,6 +40,7 @@ TIMEOUT_MS = 1500
 TRANSACTION_TIMEOUT_MS = 4000
 RETRY_S = 0.1
 TOPIC = "orders"
+HASTY_VALUE = b"hasty"
 
 # What client libraries try again.
 PASSING = frozenset(
@@ -212,6 +213,19 @@ class IdempotentProducer(Client):
         before = self.ledger.acknowledged.setdefault((partition, offset), value)
         if before != value:
             raise Broken(f"offset {offset} of {partition} was acknowledged for {before!r} and for {value!r}")
+
+
+class HastyProducer(Client):
+    """Writes with acks=0 and acks=1 as soon as anybody leads. Nothing is promised to it."""
+
+    async def live(self, partition: int) -> None:
+        while not self.ledger.stopping:
+            if leader := await self.leader(partition):
+                batch = build_batch([Record(0, self.clock.wall_ms(), None, HASTY_VALUE)])
+                parts = [PartitionProduceData(partition, batch)]
+                topics = [TopicProduceData(topic_id=self.ledger.topic_id, partition_data=parts)]
+                await self.ask(leader, ProduceRequest(None, self.random.choice((0, 1)), 1000, topics), ONCE)
+            await asyncio.sleep(self.random.choice((0.001, 0.02)))
 
 
 class TransactionalProducer(Client):

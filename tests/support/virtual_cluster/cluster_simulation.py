@@ -3,6 +3,7 @@
 Machines lose power, and what was not synced or a part of it; processes are killed, and come back at once or later. The
 network delays, loses and doubles messages, and parts nodes, one way or both. Clocks run at speeds of their own. Clients
 write, read and commit meanwhile. In some worlds an operator moves replicas, and nodes have two log directories.
+`run_power_cut` takes all machines down at once, and damages one disk.
 
 `World.look` checks all the time what must always hold, `World.settle` brings everything back and checks the rest.
 `python -m tests.support.virtual_cluster.cluster_simulation SEED` replays a schedule, and says what happens.
@@ -30,10 +31,12 @@ from tests.support.virtual_cluster import group_members
 from tests.support.virtual_cluster.administrator import DIRECTORIES, Operator
 from tests.support.virtual_cluster.broker import BrokerProcess
 from tests.support.virtual_cluster.clients import (
+    HASTY_VALUE,
     TOPIC,
     Broken,
     Client,
     Committer,
+    HastyProducer,
     IdempotentProducer,
     Ledger,
     Reader,
@@ -122,6 +125,14 @@ class Machine:
         if self.process is not None:
             self.process.loop.resumes_ms = self.world.timeline.now_ms + ms
 
+    def damage(self, topic: str) -> None:
+        """Flip a bit anywhere in the log of a topic's partition."""
+        path = f"/data/{topic}-0/{0:020}.log"
+        content = bytearray(self.disk.read_file(path)) if self.disk.exists(path) else bytearray()
+        if used := len(content.rstrip(b"\0")):
+            content[self.world.random.randrange(used)] ^= 0x40
+            self.disk.write_file(path, bytes(content))
+
     @property
     def broker(self) -> Any:
         """The broker, as soon as there is one."""
@@ -131,9 +142,10 @@ class Machine:
 class World:
     """All machines and clients, and what must hold."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, *, damaged: bool = False) -> None:
         self.random = Random(seed)
-        self.is_operated = seed % OPERATED_EACH == OPERATED_EACH - 1
+        self.is_damaged = damaged
+        self.is_operated = seed % OPERATED_EACH == OPERATED_EACH - 1 and not damaged
         self.is_transformed = seed % TRANSFORMED_EACH == 0
         self.has_groups = seed % TRANSFORMED_EACH == 1
         self.timeline = Timeline()
@@ -153,7 +165,7 @@ class World:
             self._common["leader.imbalance.check.interval.seconds"] = str(self.random.choice((1, 300)))
         if self.has_groups:
             self._common |= group_members.SETTINGS
-        self._common["min.insync.replicas"] = str(self.random.choice((1, 2, 2)))
+        self._common["min.insync.replicas"] = "2" if damaged else str(self.random.choice((1, 2, 2)))
         self._common["metadata.log.max.record.bytes.between.snapshots"] = str(self.random.choice((3000, 1 << 20)))
         self._leaders: dict[Any, int] = {}  # by what is led and in which epoch
         self._watermarks: dict[Any, int] = {}  # the highest of each leader's epoch
@@ -300,7 +312,7 @@ class World:
             self._check_positions(committed)
         by_writer: dict[bytes, list[int]] = {}
         for _, value in sorted(values.items()):
-            if value.startswith(b"t"):
+            if value.startswith(b"t") or value == HASTY_VALUE:
                 continue
             writer, _, number = value.partition(b"/")
             by_writer.setdefault(writer, []).append(int(number))
@@ -394,6 +406,27 @@ def _run(world: World, steps: int) -> World:
     return world
 
 
+def run_power_cut(seed: int) -> World:
+    """All machines lose power, one disk has a flipped bit, and they return in any order, soon enough."""
+    world = World(seed, damaged=True)
+    random, machines = world.random, list(world.machines.values())
+    for machine in machines:
+        machine.start()
+    _admit_clients(world)
+    world.run(random.choice((3000, 5000)))
+    for machine in machines:
+        machine.stop(power=True)
+    damaged = random.choice(machines)
+    for topic in (TOPIC, OFFSETS_TOPIC):
+        damaged.damage(topic)
+    for machine in random.sample(machines, len(machines)):
+        machine.start()
+        world.run(random.choice((20, 1000, 6000)))
+    world.settle()
+    world.close()
+    return world
+
+
 def _admit_clients(world: World) -> None:
     ids = itertools.count(101)
 
@@ -417,6 +450,8 @@ def _admit_clients(world: World) -> None:
         if world.has_groups:
             for kind in (ClassicMember, ClassicMember, ConsumerMember, ConsumerMember, Migrant, Migrant):
                 add(kind, lambda each: each.live())
+        if world.is_damaged:
+            add(HastyProducer, lambda each: each.live(0))
         if world.is_operated:
             add(Operator, lambda each: each.live())
 

@@ -38,6 +38,7 @@ from moldau.core.log.recovery.checkpoint_files import (
     MetaProperties,
     decode_clean_shutdown,
     encode_offsets,
+    marks_unconfirmed,
 )
 from moldau.core.log.recovery.log_loader import CheckpointedOffsets, LogLoader, RecoveryStats
 from moldau.core.log.recovery.recovery_checkpoints import (
@@ -124,6 +125,7 @@ class LogDirectory:
         self._closing: Pending[bool] | None = None
         self._broker_epoch: int | None = -1
         self.last_broker_epoch = -1  # from the clean-shutdown marker; -1 after a crash
+        self.unconfirmed = False  # a crash may have shortened its logs; replication clears this once it knows
         self._checkpointed_ms = clock.monotonic_ms()
         self.deleter = FileDeleter(files, clock, workers.files)
         self._retention = RetentionChecker(self._all_logs, call_soon)
@@ -186,8 +188,10 @@ class LogDirectory:
         self.clean = self._files.exists(marker)
         written = {} if self.clean else read_written_points(self._files, self.path)
         listed = take_segment_list(self._files, self.path)
+        self.unconfirmed = not self.clean
         if self.clean:
-            self.last_broker_epoch = decode_clean_shutdown(self._files.read_file(marker))
+            content = self._files.read_file(marker)
+            self.last_broker_epoch, self.unconfirmed = decode_clean_shutdown(content), marks_unconfirmed(content)
             self._files.unlink(marker)
             self._files.sync_directory(self.path)
         found = partition_directories(self._files, self.path, self.siblings)
@@ -678,7 +682,7 @@ class LogDirectory:
         last = ShutdownCheckpoint(
             self.path, captures, unsynced, filesystem, points, *self._offsets(), self._broker_epoch
         )
-        last = last._replace(segment_list=encode_segment_list(self.logs.values(), points))
+        last = last._replace(segment_list=encode_segment_list(self.logs.values(), points), unconfirmed=self.unconfirmed)
         self._workers.files.submit(partial(write_shutdown_checkpoint, self._files, last), self._closed)
 
     def _closed(self, _: object, failure: BaseException | None) -> None:

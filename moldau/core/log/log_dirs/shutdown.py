@@ -28,6 +28,7 @@ class ShutdownCheckpoint(NamedTuple):
     high_watermarks: bytes
     broker_epoch: int
     segment_list: bytes = b""
+    unconfirmed: bool = False
 
 
 def write_shutdown_checkpoint(files: Files, last: ShutdownCheckpoint) -> None:
@@ -48,7 +49,8 @@ def write_shutdown_checkpoint(files: Files, last: ShutdownCheckpoint) -> None:
     written = f"{last.root}/{file_names.WRITTEN_POINTS_FILE}"
     if files.exists(written):
         files.unlink(written)
-    files.write_file(f"{last.root}/{file_names.CLEAN_SHUTDOWN_FILE}", encode_clean_shutdown(last.broker_epoch))
+    marker = encode_clean_shutdown(last.broker_epoch, unconfirmed=last.unconfirmed)
+    files.write_file(f"{last.root}/{file_names.CLEAN_SHUTDOWN_FILE}", marker)
 
 
 def write_offset_checkpoints(files: Files, root: str, start_offsets: bytes, high_watermarks: bytes) -> None:

@@ -20,6 +20,7 @@ from moldau.core.base.ids import ZERO_UUID, uuid_from_text, uuid_text
 from moldau.core.log.file_names import NEW_SUFFIX, TEMPORARY_SUFFIX
 
 PartitionOffsets = Mapping[tuple[str, int], int]
+_UNCONFIRMED_KEY = "moldauUnconfirmed"
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,9 +116,18 @@ def decode_meta_properties(content: bytes) -> MetaProperties:
         raise CorruptData("meta.properties does not hold version, cluster.id and node.id") from error
 
 
-def encode_clean_shutdown(broker_epoch: int) -> bytes:
-    """.kafka_cleanshutdown: if it exists, no recovery is needed."""
-    return json.dumps({"version": 0, "brokerEpoch": broker_epoch}, separators=(",", ":")).encode()
+def encode_clean_shutdown(broker_epoch: int, *, unconfirmed: bool = False) -> bytes:
+    """.kafka_cleanshutdown: if it exists, no recovery is needed.
+
+    `unconfirmed`: some replica has not been in sync since an earlier crash. Apache Kafka ignores that key.
+    """
+    content = {"version": 0, "brokerEpoch": broker_epoch, **({_UNCONFIRMED_KEY: True} if unconfirmed else {})}
+    return json.dumps(content, separators=(",", ":")).encode()
+
+
+def marks_unconfirmed(content: bytes) -> bool:
+    """Whether a clean-shutdown marker was written with `unconfirmed`."""
+    return _UNCONFIRMED_KEY.encode() in content
 
 
 def decode_clean_shutdown(content: bytes) -> int:

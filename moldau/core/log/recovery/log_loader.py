@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.files import Files, unlink_all
-from moldau.core.base.options import LONG_MAX
+from moldau.core.base.options import INT_MAX, LONG_MAX
 from moldau.core.log.cleaner.segment_swap import complete_interrupted_swaps
 from moldau.core.log.file_names import (
     EPOCHS_FILE,
@@ -38,6 +38,7 @@ from moldau.core.log.leader_epoch_cache import LeaderEpochCache
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.producer_state import transactions
 from moldau.core.log.recovery.checkpoint_files import decode_epochs, decode_partition_metadata
+from moldau.core.log.recovery.header_check import HeaderCheck
 from moldau.core.log.recovery.segment_list import SegmentSizes, lost_segments
 from moldau.core.log.segments.batch_scan import (
     BASE_OFFSET,
@@ -109,6 +110,7 @@ class LogLoader:
         self._listed = hints.listed if hints.clean else None
         self._checks_losses = not hints.own and log.topic != METADATA_TOPIC  # the quorum checks its own log
         self._lost_segments: list[int] = []  # base offsets of segments whose indexes describe records that are gone
+        self._headers = HeaderCheck()
         self.result = RecoveryStats()
 
     def prepare(self) -> None:
@@ -171,6 +173,8 @@ class LogLoader:
         log.recovered_end = -1 if self._clean else log.end_offset
         if log.end_offset < self._synced:
             log.mark_missing(missing_records(DamageKind.TAIL, log.end_offset, self._synced))
+        if log.end_offset > self._settled and (doubt := self._headers.damage(log.end_offset)) is not None:
+            log.mark_missing(doubt)
         if expected_start < log.start_offset:
             log.mark_missing(missing_records(DamageKind.HEAD, expected_start, log.start_offset))
         if self._listed:
@@ -297,6 +301,7 @@ class LogLoader:
         base, below = segment.base_offset, self._trusted_below if check else LONG_MAX
         end = segment.size if below > base else start  # avoids reading twice if nothing is trusted
         scan = BatchScan(self._files, handle, start, end, check=False, next_offset=base, below=below)
+        self._headers.begin(segment.offsets.last[0] if start and segment.offsets.last else base)
         indexed = self._index_batches(segment, scan, start)
         if not check:
             return scan
@@ -314,7 +319,10 @@ class LogLoader:
         """Index and replay the batches of `scan`. Takes and returns the position of the last index entry."""
         interval = self._log.config.index_interval_bytes
         latest, newest = self._epochs.latest, segment.max_timestamp
+        scan.offsets = range(segment.base_offset, segment.base_offset + INT_MAX + 1)  # what its indexes can hold
+        check_header = self._headers.add
         for position, size, header in scan:
+            check_header(header)
             timestamp = header[MAX_TIMESTAMP]
             if timestamp > newest:
                 newest = segment.max_timestamp = timestamp

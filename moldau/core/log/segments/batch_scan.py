@@ -53,13 +53,14 @@ class BatchScan:
         self._check = check
         self._below = below
         self.chunk = SCAN_CHUNK if check else HOP_CHUNK
+        self.offsets = range(-LONG_MAX - 1, 2 * LONG_MAX)  # a batch with other offsets is invalid
         self.position = start
         self.next_offset = next_offset
         self.problem: str | None = None
 
     def __iter__(self) -> Iterator[tuple[int, int, BatchHeader]]:
         unpack, crc32c, check = HEADER.unpack_from, google_crc32c.value, self._check
-        below = self._below
+        below, lowest, beyond = self._below, self.offsets.start, self.offsets.stop
         chunk, chunk_start = b"", self.position
         position, end = self.position, self._end
         while position < end:
@@ -74,7 +75,7 @@ class BatchScan:
             header: BatchHeader = unpack(chunk, begin)
             base_offset, length, _, magic, crc, _, delta, _, _, _, _, _, _ = header
             size = length + LENGTH_FROM
-            if magic != MAGIC or size < HEADER_SIZE or delta < 0:
+            if magic != MAGIC or size < HEADER_SIZE or delta < 0 or not lowest <= base_offset < beyond - delta:
                 self.problem = "the batch header is invalid"
                 return
             if base_offset >= below:

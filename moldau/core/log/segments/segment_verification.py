@@ -15,8 +15,8 @@ from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.files import Files
-from moldau.core.base.options import KIB
-from moldau.core.log.segments.batch_scan import BASE_OFFSET, LAST_OFFSET_DELTA, PREFIX, BatchScan
+from moldau.core.base.options import INT_MAX, KIB
+from moldau.core.log.segments.batch_scan import BASE_OFFSET, LAST_OFFSET_DELTA, LEADER_EPOCH, PREFIX, BatchScan
 
 logger = logging.getLogger(__name__)
 
@@ -35,12 +35,13 @@ class VerifiedRange(NamedTuple):
 class SegmentVerification:
     """The verification state of a segment's first `below` bytes. Updates are atomic, so any thread may read it."""
 
-    __slots__ = ("_ranges", "below", "broken_at", "on_broken")
+    __slots__ = ("_ranges", "below", "broken_at", "epoch_max", "on_broken")
 
     def __init__(self, below: int, on_broken: Callable[[str, int], None] | None = None) -> None:
         """`on_broken` is called on any thread, with the problem and the offset at which the segment ends."""
         self.on_broken = on_broken
         self.below = below
+        self.epoch_max = INT_MAX  # no batch can have a later leader epoch
         self.broken_at: int | None = None
         self._ranges: tuple[VerifiedRange, ...] = ()
 
@@ -85,6 +86,11 @@ class UnverifiedRange(NamedTuple):
         for position, size, header in scan:
             if header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] >= self.limit:
                 problem = f"offset {header[BASE_OFFSET]} is in a segment that ends below {self.limit}"
+                break
+            if header[LEADER_EPOCH] > proof.epoch_max:
+                problem = (
+                    f"offset {header[BASE_OFFSET]} has the leader epoch {header[LEADER_EPOCH]}, which has not begun"
+                )
                 break
             good, next_offset = position + size, header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] + 1
             if good >= self.end:

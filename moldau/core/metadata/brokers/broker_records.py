@@ -27,6 +27,7 @@ from moldau.core.metadata.partitions.partition_change import (
     LeaderCandidates,
     PartitionTarget,
     TopicConfigLookup,
+    awaits_comparison,
     build_partition_change,
     default_settings,
     election_rules,
@@ -97,7 +98,8 @@ def decide_startup_leaders(
 
     Its logs may have become shorter, so other in-sync replicas lead where there are any. It leads its remaining
     partitions in a new leader epoch, and also leaderless ones for which it is in the ISR, eligible or the last known
-    leader (KIP-966). Partitions in an offline directory get no leader.
+    leader (KIP-966). Those with other replicas first wait for a comparison of the logs, and those in an offline
+    directory get no leader.
     """
     return leader_changes.in_chunks(_startup_changes(image, broker_id, settings))
 
@@ -111,10 +113,13 @@ def _startup_changes(
     for topic in image.topics_by_id.values():
         for index, partition in enumerate(topic.partitions):
             record: PartitionChangeRecord | None = None
-            if broker_id in partition.isr and not others.isdisjoint(partition.isr):
+            compared = awaits_comparison(image, partition, broker_id)
+            if broker_id in partition.isr and (compared or not others.isdisjoint(partition.isr)):
                 left = PartitionTarget(in_sync=[replica for replica in partition.isr if replica != broker_id])
                 rules = election_rules(image, topic, settings)
                 record = build_partition_change((topic, index), left, LeaderCandidates(image, without=broker_id), rules)
+            elif compared:
+                continue
             elif is_directory_online(online, directory_of(partition, broker_id)):
                 record = _elect_self(topic.id, index, partition, broker_id)
             elif partition.leader == broker_id:

@@ -152,12 +152,10 @@ def restart_partition_changes(
                 continue
             left = [replica for replica in partition.isr if replica != known.id]
             synced = settings(image, topic.name).durable
-            if synced and _still_has_log(known, partition, request.log_dirs):
-                target = PartitionTarget(in_sync=left)
-            else:
-                last = synced and not left and set(partition.eligible) <= {known.id}
-                complete = _in_sync_before_outage(image, topic, index, known, takeover) if last and takeover else ()
-                target = PartitionTarget(in_sync=left, lost=(known.id,), complete=complete)
+            lost = () if synced and _still_has_log(known, partition, request.log_dirs) else (known.id,)
+            last = synced and not left and set(partition.eligible) <= {known.id}
+            complete = _in_sync_before_outage(image, topic, index, known, takeover) if last and takeover else ()
+            target = PartitionTarget(in_sync=left, lost=lost, complete=complete)
             rules = election_rules(image, topic, settings)
             record = build_partition_change((topic, index), target, candidates, rules, rules.choice)
             if record is not None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from itertools import islice
 
 from moldau.core.base.clock import Clock
@@ -26,6 +26,7 @@ from moldau.core.metadata.decision import MetadataRecord
 from moldau.core.metadata.image.metadata_image import BrokerImage, MetadataImage
 from moldau.core.metadata.partitions import leader_changes
 from moldau.core.metadata.partitions.isr_updates import decide_alter_partition
+from moldau.core.metadata.partitions.log_comparison import LogComparisons, PartitionKey
 from moldau.core.metadata.partitions.partition_change import TopicConfigLookup
 from moldau.core.protocol.messages.allocate_producer_ids import AllocateProducerIdsRequest, AllocateProducerIdsResponse
 from moldau.core.protocol.messages.alter_partition import AlterPartitionRequest, AlterPartitionResponse, TopicData
@@ -59,6 +60,7 @@ class ClusterControlManager:
         self._settings = settings
         self._clock = clock
         self._sessions = BrokerHeartbeatManager(config.session_timeout_ms)
+        self.log_comparisons = LogComparisons(config.recovery_wait_ms)
         self._rebalance_due_ms = self._unclean_due_ms = 0
         self._restart_ends_ms = 0  # until then leaders are rebalanced as soon as their replicas are in sync
         self._image_at_takeover = MetadataImage()  # the image when this controller became active
@@ -77,6 +79,7 @@ class ClusterControlManager:
         now_ms = self._clock.monotonic_ms()
         self._sessions.start_all(self._writer.latest, now_ms)
         self._image_at_takeover, self._heard = self._writer.latest, set()
+        self.log_comparisons = LogComparisons(self._config.recovery_wait_ms)
         self._rebalance_due_ms = now_ms + 1000 * self._config.rebalance_interval_s
         self._unclean_due_ms = now_ms  # the previous controller may have failed before holding an election
         self._probe_silent_brokers(now_ms + 1)  # all brokers: none has sent a heartbeat to this controller yet
@@ -186,6 +189,8 @@ class ClusterControlManager:
             if refused is None and broker_state.epoch_problem(writer.latest, *broker) is None:
                 news = broker_state.directory_records(writer.latest, request, self._settings)
                 refused = writer.append_all(leader_changes.in_chunks(news))
+                self.log_comparisons.record(*broker, request.log_ends)
+                self._elect_by_log_ends({(end.topic_id, end.partition): None for end in request.log_ends})
             self._answer(
                 refused,
                 lambda: answer.complete(response),
@@ -293,6 +298,7 @@ class ClusterControlManager:
         silence_ms = self._config.silence_max_ms
         if silence_ms:
             self._probe_silent_brokers(now_ms - silence_ms + silence_ms // PROBE_TIMEOUT_DIVISOR)
+        self._elect_by_log_ends(self.log_comparisons.overdue(now_ms))
         image, settings = self._writer.latest, self._settings
         if now_ms >= self._rebalance_due_ms:
             balanced = not self._config.rebalances_leaders or self._elect(
@@ -304,6 +310,13 @@ class ClusterControlManager:
         if now_ms >= self._unclean_due_ms:
             done = self._elect(leader_changes.elect_uncleanly(image, settings))
             self._unclean_due_ms = now_ms + self._config.unclean_interval_ms if done else now_ms
+
+    def _elect_by_log_ends(self, partitions: Collection[PartitionKey]) -> None:
+        """Hold the elections that waited for log ends. If the append fails, the next heartbeats repeat them."""
+        if partitions:
+            now_ms = self._clock.monotonic_ms()
+            elections = self.log_comparisons.elections(self._writer.latest, partitions, self._settings, now_ms)
+            self._writer.append_all(leader_changes.in_chunks(elections))
 
     def _probe_silent_brokers(self, since_ms: int) -> None:
         """Probe the brokers that have sent no heartbeat since `since_ms`."""

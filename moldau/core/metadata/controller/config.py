@@ -24,6 +24,14 @@ class ControllerConfig:
         doc="Leadership moves away from a broker that sends no heartbeat for this long and does not respond to a "
         "probe. The broker is not fenced until its session expires. 0: wait for the session timeout.",
     )
+    recovery_wait_ms: int = option(
+        "moldau.leader.recovery.wait.ms",
+        30_000,
+        at_least=0,
+        at_most=INT_MAX,
+        doc="How long a partition whose eligible replicas have all crashed waits for absent replicas, so that the "
+        "longest log can lead. 0: compare only the replicas that are there.",
+    )
     rebalances_leaders: bool = option(
         "auto.leader.rebalance.enable",
         True,

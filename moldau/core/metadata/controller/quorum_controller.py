@@ -194,8 +194,9 @@ class QuorumController:
     ) -> Pending[ElectionResults | Refusal]:
         if timeout_ms <= 0:
             return _completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
+        best_leader = self.membership.log_comparisons.best_leader
         return self.writer.submit(
-            leader_elections.decide_elections(self.latest, wanted, kind, self._settings.topics), timeout_ms
+            leader_elections.decide_elections(self.latest, wanted, kind, self._settings.topics, best_leader), timeout_ms
         )
 
     def delete_topics(

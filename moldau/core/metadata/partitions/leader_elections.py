@@ -6,17 +6,24 @@ empty in another directory.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import IntEnum
 from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata.brokers.log_directories import directory_of
 from moldau.core.metadata.decision import Decision, MetadataRecord
-from moldau.core.metadata.image.metadata_image import NO_LEADER, UNASSIGNED_DIRECTORY, MetadataImage, PartitionImage
+from moldau.core.metadata.image.metadata_image import (
+    NO_LEADER,
+    UNASSIGNED_DIRECTORY,
+    MetadataImage,
+    PartitionImage,
+    TopicImage,
+)
 from moldau.core.metadata.partitions.partition_change import (
     ElectionStrategy,
     LeaderCandidates,
+    LeaderRecoveryState,
     PartitionTarget,
     TopicConfigLookup,
     build_partition_change,
@@ -49,10 +56,20 @@ class PartitionElectionResult(NamedTuple):
 # Partitions by topic; None means all.
 ElectionPartitions = Sequence[tuple[str, Sequence[int]]] | None
 ElectionResults = list[tuple[str, list[PartitionElectionResult]]]
+# Names the replica of a partition (topic, index) with the best log that is known, or NO_LEADER.
+BestLeader = Callable[[MetadataImage, TopicImage, int], int]
+
+
+def _no_logs_known(_image: MetadataImage, _topic: TopicImage, _index: int) -> int:
+    return NO_LEADER
 
 
 def decide_elections(
-    image: MetadataImage, wanted: ElectionPartitions, kind: ElectionType, settings: TopicConfigLookup = default_settings
+    image: MetadataImage,
+    wanted: ElectionPartitions,
+    kind: ElectionType,
+    settings: TopicConfigLookup = default_settings,
+    best_leader: BestLeader = _no_logs_known,
 ) -> Decision[ElectionResults]:
     """Elect leaders. Each named partition gets a result; for "all", only those that needed an election do."""
     records: list[MetadataRecord] = []
@@ -60,7 +77,7 @@ def decide_elections(
     for name, indexes in _partitions(image, wanted):
         results: list[PartitionElectionResult] = []
         for index in indexes:
-            elected = _elect(image, (name, index), kind, settings)
+            elected = _elect(image, (name, index), kind, settings, best_leader)
             if isinstance(elected, PartitionChangeRecord):
                 refusal = TOO_MANY_PARTITIONS if len(records) >= OPERATIONS_MAX else None
                 records += [elected] if refusal is None else []
@@ -80,7 +97,10 @@ def count_unclean(image: MetadataImage, records: Iterable[MetadataRecord]) -> in
             topic = image.topics_by_id.get(record.topic_id)
             if topic is not None:  # None if the same records create it
                 before = topic.partitions[record.partition_id]
-                count += record.leader not in (*before.isr, *before.eligible)
+                # A comparison of the logs may elect a replica that was not eligible; it marks nothing as lost.
+                recovering = LeaderRecoveryState.RECOVERING in (before.recovery_state, record.leader_recovery_state)
+                recreated = record.directories is not None
+                count += record.leader not in (*before.isr, *before.eligible) and (recovering or recreated)
     return count
 
 
@@ -93,7 +113,11 @@ def _partitions(image: MetadataImage, wanted: ElectionPartitions) -> Iterator[tu
 
 
 def _elect(
-    image: MetadataImage, place: tuple[str, int], kind: ElectionType, settings: TopicConfigLookup
+    image: MetadataImage,
+    place: tuple[str, int],
+    kind: ElectionType,
+    settings: TopicConfigLookup,
+    best_leader: BestLeader,
 ) -> PartitionChangeRecord | Refusal:
     name, index = place
     topic = image.topics_by_name.get(name)
@@ -112,9 +136,8 @@ def _elect(
         return record if record is not None and record.leader == partition.replicas[0] else NO_PREFERRED
     if partition.leader != NO_LEADER:
         return NOT_NEEDED
-    record = build_partition_change(
-        (topic, index), PartitionTarget(), LeaderCandidates(image), rules, ElectionStrategy.UNCLEAN
-    )
+    target = PartitionTarget(leader=best_leader(image, topic, index))
+    record = build_partition_change((topic, index), target, LeaderCandidates(image), rules, ElectionStrategy.FORCED)
     return record if record is not None and record.leader >= 0 else _recreate_empty(image, topic.id, index, partition)
 
 

@@ -2,6 +2,9 @@
 
 The rules are those of Kafka's PartitionChangeBuilder. A leader comes from the ISR, or from the ELR if the ISR is empty.
 An unclean election can lose records, so the topic's config or an operator must allow it.
+
+One rule is ours. Only a member of an ISR that had a leader takes over directly. Any other replica may have lost records
+in a crash, so its partition stays leaderless until `log_comparison` names the leader.
 """
 
 from __future__ import annotations
@@ -13,8 +16,8 @@ from typing import NamedTuple
 
 from moldau.core.log.config import LogConfig
 from moldau.core.metadata.brokers.log_directories import default_directory, directory_of, is_directory_online
-from moldau.core.metadata.features import ELIGIBLE_REPLICAS_VERSION
-from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage, PartitionImage, TopicImage
+from moldau.core.metadata.features import ELIGIBLE_REPLICAS_VERSION, LOG_ENDS_VERSION
+from moldau.core.metadata.image.metadata_image import NO_LEADER, BrokerImage, MetadataImage, PartitionImage, TopicImage
 from moldau.core.protocol.stored.metadata import PartitionChangeRecord
 
 # Gives a topic's effective config from the image and the topic's name.
@@ -35,11 +38,15 @@ class LeaderRecoveryState(IntEnum):
 
 
 class ElectionStrategy(Enum):
-    """ANY keeps the current leader if possible; PREFERRED tries the first replica first; UNCLEAN allows any replica."""
+    """ANY keeps the current leader if possible; PREFERRED tries the first replica first; UNCLEAN allows any replica.
+
+    FORCED is an operator's unclean election, which does not wait for a comparison of the logs either.
+    """
 
     ANY = "any"
     PREFERRED = "preferred"
     UNCLEAN = "unclean"
+    FORCED = "forced"
 
 
 class ElectionRules(NamedTuple):
@@ -82,12 +89,24 @@ class LeaderCandidates(NamedTuple):
         return is_directory_online(broker.directories, directory_of(partition, broker_id))
 
 
+def reports_log_ends(broker: BrokerImage) -> bool:
+    """Whether a broker's heartbeats have its log ends. Those of Apache Kafka and of earlier releases do not."""
+    return LOG_ENDS_VERSION in broker.features
+
+
+def awaits_comparison(image: MetadataImage, partition: PartitionImage, broker_id: int) -> bool:
+    """Whether a broker must report its log end before it leads a leaderless partition: there is another to compare."""
+    registered = [image.brokers[replica] for replica in partition.replicas if replica in image.brokers]
+    reporting = [broker.id for broker in registered if reports_log_ends(broker)]
+    return broker_id in reporting and len(reporting) > 1
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PartitionTarget:
     """The desired state of a partition; None leaves a field unchanged.
 
     `lost`: replicas whose logs may have become shorter. `complete`: replicas outside the ISR and ELR that are known to
-    have every committed record.
+    have every committed record. `leader`: the replica that a comparison of the logs has chosen.
     """
 
     in_sync: Sequence[int] | None = None
@@ -98,6 +117,7 @@ class PartitionTarget:
     directories: Mapping[int, bytes] = field(default_factory=dict)
     lost: Collection[int] = ()
     complete: Collection[int] = ()
+    leader: int = NO_LEADER
 
 
 class _ElectedLeader(NamedTuple):
@@ -132,9 +152,16 @@ def build_partition_change(
     elected = _elect(old, replicas, valid, choice)
     if elected.leader == NO_LEADER and rules.keeps_eligible and not in_sync and not eligible:
         elected = _last_leader(old, candidates)
-    if elected.leader == NO_LEADER and choice is ElectionStrategy.UNCLEAN:
+    immediate = (old.leader != NO_LEADER and elected.leader in in_sync) or choice is ElectionStrategy.FORCED
+    if target.leader != NO_LEADER:
+        known_complete = (*in_sync, *eligible)
+        forced = choice is ElectionStrategy.FORCED and target.leader not in known_complete
+        elected = _ElectedLeader(target.leader, unclean=forced or not known_complete)
+    elif elected.leader == NO_LEADER and choice in (ElectionStrategy.UNCLEAN, ElectionStrategy.FORCED):
         anybody = next((replica for replica in replicas if candidates.may_lead(old, replica)), NO_LEADER)
         elected = _ElectedLeader(anybody, unclean=anybody != NO_LEADER)
+    elif not immediate and awaits_comparison(candidates.image, old, elected.leader):
+        elected = _ElectedLeader(NO_LEADER)
     if elected.leader != old.leader:
         record.leader = elected.leader
         if elected.unclean:
@@ -142,8 +169,10 @@ def build_partition_change(
             record.isr = [elected.leader]  # even if unchanged: it tells readers that records may be lost
             if old.recovery_state != LeaderRecoveryState.RECOVERING:
                 record.leader_recovery_state = LeaderRecoveryState.RECOVERING
-        elif elected.leader in eligible:
-            in_sync, eligible = (elected.leader,), tuple(each for each in eligible if each != elected.leader)
+        elif elected.leader in eligible or target.leader != NO_LEADER:
+            in_sync, eligible = (elected.leader,), tuple(replica for replica in eligible if replica != elected.leader)
+            if target.leader != NO_LEADER and rules.min_in_sync == 1:
+                eligible = ()  # the new leader commits alone, so the replicas that it was compared with fall behind
     elif not set(old.replicas) <= set(replicas):
         record.leader = old.leader  # bump the leader epoch, so that removed replicas notice
     if in_sync != old.isr and (in_sync or rules.keeps_eligible):

@@ -2,7 +2,32 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import array, boolean, int16, int32, int64, message, uuid
+from moldau.core.protocol.schema import EXTENSION_TAGS_FROM, array, boolean, int16, int32, int64, message, struct, uuid
+
+UNUSABLE_LOG = -1  # as the end offset of a replica that is offline, or knows that it has lost its newest records
+
+
+@struct
+class EpochStart:
+    epoch: int = int32()
+    start_offset: int = int64()
+
+
+@struct
+class ReplicaLogEnd:
+    """Moldau's: where a replica's log ends while its partition has no leader in `leader_epoch`.
+
+    `confirmed`: it has been in sync since its last crash. `damaged`: it knows of records that it cannot read.
+    `epochs`: the newest leader epochs in the log.
+    """
+
+    topic_id: bytes = uuid()
+    partition: int = int32()
+    leader_epoch: int = int32()
+    end_offset: int = int64()
+    confirmed: bool = boolean()
+    damaged: bool = boolean()
+    epochs: list[EpochStart] = array(EpochStart)
 
 
 @message("request", 63, "0-2", flexible="0+")
@@ -16,6 +41,7 @@ class BrokerHeartbeatRequest:
     want_shut_down: bool = boolean()
     offline_log_dirs: list[bytes] = array(uuid(), "1+", tag=0)
     cordoned_log_dirs: list[bytes] | None = array(uuid(), "2+", tag=1, nullable="2+", default=None)
+    log_ends: list[ReplicaLogEnd] = array(ReplicaLogEnd, tag=EXTENSION_TAGS_FROM)  # Apache Kafka skips the field
 
 
 @message("response", 63, "0-2", flexible="0+")

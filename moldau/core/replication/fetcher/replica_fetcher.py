@@ -107,7 +107,10 @@ class ReplicaFetcher:
         self._followers[key] = follower
         follower.on_settled = self._settled
         follower.on_log_start_moved = self.repeat
-        self._schedule_fetch(key, follower)
+        if follower.retry_at_ms > self._reader.now_ms():
+            self._delayed[key] = follower
+        else:
+            self._schedule_fetch(key, follower)
 
     def remove(self, follower: Follower) -> None:
         follower.on_settled = follower.on_log_start_moved = None

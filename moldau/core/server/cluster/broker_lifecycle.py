@@ -18,7 +18,7 @@ from typing import Any
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.net.node_client import ControllerChannel, RequestFailure
-from moldau.core.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
+from moldau.core.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest, ReplicaLogEnd
 from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest
 
 log = logging.getLogger("moldau.server")
@@ -60,6 +60,7 @@ class BrokerLifecycleManager:
         self.replaced: Callable[[], bool] = _never  # an unknown registration has this broker's id
         self.is_unregistered: Callable[[], bool] = _never  # this broker was unregistered
         self.predecessor: Callable[[], int] = _no_epoch  # epoch of a dead incarnation that is still registered
+        self.log_ends: Callable[[], list[ReplicaLogEnd]] = list  # of its partitions that have no leader
         self.registered: Pending[bool] = Pending()
         self.caught_up: Pending[bool] = Pending()
         self.unfenced: Pending[bool] = Pending()
@@ -170,6 +171,7 @@ class BrokerLifecycleManager:
             want_shut_down=self.state is BrokerLifecycleState.PENDING_CONTROLLED_SHUTDOWN,
             offline_log_dirs=list(self.offline),
             cordoned_log_dirs=None if self.cordoned is None else list(self.cordoned),
+            log_ends=self.log_ends() if self._ready else [],
         )
         self._channel.ask(request, self._on_heartbeat_response, self._interval_ms)
 

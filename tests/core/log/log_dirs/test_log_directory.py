@@ -122,6 +122,7 @@ def test_an_orderly_end_leaves_the_marker_and_everything_on_the_disk() -> None:
     for n in range(5):
         append(rig.log("orders", n), [b"v"])
     rig.log("silent")
+    rig.directory.unconfirmed = False
     pending = rig.directory.shut_down(broker_epoch=9)
     assert not pending.done
     rig.settle()
@@ -137,6 +138,20 @@ def test_an_orderly_end_leaves_the_marker_and_everything_on_the_disk() -> None:
     assert sorted(rig.directory.logs) == [("orders", n) for n in range(5)]
     assert all(log.end_offset == 1 for log in rig.directory.logs.values())
     assert not rig.disk.exists(f"{ROOT}/{file_names.CLEAN_SHUTDOWN_FILE}")
+
+
+def test_logs_stay_unconfirmed_from_a_crash_through_clean_shutdowns() -> None:
+    rig = LogRig()
+    append(rig.log(), [b"v"])
+    rig.settle()
+    assert rig.crash().unconfirmed
+    rig.shut_down()
+    marker = rig.disk.read_file(f"{ROOT}/{file_names.CLEAN_SHUTDOWN_FILE}")
+    assert marker == b'{"version":0,"brokerEpoch":-1,"moldauUnconfirmed":true}'
+    assert (rig.crash().clean, rig.directory.unconfirmed) == (True, True)
+    rig.directory.unconfirmed = False
+    rig.shut_down()
+    assert not rig.crash().unconfirmed
 
 
 def test_a_directory_that_is_removed_next_is_not_written_to_any_more() -> None:

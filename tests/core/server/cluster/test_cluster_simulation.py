@@ -16,16 +16,18 @@ from moldau.core.coordinators.group.shard import GroupShard
 from moldau.core.log.producer_state.state_manager import DuplicateBatch, ProducerStateManager
 from moldau.core.metadata.controller.metadata_writer import MetadataWriter
 from moldau.core.metadata.loader import MetadataLoader
+from moldau.core.metadata.partitions import partition_change
 from moldau.core.metadata.topics import topic_records
 from moldau.core.replication.isr.isr_state import IsrState
 from moldau.core.replication.partition import Partition
 from tests.conftest import Result
 from tests.support.simulation.seeds import Seeds
 from tests.support.virtual_cluster.clients import Broken
-from tests.support.virtual_cluster.cluster_simulation import run
+from tests.support.virtual_cluster.cluster_simulation import run, run_power_cut
 
 SHORT_SEEDS = Seeds("short_cluster_seeds", test=24, prove=2_000, piece=24)
 SEEDS = Seeds("cluster_seeds", test=50, prove=20_000, piece=50)
+POWER_CUT_SEEDS = Seeds("power_cut_seeds", test=12, prove=3_000, piece=12)
 
 # Each bug shows within this many seeds. The tests begin where they were seen to.
 BUG_SEEDS = 80
@@ -48,6 +50,19 @@ def test_what_must_hold_holds_after_a_fault(first: int) -> None:
 @pytest.mark.parametrize("first", SEEDS.pieces())
 def test_what_must_hold_holds(first: int, result: Result) -> None:
     SEEDS.run(first, run, result)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first", POWER_CUT_SEEDS.pieces())
+def test_nothing_acknowledged_is_lost_after_a_power_cut_with_one_damaged_disk(first: int, result: Result) -> None:
+    POWER_CUT_SEEDS.run(first, run_power_cut, result)
+
+
+@pytest.mark.slow
+def test_a_power_cut_loses_records_if_no_logs_are_compared(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(partition_change, "awaits_comparison", lambda *_: False)
+    problems = (_broken(seed, run_power_cut) for seed in range(BUG_SEEDS))
+    assert any(re.search("is lost|is gone|is another batch now", problem) for problem in problems)
 
 
 def test_a_seed_gives_the_same_schedule_again() -> None:
@@ -136,10 +151,10 @@ def test_a_planted_bug_breaks_its_rule(
     assert any(re.search(rule, _broken(seed)) for seed in range(first, first + BUG_SEEDS))
 
 
-def _broken(seed: int) -> str:
+def _broken(seed: int, schedule: Callable[[int], object] = run) -> str:
     """Which rule a schedule broke first, or nothing."""
     try:
-        run(seed)
+        schedule(seed)
     except (Broken, ConfigError) as error:  # a start that takes too long, for one
         return str(error)
     return ""

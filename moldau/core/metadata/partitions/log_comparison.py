@@ -1,0 +1,194 @@
+"""Elects the leader of a leaderless partition by comparing the logs of its replicas. Pure: the time is an argument.
+
+After a crash, a damaged batch above the last checkpoint looks like an incomplete write, and recovery truncates the log
+there. Such a replica is still eligible, and as leader it would make the intact replicas truncate their logs too. So
+brokers report their log ends in their heartbeats while a partition has no leader, and the controller elects:
+
+1. at once, an eligible replica that is confirmed: it has been in sync since its last crash;
+2. otherwise the longest eligible log, once all eligible replicas and at least two in all have reported, or the wait is
+   over. Every intact eligible replica has all committed records, so the longest has them if any one is intact;
+3. instead of that one, a replica that is not eligible but whose log contains it and is longer.
+
+A replica that knows of damage comes last, because its followers could not copy past that.
+
+The reports are kept in memory only. Each heartbeat repeats them, so a new controller gets them too.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage, PartitionImage, TopicImage
+from moldau.core.metadata.partitions.partition_change import (
+    LeaderCandidates,
+    PartitionTarget,
+    TopicConfigLookup,
+    build_partition_change,
+    election_rules,
+    reports_log_ends,
+)
+from moldau.core.protocol.messages.broker_heartbeat import UNUSABLE_LOG, ReplicaLogEnd
+from moldau.core.protocol.stored.metadata import PartitionChangeRecord
+
+log = logging.getLogger("moldau.metadata")
+
+WAIT_CONFIG = "moldau.leader.recovery.wait.ms"
+
+PartitionKey = tuple[bytes, int]  # topic id, partition
+
+
+class Comparison(NamedTuple):
+    """The best leader by what is known, and the replicas that might have more and should be waited for.
+
+    `unclean_leader`: the replica that would lose the least, if no eligible one can lead.
+    """
+
+    leader: int = NO_LEADER
+    awaited: tuple[int, ...] = ()
+    unclean_leader: int = NO_LEADER
+
+
+def compare_logs(image: MetadataImage, partition: PartitionImage, ends: Mapping[int, ReplicaLogEnd]) -> Comparison:
+    """Choose the leader of a leaderless partition from the log ends that its replicas have reported."""
+    candidates = LeaderCandidates(image)
+    eligible = partition.isr or partition.eligible or partition.last_known_eligible[:1]
+    usable: dict[int, ReplicaLogEnd] = {}
+    absent: list[int] = []
+    for replica in partition.replicas:
+        broker = image.brokers.get(replica)
+        if broker is None:
+            continue
+        if not reports_log_ends(broker):
+            if replica in eligible and candidates.may_lead(partition, replica):
+                return Comparison(replica)
+        elif not broker.live or replica not in ends:
+            absent.append(replica)
+        elif candidates.may_lead(partition, replica) and ends[replica].end_offset != UNUSABLE_LOG:
+            usable[replica] = ends[replica]
+
+    def last_position(replica: int) -> tuple[int, int]:
+        return _last_epoch(usable[replica]), usable[replica].end_offset
+
+    present = [replica for replica in usable if replica in eligible]
+    if not present:
+        if any(replica in eligible and candidates.may_lead(partition, replica) for replica in absent):
+            return Comparison()  # its report is on the way
+        return Comparison(unclean_leader=max(usable, key=last_position, default=NO_LEADER))
+    present = [replica for replica in present if not usable[replica].damaged] or present
+    if confirmed := [replica for replica in present if usable[replica].confirmed]:
+        return Comparison(confirmed[0])
+
+    longest = max(present, key=lambda replica: usable[replica].end_offset)
+    longer = [
+        replica for replica in usable if not usable[replica].damaged and _extends(usable[replica], usable[longest])
+    ]
+    leader = max(longer, key=last_position, default=longest)
+    awaited = absent if len(usable) == 1 else [replica for replica in absent if replica in eligible]
+    return Comparison(leader, tuple(awaited))
+
+
+def _last_epoch(end: ReplicaLogEnd) -> int:
+    return end.epochs[-1].epoch if end.epochs else -1
+
+
+def _extends(longer: ReplicaLogEnd, shorter: ReplicaLogEnd) -> bool:
+    """Whether `longer` has all records of `shorter`, and more.
+
+    Two logs are identical up to a record that both have at the same offset in the same leader epoch.
+    """
+    if longer.end_offset <= shorter.end_offset:
+        return False
+    if not shorter.end_offset:
+        return True
+    begun = [entry.epoch for entry in longer.epochs if entry.start_offset < shorter.end_offset]
+    return bool(begun) and begun[-1] == _last_epoch(shorter)
+
+
+class _BrokerReport(NamedTuple):
+    broker_epoch: int
+    ends: dict[PartitionKey, ReplicaLogEnd]
+
+
+class _Wait(NamedTuple):
+    leader_epoch: int
+    deadline_ms: int
+
+
+class LogComparisons:
+    """The active controller's reported log ends, and its waits for absent replicas."""
+
+    def __init__(self, wait_ms: int) -> None:
+        self._wait_ms = wait_ms
+        self._reports: dict[int, _BrokerReport] = {}
+        self._waits: dict[PartitionKey, _Wait] = {}
+
+    def record(self, broker_id: int, broker_epoch: int, ends: Sequence[ReplicaLogEnd]) -> None:
+        """Replace a broker's report with that of its latest heartbeat."""
+        if ends:
+            self._reports[broker_id] = _BrokerReport(broker_epoch, {(end.topic_id, end.partition): end for end in ends})
+        else:
+            self._reports.pop(broker_id, None)
+
+    def best_leader(self, image: MetadataImage, topic: TopicImage, index: int) -> int:
+        """For an operator's unclean election: the best of the replicas that have reported, or NO_LEADER."""
+        comparison = self._compare(image, topic, index)
+        return comparison.unclean_leader if comparison.leader == NO_LEADER else comparison.leader
+
+    def overdue(self, now_ms: int) -> list[PartitionKey]:
+        """The partitions that have waited long enough for their absent replicas."""
+        return [key for key, wait in self._waits.items() if wait.deadline_ms <= now_ms]
+
+    def elections(
+        self, image: MetadataImage, keys: Collection[PartitionKey], settings: TopicConfigLookup, now_ms: int
+    ) -> Iterator[PartitionChangeRecord]:
+        """Elect leaders for those of these partitions that need not wait any longer."""
+        for key in keys:
+            topic, index = image.topics_by_id.get(key[0]), key[1]
+            if topic is None or not 0 <= index < len(topic.partitions):
+                self._waits.pop(key, None)
+                continue
+            comparison = self._compare(image, topic, index)
+            if comparison.awaited and self._keeps_waiting(topic, index, comparison, now_ms):
+                continue
+            self._waits.pop(key, None)
+            if comparison.leader != NO_LEADER:
+                target, rules = PartitionTarget(leader=comparison.leader), election_rules(image, topic, settings)
+                record = build_partition_change((topic, index), target, LeaderCandidates(image), rules)
+                if record is not None:
+                    yield record
+
+    def _compare(self, image: MetadataImage, topic: TopicImage, index: int) -> Comparison:
+        partition = topic.partitions[index]
+        if partition.leader != NO_LEADER:
+            return Comparison()
+        ends: dict[int, ReplicaLogEnd] = {}
+        for replica in partition.replicas:
+            report, broker = self._reports.get(replica), image.brokers.get(replica)
+            if report is None or broker is None or report.broker_epoch != broker.epoch:
+                continue
+            end = report.ends.get((topic.id, index))
+            # Within a leader epoch without a leader no log changes, so such a report is still true.
+            if end is not None and end.leader_epoch == partition.leader_epoch:
+                ends[replica] = end
+        return compare_logs(image, partition, ends)
+
+    def _keeps_waiting(self, topic: TopicImage, index: int, comparison: Comparison, now_ms: int) -> bool:
+        key, leader_epoch = (topic.id, index), topic.partitions[index].leader_epoch
+        awaited = ", ".join(map(str, comparison.awaited))
+        wait = self._waits.get(key)
+        if wait is None or wait.leader_epoch != leader_epoch:
+            wait = self._waits[key] = _Wait(leader_epoch, now_ms + self._wait_ms)
+            log.info(
+                "%s-%d: broker %d restarted after a crash; waiting up to %d ms (%s) to compare its log with broker %s",
+                *(topic.name, index, comparison.leader, self._wait_ms, WAIT_CONFIG, awaited),
+            )
+        if now_ms < wait.deadline_ms:
+            return True
+        log.warning(
+            "%s-%d: broker %s did not return within %d ms (%s). Broker %d restarted after a crash and now leads: if "
+            "its disk lost records that only the absent replicas have, they may be lost",
+            *(topic.name, index, awaited, self._wait_ms, WAIT_CONFIG, comparison.leader),
+        )
+        return False
