@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import hmac
 import json
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
@@ -113,6 +114,12 @@ def test_the_key_for_queries_does_not_expire_under_a_bound(site: Site, red: Conn
     limit(site, BOUNDS)
     assert QueryKey(red, "app").is_valid(QueryKey(red, "app").sign("member", "/"), "member", "/")
     assert config_of(red, "app-query-key", "cleanup.policy") == "compact"
+
+
+def test_a_key_for_queries_in_an_uncompacted_topic_stays_valid(red: Connection) -> None:
+    Admin(red).create_topic("app-query-key", 1, 1, {"cleanup.policy": "delete", "retention.ms": "-1"})
+    write(red, "app-query-key", b"k" * 32)
+    assert QueryKey(red, "app").is_valid(hmac.new(b"k" * 32, b"member\n/", "sha256").hexdigest(), "member", "/")
 
 
 @pytest.mark.parametrize("setting", ["max.storage.bytes", "max.groups", "max.producer.ids"])

@@ -185,7 +185,7 @@ def _decode_all(
 ) -> tuple[Sequence[Any], Iterable[Schema | None]]:
     if not converter.reads_by_topic:
         return converter.decode_all(contents)
-    decoded = list(map(converter.decode_from, map(Message.topic, messages), contents))
+    decoded = list(map(converter.decode_from, [message.topic() or "" for message in messages], contents))
     return list(map(itemgetter(0), decoded)), map(itemgetter(1), decoded)
 
 
