@@ -125,8 +125,12 @@ class TlsErrorLog:
 
     def __init__(self) -> None:
         self._due_s = -math.inf
+        self.has_failed = False  # its owner may reset this
 
     def __call__(self, error: KafkaError) -> None:
-        if error.code() == KafkaError._SSL and time.monotonic() >= self._due_s:
+        if error.code() != KafkaError._SSL:
+            return
+        self.has_failed = True
+        if time.monotonic() >= self._due_s:
             self._due_s = time.monotonic() + _REPORT_INTERVAL_S
             logger.warning("TLS with the cluster failed: %s", error.str())

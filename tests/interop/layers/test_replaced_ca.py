@@ -19,9 +19,10 @@ from moldau.core.base.errors import MoldauError
 from moldau.eventstore import Store
 from moldau.serialization.registry_client import RegistryClient
 from tests.support.apps.accounts import EVENTS, Opened
+from tests.support.apps.connect_rig import ConnectRig, until
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
-from tests.support.security.certificates import authority, issued
+from tests.support.security.certificates import Site, authority, issued
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 
@@ -156,3 +157,22 @@ def test_programs_outlive_a_new_ca_and_new_client_certificates(tmp_path: Path) -
         all_programs_work("third")
         assert admin.has_topic("lines")
         assert list(dict.fromkeys((tmp_path / "out.txt").read_text().split())) == words
+
+
+def test_a_sink_whose_ca_is_late_says_so_and_recovers(tmp_path: Path) -> None:
+    site, port = Site(tmp_path), free_port()
+    put(tmp_path / "trusted.pem", Path(site.ca).read_bytes())
+    broker = site.settings(listeners=f"SSL://127.0.0.1:{port}")
+    settings = {"security.protocol": "ssl", "ssl.ca.location": str(tmp_path / "trusted.pem")}
+    rig = ConnectRig(tmp_path, Connection.build(f"127.0.0.1:{port}", "", overrides=settings))
+    with InProcessBroker(tmp_path / "data", broker) as first, ExitStack() as stack, rig.worker() as worker:
+        rig.produce(b"1")
+        (task,) = worker.create(rig.sink()).tasks
+        until(lambda: task.records == 1)
+        first.stop()
+        Site(tmp_path, authority("new"))
+        stack.enter_context(InProcessBroker(tmp_path / "data", broker))
+        until(lambda: "TLS with" in task.trace)
+        put(tmp_path / "trusted.pem", Path(site.ca).read_bytes())
+        rig.produce(b"2")
+        until(lambda: task.records >= 2)

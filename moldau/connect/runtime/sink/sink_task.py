@@ -12,6 +12,7 @@ import math
 import re
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
@@ -21,8 +22,8 @@ from confluent_kafka import TopicPartition as KafkaPartition
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.diagnostics.authorization_errors import GROUP, authorization_error
-from moldau.client.errors import NotFound
-from moldau.client.net.tls_renewal import TlsWatch
+from moldau.client.errors import NotFound, Unreachable
+from moldau.client.net.tls_renewal import TlsErrorLog, TlsWatch
 from moldau.connect.batching import BatchingSink, TargetUnavailable
 from moldau.connect.connector import SinkConnector
 from moldau.connect.records import TopicPartition
@@ -104,6 +105,7 @@ class SinkTask:
             client.setdefault("topic.metadata.refresh.interval.ms", str(refresh_ms))
         self._connection = replace(connection, settings={**connection.settings, **client})
         self._certificates = TlsWatch(self._connection.settings, {**connection.settings, **config.dead_letter_client})
+        self._tls_errors = TlsErrorLog()
         self._dead = DeadLetterQueue(config, self._settings, connection, task)
         self._unopened: list[TopicPartition] = []  # assigned, but `open` found the target unavailable
         self._target = TargetOutage(task, _ONCE_SILENCE_S)
@@ -160,6 +162,7 @@ class SinkTask:
                     "isolation.level": "read_committed",
                     # How long a killed worker's partitions stay unassigned.
                     "session.timeout.ms": 15_000,
+                    "error_cb": self._tls_errors,
                     "enable.partition.eof": self._task.once,
                     "fetch.wait.max.ms": 100,
                     "queued.max.messages.kbytes": 65_536,
@@ -257,10 +260,7 @@ class SinkTask:
                     f"{self._config.name} got no records for {_ONCE_SILENCE_S:.0f} s, although it is not at the end of "
                     "its topics; check them with `moldau cluster health`"
                 )
-            if self._certificates.is_outdated():
-                self._delivery.await_in_flight()
-                self._commit(draining=True)  # what cannot be written now stays in the topic
-                raise CertificatesRenewed
+            self._check_tls()
             if (
                 self._is_at_end()
                 and not self._target.is_on
@@ -268,6 +268,17 @@ class SinkTask:
                 and not self._delivery.unsent
             ):
                 break
+
+    def _check_tls(self) -> None:
+        """Raises CertificatesRenewed, and TlsFailed: the consumer would retry for ever while the task shows RUNNING."""
+        if self._certificates.is_outdated():
+            self._delivery.await_in_flight()
+            self._commit(draining=True)  # what cannot be written now stays in the topic
+            raise CertificatesRenewed
+        if self._tls_errors.has_failed:
+            self._tls_errors.has_failed = False
+            with suppress(Unreachable):  # the consumer waits for the end of an outage
+                self._connection.check()
 
     def _is_at_end(self) -> bool:
         return self._task.once and not self._is_joining and self._at_end >= self._assigned and not self._held
