@@ -41,6 +41,8 @@ class SplitValues(list[Any]):
     """The values of a batch in which some are pieces. `whole` are the same values before the split.
 
     A piece has no fields to drop or mask. So such transforms get `whole`, and `fitted` splits what they return.
+    Pieces are parts of a value's JSON, or of its `text_field` if that loses nothing. `as_json` asks for the first in
+    any case. `are_lines` says that the text is the whole line, so it has all that the other fields have.
     """
 
     def __init__(
@@ -49,16 +51,21 @@ class SplitValues(list[Any]):
         whole: Sequence[Any],
         most: int,
         measure: Callable[[Any], int] = size_of,
+        *,
         text_field: str = "message",
+        as_json: bool = False,
+        are_lines: bool = False,
     ) -> None:
         super().__init__(values)
         self.whole = whole
         self._most = most
         self._measure = measure
         self._text_field = text_field
+        self._as_json = as_json
+        self._are_lines = are_lines
 
     def fitted(self, value: Any) -> list[Any]:
-        """Return the value, or its pieces. They have its message, or its JSON if other fields are large too."""
+        """Return the value, or its pieces."""
         if type(value) not in (str, dict) or self._measure(value) <= self._most:
             return [value]
         if type(value) is str:
@@ -71,5 +78,6 @@ class SplitValues(list[Any]):
                     if self._measure(larger := bare | {field: content}) > self._most // 2:
                         break
                     bare = larger
-        text = value[name] if bare.keys() == value.keys() else msgspec.json.encode(value).decode()
+        has_all = type(value.get(name)) is str and (self._are_lines or bare.keys() == value.keys())
+        text = value[name] if has_all and not self._as_json else msgspec.json.encode(value).decode()
         return [bare | {name: part} for part in pieces(str(text), self._most - self._measure(bare))]

@@ -43,6 +43,7 @@ class ListenerSource(ParserSettings, SourceConnector):
 
     schemes: ClassVar[Sequence[str]]  # of `listeners`
     credential: ClassVar[str | None] = None  # the setting that authenticates senders
+    has_json_items: ClassVar[bool] = True
     events: ClassVar[Sequence[str]] = ()  # counters that are exported from the start
 
     listeners = listeners_setting("")
@@ -188,7 +189,9 @@ class ListenerSource(ParserSettings, SourceConnector):
             common |= self._own_fields(taken.sender)
             pieces = oversized.pieces(item.decode(errors="backslashreplace"), most - self._size_of(common))
             found += [common | {"message": piece} for piece in pieces]
-        return oversized.SplitValues(found, values, most, self._size_of) if is_split else found
+        if not is_split:
+            return found
+        return oversized.SplitValues(found, values, most, self._size_of, as_json=self.has_json_items)
 
     def _size_of(self, value: dict[str, Any]) -> int:
         return oversized.size_of(value) + (0 if self._writes_json else _schema_bytes(value))

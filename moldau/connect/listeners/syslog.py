@@ -20,6 +20,7 @@ class SyslogSource(ListenerSource):
     """Receives syslog messages over UDP, TCP and TLS."""
 
     schemes = ("udp", "tcp", "tls")
+    has_json_items = False
     events = ("udp_dropped_queue_full", "udp_dropped_by_kernel", "truncated_messages", "messages_without_header")
 
     listeners = listeners_setting("tcp://127.0.0.1:5514,udp://127.0.0.1:5514")

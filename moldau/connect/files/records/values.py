@@ -153,7 +153,7 @@ class FileValues:
             is_split = True
             bare = {name: each for name, each in value.items() if name in COMMON or name in own} | {"message": ""}
             fitting += [{**bare, "message": part} for part in oversized.pieces(text, most - oversized.size_of(bare))]
-        return oversized.SplitValues(fitting, values, most) if is_split else fitting
+        return _split_values(fitting, texts, values, most) if is_split else fitting
 
     def _fitting_json(
         self, file: str, texts: Sequence[str], encoded: list[bytes], own: Mapping[str, Any], most: int
@@ -168,13 +168,19 @@ class FileValues:
                 fitting += map(
                     _encode, self._fitting(file, [text], [msgspec.json.decode(value)], own, most, measure_all=True)
                 )
-        return oversized.SplitValues(fitting, list(map(msgspec.json.decode, encoded)), most)
+        return _split_values(fitting, texts, list(map(msgspec.json.decode, encoded)), most)
 
     def _text_pieces(self, file: str, text: str, most: int) -> list[str]:
         parts = list(oversized.pieces(text, most))
         if len(parts) > 1:
             self._too_large(file)
         return parts
+
+
+def _split_values(fitting: list[Any], texts: Sequence[str], values: list[dict[str, Any]], most: int) -> list[Any]:
+    pairs = zip(texts, values, strict=True)
+    are_lines = all(value["message"] == text or oversized.size_of(value) <= most for text, value in pairs)
+    return oversized.SplitValues(fitting, values, most, are_lines=are_lines)
 
 
 def _without_lines(texts: Sequence[str], count: int) -> Sequence[str]:

@@ -74,6 +74,13 @@ def test_a_source_removes_a_value_before_it_splits(parser: str, kind: str, own: 
     assert b"".join(values).count(b"kept") >= 5504
 
 
+def test_the_pieces_of_a_line_without_a_message_field_are_still_the_line(tmp_path: Path) -> None:
+    fields = {"a": "kept " * 4000, "password": "ZZ"}
+    (tmp_path / "a").write_text(json.dumps(fields) + "\n")
+    values = written(tmp_path / "a", {"parser": "json", "record.max.bytes": str(MOST)}, settings_of(*STEPS[0]))
+    assert json.loads("".join(json.loads(value)["message"] for value in values)) == fields | {"password": "[REDACTED]"}
+
+
 def test_pieces_keep_their_route_and_added_fields(tmp_path: Path) -> None:
     (tmp_path / "a").write_text("kept " * 4000 + "\n")
     steps = {"transforms": "t,h,add", "transforms.add.type": "AddFields", "transforms.add.fields.site": "shop"}
