@@ -70,7 +70,10 @@ def test_an_empty_password_field_keeps_the_password(full: Full) -> None:
     client = ConnectClient(full.around.connect)
     before = client.connector("broken").config
     form = {f"set.{name}": value for name, value in before.items() if name != "connection.password"}
-    done = full.web.post("/connectors/edit", {"connector": "broken", **form, "set.connection.password": ""})
+    # Saving restarts the connector. Other tests need it failed, also in the cache of the shared console.
+    with Web({"here": full.around.bootstrap}, ConsoleOptions(connect=full.around.connect)) as web:
+        done = web.post("/connectors/edit", {"connector": "broken", **form, "set.connection.password": ""})
+    until(lambda: client.connector("broken").failed > 0)
     assert "broken was saved." in done.text
     assert client.connector("broken").config == before
 
