@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 import time
 from collections import defaultdict
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -129,16 +129,14 @@ class _Request:
         if reader.is_at_bytes and not _TIME_AS_TEXT.fullmatch(reader.short_bytes()):
             entries = reader.within_bytes()
             entries = self._decompressed(entries, self._read_options(reader).get("compressed"))
-            for event in self._events.of_entries(entries, own):
-                yield from self._of_event(event, entries)
+            yield from self._of_events(self._events.of_entries(entries, own), entries)
             return
         if reader.is_at_array:
-            for event in self._events.of_entries(reader, own, reader.array_size()):
-                yield from self._of_event(event, reader)
+            yield from self._of_events(self._events.of_entries(reader, own, reader.array_size()), reader)
         elif size < 3:
             raise Malformed("it has a tag, but no entries")
         elif (only := self._events.next_event(reader, own, is_bare=True)) is not None:
-            yield from self._of_event(only, reader)
+            yield from self._of_events([only], reader)
         self._read_options(reader)
 
     def _read_options(self, reader: Reader) -> dict[str, Any]:
@@ -161,11 +159,13 @@ class _Request:
             raise Malformed("the only supported compression is gzip; change `compress` in the sender")
         return Reader(gunzip(entries.rest(), self._decoder.request_bytes), self._decoder.queue_bytes)
 
-    def _of_event(self, event: FluentEvent, reader: Reader) -> Iterator[tuple[str, bytes, bool]]:
-        if "partial_id" in event.record and (marks := marks_of(event.record)) is not None:
-            text = reader.undecoded(event.record["log"])
-            record = {name: value for name, value in event.record.items() if name not in MARKS} | {"log": ""}
-            envelope = msgspec.json.encode(event._replace(record=record))
-            yield from self._decoder.joined_items(self._decoder.lines.add(self._sender, marks, text, envelope))
-        elif (item := self._events.item(event, self._now_ms)) is not None:
-            yield self._sender, item, False
+    def _of_events(self, events: Iterable[FluentEvent], reader: Reader) -> Iterator[tuple[str, bytes, bool]]:
+        """Each event must be the last that `reader` has read."""
+        for event in events:
+            if "partial_id" in event.record and (marks := marks_of(event.record)) is not None:
+                text = reader.undecoded(event.record["log"])
+                record = {name: value for name, value in event.record.items() if name not in MARKS} | {"log": ""}
+                envelope = msgspec.json.encode(event._replace(record=record))
+                yield from self._decoder.joined_items(self._decoder.lines.add(self._sender, marks, text, envelope))
+            elif (item := self._events.item(event, self._now_ms)) is not None:
+                yield self._sender, item, False

@@ -106,7 +106,7 @@ class Reader:
 
     def __init__(self, data: bytes | bytearray, most: int, start: int = 0, end: int | None = None) -> None:
         self.was_too_deep = False  # of the last value
-        self._data = data
+        self._data = bytes(data) if len(data) <= most else data  # slices of bytes are faster
         self._most = most
         self._at = self._start = start
         self._end = self._stop = len(data) if end is None else end
@@ -178,17 +178,28 @@ class Reader:
             self._stop = self._end
 
     def _value(self, depth: int) -> Any:
+        # `_head` and `_take` are repeated here, because this runs for each value.
         start = self._at
-        kind, size = self._head()
+        if start >= self._end:
+            raise _incomplete()
+        kind, size, number = _FORMATS[self._data[start]]
+        at = self._at = start + 1
+        if kind == _CONSTANT:
+            return size
+        if number is not None:
+            (size,) = number.unpack(self._take(number.size))
+            at = self._at
         if kind == _BYTES:
-            data = self._take(size)
+            self._at = end = at + size
+            if end > self._stop:
+                self._take(0)  # raises the error
             try:
-                return data.decode()
+                return self._data[at:end].decode()
             except UnicodeDecodeError:
-                text = data.decode(errors="backslashreplace")
-                self._undecoded[text] = bytes(data)
+                text = self._text(at, end)
+                self._undecoded[text] = bytes(self._data[at:end])
                 return text
-        if kind in (_CONSTANT, _NUMBER):
+        if kind == _NUMBER:
             return non_finite_text(size) if type(size) is float and not math.isfinite(size) else size
         if kind == _EXTENSION:
             return Extension(self._take(1)[0], bytes(self._take(size)))
@@ -207,11 +218,12 @@ class Reader:
     def _map(self, size: int, depth: int) -> dict[str, Any]:
         """Of two equal strings as keys the last counts, as in JSON. 1 and "1" are different keys, so both are kept."""
         fields: dict[str, Any] = {}
-        others = []
+        others, value_at = [], self._value
         for _ in range(size):
-            start, key = self._at, self._value(depth)
+            start = self._at
+            key = value_at(depth)
             if type(key) is str:
-                fields[key] = self._value(depth)
+                fields[key] = value_at(depth)
                 continue
             # With keys within keys, each level of `str` would double the backslashes.
             name = str(key)

@@ -180,7 +180,6 @@ def _read_into(message: Any, data: bytes, at: int, end: int, depth: int, budget:
         return
     fields = _FIELDS[type(message)]
     while at < end:
-        budget.spend(1)
         tag, at = (data[at], at + 1) if data[at] < 0x80 else _varint(data, at)
         wire_type, number, start = tag & 7, 0, at
         if wire_type in (_VARINT, _BYTES):
@@ -202,6 +201,7 @@ def _read_into(message: Any, data: bytes, at: int, end: int, depth: int, budget:
         if not is_repeated and read not in _FIELDS:
             setattr(message, name, read(number if wire_type == _VARINT else data[start:at]))
             continue
+        budget.spend(1)  # other fields replace each other, and take no more memory
         known = getattr(message, name)
         if read is msgspec.Raw:
             inner = read(data[start:at])

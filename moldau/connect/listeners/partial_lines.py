@@ -65,7 +65,7 @@ class PartialLines:
 
     def add(self, sender: str, marks: PartMarks, text: bytes, envelope: bytes) -> list[JoinedLine]:
         """Take a part. Returns the line that it completes, and the lines that must make room for it."""
-        key, released = (sender, *marks.line), []
+        key, released = (sender, *marks.line), list[JoinedLine]()
         if key in self._lines and self._lines[key].parts.get(marks.ordinal, text) != text:
             released += self._release(key)  # not a resent part, so it belongs to another line
         line = self._lines.pop(key, None)
