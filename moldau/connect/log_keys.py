@@ -11,11 +11,10 @@ from collections.abc import Sequence
 from functools import lru_cache
 from typing import Any
 
-from moldau.connect.parsing.severity import SEVERITIES
+from moldau.connect.log_records import has_log_fields
 
 HEADER = "moldau.log"
-
-_ORIGIN_FIELDS = ("file", "sender", "host")
+ORIGIN_FIELDS = ("file", "sender", "host")
 
 
 @lru_cache(4096)
@@ -24,18 +23,11 @@ def log_header(key: str) -> tuple[str, bytes]:
     return HEADER, b"%08x" % zlib.crc32(key.encode(errors="surrogatepass"))
 
 
-def has_log_fields(key: Any, value: Any) -> bool:
-    """Return whether `value` is a parsed log line that names `key` as its origin."""
-    return (
-        type(key) is str
-        and isinstance(value, dict)
-        and value.get("severity") in SEVERITIES
-        and "message" in value
-        and ("timestamp" in value or "@timestamp" in value)
-        and key in map(value.get, _ORIGIN_FIELDS)
-    )
+def has_origin_key(key: Any, value: Any) -> bool:
+    """Return whether `value` has the fields of a log record, and names `key` as its origin."""
+    return type(key) is str and has_log_fields(value) and key in map(value.get, ORIGIN_FIELDS)
 
 
 def is_log_line(key: Any, value: Any, headers: Sequence[tuple[str, bytes | None]]) -> bool:
     """Return whether the key names only where the record was read, so that it must not serve as an id."""
-    return (bool(headers) and type(key) is str and log_header(key) in headers) or has_log_fields(key, value)
+    return (bool(headers) and type(key) is str and log_header(key) in headers) or has_origin_key(key, value)

@@ -1,30 +1,52 @@
-"""Recognizes the records of log parsers, for sinks and converters whose target has a fixed set of fields.
+"""Recognizes log records, which are the values that parsers write.
 
 A parser may gain fields in any release, also ones that the user names, so no list of them can be complete. Therefore
 a log record is not rejected for a field that its target lacks. The target stores the field if it can. Otherwise the
-field is left out, with a warning that names it.
+field is left out, with a warning that names it and a counter.
+
+A log record shows what it is by its fields. Transforms may rename or drop those, so the worker adds `PARSED_HEADER`
+where there are any. Whether the record's key is an id is another question, which `log_keys` answers.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable
 from typing import Any
 
-from moldau.connect.parsing.severity import PLAIN, SEVERITIES
+from moldau.connect.parsing.severity import SEVERITIES
+from moldau.connect.records import SinkRecord
 
 logger = logging.getLogger("moldau.connect")
 
-_COMMON = ("timestamp", "severity", "message", "file")
-_COMMON_MIN = 3  # listeners write no `file`, and a transform may have renamed one field of the file source
+PARSED_HEADER = ("moldau.parsed", b"1")
+UNPARSED = "unparsed_line"  # the only field of a line of plain data that does not have the format
+
 _WARNED_MAX = 1000
 
 
-def is_log_record(value: Mapping[str, Any]) -> bool:
-    """Whether a value has the fields that every parser writes."""
-    if value.get("severity", PLAIN) not in SEVERITIES:
+def has_log_fields(value: Any) -> bool:
+    """Return whether the value has the fields that every parser writes, or the one that only parsers write."""
+    if not isinstance(value, dict):
         return False
-    return "timestamp_missing" in value or sum(map(value.__contains__, _COMMON)) >= _COMMON_MIN
+    has_time = "timestamp" in value or "@timestamp" in value
+    return (has_time and "message" in value and value.get("severity") in SEVERITIES) or "timestamp_missing" in value
+
+
+def is_log_record(record: SinkRecord) -> bool:
+    """Return whether a parser wrote the record's value, whatever transforms have done to it since."""
+    return PARSED_HEADER in record.headers or has_log_fields(record.value)
+
+
+def may_hold_line(fields: Collection[Any]) -> bool:
+    """Return whether a value with these fields may have the text of a line, which repeats its other fields.
+
+    This is wider than `has_log_fields` on purpose. It is asked within a chain, whose earlier steps may have removed
+    fields, and a wrong "no" would leave a copy of a removed secret in the record.
+    """
+    if "message" in fields:
+        return "severity" in fields or "timestamp" in fields or "file" in fields or "sender" in fields
+    return ("severity" in fields and "timestamp" in fields) or UNPARSED in fields
 
 
 class OmissionWarnings:

@@ -68,7 +68,7 @@ def test_a_source_marks_its_own_keys_only_where_fields_may_be_missing(
     with config.open_converters({}):
         conversion = SourceConversion(config, WorkerTask("journal-0", lambda _: None, Backoff(1, 1)))
         records, _ = conversion.convert([SourceRecord("logs", {**LINE, "host": host}, host) for host in hosts])
-    assert [list(record.headers) for record in records] == [[log_header(host)] * is_marked for host in hosts]
+    assert [log_header(host) in record.headers for record, host in zip(records, hosts, strict=True)] == [is_marked] * 2
 
 
 @pytest.mark.parametrize(

@@ -33,6 +33,8 @@ class Converter(Protocol):
     fixed_schemas: bool = False  # whether the schemas of a topic's records must be compatible with each other
     reads_headers: bool = False  # whether contents must go through `with_schema_id` before they are decoded
     reads_by_topic: bool = False  # whether the same content may mean different values in different topics
+    writes_log_records: bool = False  # set by the worker: parsers wrote the values, whatever fields they have now
+    omitted_log_fields: int = 0  # the values that a named schema had no field for; the worker resets it
 
     def open(self, client_settings: Mapping[str, str]) -> None:
         """Called before a task uses it, with the worker's Kafka settings."""

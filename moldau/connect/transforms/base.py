@@ -72,6 +72,7 @@ class Transform(_Configured, ABC):
     # What it does to the fields of all values alike, if that is all it does. See `json_columns`.
     reshape: Callable[[dict[str, Any], str], dict[str, Any]] | None = None
     removes_data = False  # whether it drops, masks or redacts, so that it must see an oversized value before the split
+    parses = False  # whether its results are log records, whose fields must not stop a sink
     later_fields: Collection[str] = ()  # the names that the steps after it use
 
     def __init__(self, settings: Mapping[str, str], *, on_key: bool = False) -> None:

@@ -93,6 +93,11 @@ class Chain:
         """Whether a step drops, masks or redacts."""
         return any(step.transform.removes_data for step in self.steps)
 
+    @property
+    def parses(self) -> bool:
+        """Whether a step makes log records."""
+        return any(step.transform.parses for step in self.steps)
+
     def warn_of_missing_fields(self, *, is_last_call: bool, now_s: Callable[[], float] = time.monotonic) -> None:
         """Warn of the named fields that have not occurred. A task calls it regularly, for input with few records."""
         watches = [step.missing_fields for step in self.steps if step.missing_fields and step.missing_fields.unseen]

@@ -14,13 +14,19 @@ from uuid import UUID
 import pytest
 from msgspec import defstruct, structs
 
-from moldau.connect import BadSettings, Schema
+from moldau.connect import BadSettings, Schema, SourceRecord
 from moldau.connect.converters import ConversionFailed, Converter, create_converter
 from moldau.connect.converters.base import UnsupportedSchema
+from moldau.connect.records import SameKeyRecords
+from moldau.connect.runtime.config import validate_config
+from moldau.connect.runtime.source.source_conversion import SourceConversion
+from moldau.connect.runtime.tasks import WorkerTask
+from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.serialization.errors import SchemaRejected
 from moldau.serialization.registry_client import RegistryClient
 from moldau.serialization.structs.json_derivation import json_schema
 from moldau.serialization.wire_format import prefix
+from moldau.worker.backoff import Backoff
 from tests.support.registry.confluent_serdes import CONVERTERS, deserialized, serialized
 
 New = Callable[..., Converter]
@@ -390,6 +396,29 @@ def test_a_log_record_loses_only_the_fields_that_a_named_schema_lacks_and_says_s
     assert caplog.text.count("the schema of topic t lacks the field 'logger'") == 1
     with pytest.raises(ConversionFailed, match="logger"):
         converter.encode(LOG_LINE | {"severity": "of no parser", "logger": "x"}, schema)
+
+
+@pytest.mark.parametrize("has_same_key", [False, True])
+def test_a_source_counts_what_a_named_schema_lacks_of_reshaped_log_records(
+    registry: str, new: New, has_same_key: bool
+) -> None:
+    inner = Schema("struct", name="Inner", fields={"id": Schema("int64")})
+    new("AVRO").encode({"text": "a", "user": {"id": 1}}, _struct(text=Schema("string"), user=inner))
+    given = {
+        **{"name": "journal", "connector.class": "JournaldSource", "topic": "t", "transforms": "r"},
+        **{"transforms.r.type": "ReplaceField$Value", "transforms.r.renames": "message:text"},
+        **{"transforms.r.exclude": "timestamp,severity", "value.converter": CONVERTERS["AVRO"]},
+        **{"value.converter.schema.registry.url": registry, "value.converter.use.latest.version": "true"},
+        "value.converter.auto.register.schemas": "false",
+    }
+    good = LOG_LINE | {"level": "notice", "pid": None, "user": {"id": 1, "name": "ann"}}
+    values = [good, good | {"user": "no struct"}, good]  # the bad one makes the batch be encoded twice
+    batch = SameKeyRecords("t", "web1", values) if has_same_key else [SourceRecord("t", value) for value in values]
+    config, task = validate_config(given, WorkerSettings({})), WorkerTask("journal-0", print, Backoff(1, 1))
+    with config.open_converters({}):
+        records, failed = SourceConversion(config, task).convert(batch)
+    assert [new("AVRO").decode(record.value).value for record in records] == [{"text": "a", "user": {"id": 1}}] * 2
+    assert (len(failed), task.counts["omitted_log_fields"]) == (1, 4)
 
 
 @formats

@@ -21,7 +21,7 @@ from moldau.connect.converters.inference import infer_schema
 from moldau.connect.converters.registry import inferred_struct
 from moldau.connect.converters.registry.readers import chained
 from moldau.connect.converters.registry.value_mapper import Mapper
-from moldau.connect.log_records import OmissionWarnings, is_log_record
+from moldau.connect.log_records import OmissionWarnings, has_log_fields
 from moldau.connect.records import Schema
 from moldau.connect.settings import BadSettings, Setting, declared, parse_settings
 from moldau.core.base.errors import ConfigError
@@ -182,13 +182,14 @@ class _TopicWriter(Converter):
             try:
                 return self._encoded(value, schema)
             except InvalidData:
-                if not (omitted := self._unknown_log_fields(value)):
+                omitted: dict[str, Any] = {}
+                value, schema = _within(self._named_log_schema(value), value, schema, omitted)
+                if not omitted:
                     raise
-            if schema is not None:
-                schema = structs.replace(schema, fields=_without(schema.fields, omitted))
-            content = self._encoded(_without(value, omitted), schema)
+            content = self._encoded(value, schema)
         except (InvalidData, ValueError, ArithmeticError, RecursionError) as error:
             raise ConversionFailed(str(error)) from None
+        self._owner.omitted_log_fields += sum(field is not None for field in omitted.values())
         self._omissions.warn(f"the schema of topic {self._topic}", omitted)
         return content
 
@@ -196,15 +197,14 @@ class _TopicWriter(Converter):
         content: bytes = self._schemaless(value) if schema is None else self._writer(schema)(value)
         return content
 
-    def _unknown_log_fields(self, value: Any) -> list[str]:
-        """The fields of a log record that the schema which the settings name does not have."""
-        if self._write_as_is is None or not isinstance(value, dict) or not is_log_record(value):
-            return []
+    def _named_log_schema(self, value: Any) -> Schema | None:
+        """The schema that the settings name, if they do and the value is a log record."""
+        if self._write_as_is is None or not (self._owner.writes_log_records or has_log_fields(value)):
+            return None
         written = self._write_as_is.prepare()
         if self._named is None or self._named[0] is not written:
             self._named = written, self._owner.connect_reader(written, "").schema
-        schema = self._named[1]
-        return [name for name in value if name not in schema.fields] if schema is not None and schema.fields else []
+        return self._named[1]
 
     def encode_all(self, values: Sequence[Any]) -> Sequence[bytes | None]:
         objects = [value for value in values if type(value) is dict]
@@ -270,5 +270,19 @@ class _TopicWriter(Converter):
         return RegistrySerializer(owner.registry, owner.kind, self._topic, text, is_key=owner.is_key)
 
 
-def _without(fields: Mapping[str, _V], names: Sequence[str]) -> dict[str, _V]:
-    return {name: field for name, field in fields.items() if name not in names}
+def _within(
+    named: Schema | None, value: Any, schema: Schema | None, omitted: dict[str, Any], prefix: str = ""
+) -> tuple[Any, Schema | None]:
+    """The value and its schema without the fields that `named` lacks. Those go into `omitted`, by dotted name."""
+    if named is None or not named.fields or not isinstance(value, dict):
+        return value, schema
+    kept, schemas = {}, {} if schema is None else dict(schema.fields)
+    for name, field in (dict.fromkeys(schemas) | value).items():
+        if name not in named.fields:
+            omitted[f"{prefix}{name}"] = field
+            schemas.pop(name, None)
+        elif name in value:
+            kept[name], inner = _within(named.fields[name], field, schemas.get(name), omitted, f"{prefix}{name}.")
+            if inner is not None:
+                schemas[name] = inner
+    return kept, None if schema is None else structs.replace(schema, fields=schemas)

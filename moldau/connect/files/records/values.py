@@ -14,13 +14,13 @@ from moldau.connect.files import oversized
 from moldau.connect.files.positions import LineBlock
 from moldau.connect.files.records.containers import container_fields
 from moldau.connect.files.records.joiner import Joined
+from moldau.connect.log_records import UNPARSED
 from moldau.connect.parsing.csv_lines import CsvTable
 from moldau.connect.parsing.parsed_line import COMMON
 from moldau.connect.parsing.values import CsvValueParser, DataParser, ValueParser
 
 logger = logging.getLogger("moldau.connect")
 
-_UNPARSED = "unparsed_line"  # the only field of plain data that does not have the format
 _CACHED_FILES = 16_384
 _CACHED_HEADERS = 256
 _GROWTH = 1024  # no value is this many times its line's length, even if nested JSON is flattened
@@ -88,8 +88,8 @@ class FileValues:
             values = [value for text, fields in rows for value in self._data(fields, file, text, most)]
             if all(value is fields for value, (_, fields) in zip(values, rows, strict=False)):
                 return values
-            whole = [{_UNPARSED: text} if fields is None else fields for text, fields in rows]
-            return oversized.SplitValues(values, whole, most, text_field=_UNPARSED)
+            whole = [{UNPARSED: text} if fields is None else fields for text, fields in rows]
+            return oversized.SplitValues(values, whole, most, text_field=UNPARSED)
         if not self.are_encoded:
             return self._fitting(file, texts, parser.values(texts, own, now_ms), own, most)
         return self._fitting_json(file, texts, parser.encoded(texts, own, now_ms), own, most)
@@ -122,16 +122,16 @@ class FileValues:
     def _data(self, fields: dict[str, Any] | None, file: str, text: str, most: int) -> list[dict[str, Any]]:
         if fields is not None and oversized.size_of(fields) <= most:
             return [fields]
-        if fields is not None or oversized.size_of({_UNPARSED: text}) > most:
+        if fields is not None or oversized.size_of({UNPARSED: text}) > most:
             self._too_large(file)
         elif not self._has_warned:
             self._has_warned = True
             logger.warning(
                 "A line of %s does not have the parser's format, so it is sent in the field %s. "
                 "The counter unparsed_lines has further ones.",
-                *(file, _UNPARSED),
+                *(file, UNPARSED),
             )
-        return [{_UNPARSED: part} for part in oversized.pieces(text, most - oversized.size_of({_UNPARSED: ""}))]
+        return [{UNPARSED: part} for part in oversized.pieces(text, most - oversized.size_of({UNPARSED: ""}))]
 
     def _fitting(
         self,

@@ -10,7 +10,8 @@ from confluent_kafka import Message
 
 from moldau.client.consumer.headers import all_headers, headers_of
 from moldau.connect.converters import ConversionFailed, Converter
-from moldau.connect.log_keys import has_log_fields, log_header
+from moldau.connect.log_keys import has_origin_key, log_header
+from moldau.connect.log_records import PARSED_HEADER, has_log_fields
 from moldau.connect.records import Offsets, RowRecords, Schema, SinkRecord
 from moldau.connect.runtime.config import ConnectorConfig
 from moldau.connect.runtime.sink.dead_letter_queue import Failure, FailureStage
@@ -51,7 +52,7 @@ class SinkConversion:
         self._chain = chain
         self._takes_rows = takes_rows and not chain
         self._tolerates = tolerates
-        self._marks_log_keys = getattr(config.kind, "reads_log_keys", False)
+        self._marks_log_records = getattr(config.kind, "reads_log_keys", False)
 
     def convert(self, messages: Sequence[Message], after: Offsets) -> SinkBatch:
         """Raises RegistryUnavailable before any transform has seen the batch, which then comes again."""
@@ -77,9 +78,12 @@ class SinkConversion:
         self, given: Sequence[SinkRecord], places: Sequence[int], failures: dict[int, Failure]
     ) -> tuple[list[SinkRecord], list[int]]:
         inputs = list(map(to_record, given))
-        if self._marks_log_keys:  # the transforms may rename or drop the fields that show what the key is
+        if self._marks_log_records:  # the transforms may rename or drop the fields that show what the record is
+            parses = self._chain.parses
             for record in inputs:
-                if has_log_fields(record.key, record.value):
+                if parses or has_log_fields(record.value):
+                    record.headers = (*record.headers, PARSED_HEADER)
+                if has_origin_key(record.key, record.value):
                     record.headers = (*record.headers, log_header(record.key))
         result = self._chain.apply(inputs)
         for index, rejection in result.rejected.items():

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence, Set
 from contextlib import suppress
 from itertools import groupby
 from operator import attrgetter
@@ -13,7 +13,8 @@ import msgspec
 from moldau.connect.converters import ConversionFailed, Converter
 from moldau.connect.encoded_records import EncodedSameKeyRecords, JsonValues
 from moldau.connect.files.oversized import SplitValues
-from moldau.connect.log_keys import has_log_fields, log_header
+from moldau.connect.log_keys import has_origin_key, log_header
+from moldau.connect.log_records import PARSED_HEADER, has_log_fields
 from moldau.connect.records import TOPIC_NAME, EncodedRecords, SameKeyRecords, SourceRecord
 from moldau.connect.runtime.config import ConnectorConfig
 from moldau.connect.runtime.tasks import WorkerTask
@@ -22,7 +23,16 @@ from moldau.connect.transforms.base import Record
 _FIELDS = attrgetter(*SourceRecord.__struct_fields__)  # a Record begins with the same
 _ONLY_VALUE = attrgetter("topic", "timestamp", "headers", "value_schema", "key_schema", "partition")
 
-_HeadersByKey = Mapping[str, tuple[tuple[str, bytes], ...]]
+
+class _LogHeaders(NamedTuple):
+    """What tells sinks about the records of one batch: that they are log records, and which keys are no ids."""
+
+    is_parsed: bool = False
+    origin_keys: Set[str] = frozenset()
+
+    def for_key(self, key: Any) -> tuple[tuple[str, bytes], ...]:
+        headers = (log_header(key),) if type(key) is str and key in self.origin_keys else ()
+        return (*headers, PARSED_HEADER) if self.is_parsed else headers
 
 
 class FailedRecord(NamedTuple):
@@ -58,6 +68,7 @@ class SourceConversion:
     def __init__(self, config: ConnectorConfig, task: WorkerTask) -> None:
         self.worker_topics: Collection[str] = ()  # a router that follows the data must not reach them
         self._config = config
+        self._counts = task.counts
         self._chain = config.make_chain(task.counts)
         self._pending: tuple[Sequence[SourceRecord], _Transformed] | None = None  # transformed, but not yet converted
 
@@ -75,15 +86,15 @@ class SourceConversion:
             return records, []
         log_headers = self._log_headers(records)
         if isinstance(records, EncodedSameKeyRecords) and not self._chain:
-            records.headers = log_headers.get(records.plain_key, ())
+            records.headers = log_headers.for_key(records.plain_key)
             return records, []
         if not self._chain or not records:
-            return self._encoded(_Transformed(records, range(len(records)), ()), log_headers)
+            return self._counted(_Transformed(records, range(len(records)), ()), log_headers)
         if self._pending is None or self._pending[0] is not records:
             self._pending = records, self._transformed(records)
-        if log_headers and self._chain.masked_keys:  # a masked key is no id either
-            log_headers = {**log_headers, **{key: (log_header(key),) for key in self._chain.masked_keys}}
-        result = self._encoded(self._pending[1], log_headers)
+        if log_headers.origin_keys and self._chain.masked_keys:  # a masked key is no id either
+            log_headers = log_headers._replace(origin_keys=log_headers.origin_keys | self._chain.masked_keys)
+        result = self._counted(self._pending[1], log_headers)
         self._pending = None
         return result
 
@@ -91,17 +102,19 @@ class SourceConversion:
         """See `Chain.warn_of_missing_fields`."""
         self._chain.warn_of_missing_fields(is_last_call=is_last_call)
 
-    def _log_headers(self, records: Sequence[SourceRecord]) -> _HeadersByKey:
-        """The header for each of a log source's keys, unless sinks will recognize the lines by their fields."""
+    def _log_headers(self, records: Sequence[SourceRecord]) -> _LogHeaders:
+        """None are needed if sinks will recognize the lines by their fields."""
         if not records or not getattr(self._config.kind, "gives_log_keys", False):
-            return {}
-        is_encoded = isinstance(records, EncodedSameKeyRecords)
+            return _LogHeaders(self._chain.parses)
         first = records[0]  # a source parses all of its lines or none
-        key = records.plain_key if isinstance(records, EncodedSameKeyRecords) else first.key
-        if not self._chain and has_log_fields(key, _fields(first.value) if is_encoded else first.value):
-            return {}
-        keys = {key} if isinstance(records, SameKeyRecords) else {record.key for record in records}
-        return {key: (log_header(key),) for key in keys if type(key) is str}
+        key, value = first.key, first.value
+        if isinstance(records, EncodedSameKeyRecords):
+            key, value = records.plain_key, _fields(value)
+        if not self._chain and has_origin_key(key, value):
+            return _LogHeaders()
+        keys = [key] if isinstance(records, SameKeyRecords) else [record.key for record in records]
+        is_parsed = bool(self._chain) and (self._chain.parses or has_log_fields(value))
+        return _LogHeaders(is_parsed, {key for key in keys if type(key) is str})
 
     def _transformed(self, given: Sequence[SourceRecord]) -> _Transformed:
         if not self._chain.removes_data or (whole := before_split(given)) is given:
@@ -137,8 +150,19 @@ class SourceConversion:
         same_key = _as_same_key(result.records) if isinstance(given, SameKeyRecords) else None
         return _Transformed(same_key or result.records, result.origins, failed)
 
+    def _counted(
+        self, batch: _Transformed, log_headers: _LogHeaders
+    ) -> tuple[Sequence[SourceRecord], list[FailedRecord]]:
+        """Encode the batch, and count the fields that the value converter leaves out."""
+        converter = self._config.value_converter
+        converter.writes_log_records, converter.omitted_log_fields = log_headers.is_parsed, 0
+        result = self._encoded(batch, log_headers)
+        if converter.omitted_log_fields:
+            self._counts["omitted_log_fields"] += converter.omitted_log_fields
+        return result
+
     def _encoded(
-        self, batch: _Transformed, log_headers: _HeadersByKey
+        self, batch: _Transformed, log_headers: _LogHeaders
     ) -> tuple[Sequence[SourceRecord], list[FailedRecord]]:
         records: Sequence[Any] = batch.records
         if isinstance(records, SameKeyRecords):
@@ -147,9 +171,10 @@ class SourceConversion:
                 key, given = key_converter.encode(records.key, None), records.values
                 values = given.utf8 if isinstance(given, JsonValues) else value_converter.encode_all(given)
                 encoded = SameKeyRecords(records.topic, key, values)
-                if type(records.key) is str:
-                    encoded.headers = log_headers.get(records.key, ())
+                encoded.headers = log_headers.for_key(records.key)
                 return encoded, list(batch.failed)
+            self._config.value_converter.omitted_log_fields = 0
+        adds_headers = any(log_headers)
         converted: list[Any] = []
         failed: dict[int, FailedRecord] = {}  # by origin
 
@@ -172,7 +197,7 @@ class SourceConversion:
                     fail(each, error)
                 else:
                     headers = each.headers
-                    if log_headers and type(each.key) is str and (added := log_headers.get(each.key)):
+                    if adds_headers and (added := log_headers.for_key(each.key)):
                         headers = (*headers, *added) if headers else added
                     converted.append(
                         SourceRecord(topic, value, key, each.timestamp, headers, None, None, each.partition)

@@ -68,6 +68,7 @@ class BaseSqlSink(SinkConnector):
         doc="What happens to a value that its column would round; auto allows it if the sink always has.",
     )
     exact_numbers = True
+    reads_log_keys = True
     stores_offsets = True
     _database: Database | None = None
     _unfinished: ExitStack | None = None  # the transaction whose rows are sent but not yet committed

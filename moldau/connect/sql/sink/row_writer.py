@@ -10,7 +10,7 @@ from typing import Any
 
 import sqlalchemy as sa
 
-from moldau.connect.log_records import is_log_record
+from moldau.connect.log_records import has_log_fields, is_log_record
 from moldau.connect.records import RowRecords, Schema, SinkRecord
 from moldau.connect.settings import BadSettings
 from moldau.connect.sql.database import Database, SqlTable, TableName
@@ -49,7 +49,7 @@ class RowWriter:
         def types_of(missing: Sequence[str]) -> Types:
             return self._types([], list(values()), False, missing)
 
-        required = self._required(name, fields, (), values())
+        required = self._required(name, fields, (), values(), records)
         self._write_alike(self._tables.fitted(name, required, (), types_of), fields, rows)
 
     def write(self, name: TableName, records: Sequence[SinkRecord], *, captured: bool = False) -> None:
@@ -69,7 +69,7 @@ class RowWriter:
         written = [change.key if change.fields is None else change.fields for change in changes]
         fields = dict.fromkeys(field for shape in dict.fromkeys(map(tuple, written)) for field in shape)
         fill = partial(self._fill, known) if captured else None
-        required = fields if captured else self._required(name, fields, keys, written)
+        required = fields if captured else self._required(name, fields, keys, written, records)
         table = self._tables.fitted(name, required, keys, partial(self._types, known, written, captured), fill)
         readers = {each: self._readers(table, fields, found, captured) for each, found in schemas.items()}
         if any(readers.values()):
@@ -77,7 +77,12 @@ class RowWriter:
         self._apply(table, keys, changes)
 
     def _required(
-        self, name: TableName, fields: Collection[str], keys: Sequence[str], rows: Iterable[Mapping[str, Any]]
+        self,
+        name: TableName,
+        fields: Collection[str],
+        keys: Sequence[str],
+        rows: Iterable[Mapping[str, Any]],
+        records: Sequence[SinkRecord],
     ) -> Collection[str]:
         """The fields that need a column: all but those of log records, which get one if the settings allow it."""
         table = None if self._options.evolves else self._tables.get(name)
@@ -87,8 +92,10 @@ class RowWriter:
         of_logs: dict[str, list[Any]] = {
             field: [] for field in fields if table.column(field) is None and field not in keys
         }
-        for row in rows:
-            if (present := of_logs.keys() & row.keys()) and not is_log_record(row):
+        for index, row in enumerate(rows):
+            present = of_logs.keys() & row.keys()
+            # The row comes first, because RowRecords must decode a record to return it.
+            if present and not has_log_fields(row) and not is_log_record(records[index]):
                 of_logs = {field: values for field, values in of_logs.items() if field not in present}
                 continue
             for field in present:

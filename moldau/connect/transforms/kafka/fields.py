@@ -15,6 +15,8 @@ from typing import Any
 
 import msgspec
 
+from moldau.connect.log_keys import ORIGIN_FIELDS
+from moldau.connect.log_records import may_hold_line
 from moldau.connect.records import SameKeyRecords, Schema, SchemaType
 from moldau.connect.settings import BadSettings, Setting
 from moldau.connect.transforms.base import NamedField, Record, TransformFailed
@@ -24,7 +26,6 @@ from moldau.connect.transforms.json_columns import Column
 from moldau.connect.transforms.removal.copies import MASK
 from moldau.connect.transforms.removal.fields import FieldRemoval, MasksCopies, parts_of
 from moldau.connect.transforms.removal.names import NamedValues
-from moldau.connect.transforms.removal.origin_key import ORIGIN_FIELDS
 from moldau.connect.transforms.schemas import INTEGER_BITS, SchemaCache, SchemaFitter
 
 _SUFFIX = "End it with ! to make it required."
@@ -294,7 +295,14 @@ class ReplaceField(_RemovesFields):
         fields = {name: each for name, each in fields.items() if name in included} if included else fields.copy()
         for name in self._excluded:
             fields.pop(name, None)
-        return {renames.get(name, name): each for name, each in fields.items()} if renames else fields
+        return self._renamed(fields) if renames else fields
+
+    def _renamed(self, fields: dict[str, Any]) -> dict[str, Any]:
+        renames = self._renames
+        result = {renames.get(name, name): field for name, field in fields.items()}
+        if len(result) < len(fields) and may_hold_line(fields):  # a parser may gain a field with one of the new names
+            result |= {renames[name]: field for name, field in fields.items() if name in renames}
+        return result
 
     def _of_dicts(self, values: Sequence[dict[str, Any]]) -> list[Any]:
         results: list[dict[str, Any]] = []
@@ -334,5 +342,7 @@ class ReplaceField(_RemovesFields):
 
     def _derive(self, schema: Schema) -> Schema:
         kept = (self._included or schema.fields.keys()) - self._excluded
-        fields = [(self._renames.get(name, name), each) for name, each in schema.fields.items() if name in kept]
-        return struct_like(schema, fields)
+        fields = {name: field for name, field in schema.fields.items() if name in kept}
+        if may_hold_line(fields):
+            return struct_like(schema, self._renamed(fields).items())
+        return struct_like(schema, [(self._renames.get(name, name), field) for name, field in fields.items()])

@@ -10,6 +10,8 @@ from typing import Any
 import msgspec
 from msgspec import structs
 
+from moldau.connect.log_records import may_hold_line
+from moldau.connect.parsing.parsed_line import COMMON, set_aside
 from moldau.connect.records import SameKeyRecords, Schema
 from moldau.connect.settings import BadSettings, Setting
 from moldau.connect.transforms.base import NamedField, Record, Transform, TransformFailed
@@ -206,12 +208,15 @@ class RenameFields(Transform):
         if not isinstance(fields := parsed(data), dict):
             return data, schema
         fields = complete_fields(fields, schema)
+        given = fields
         for old, new in self._pairs:
             if (source := path_of(fields, old)) is None:
                 continue
             fields, value = taken(fields, source)
             if not self.overwrite and path_of(fields, new):
-                raise TransformFailed(f"{old} cannot become {new}, which exists; overwrite=true replaces it")
+                if new in COMMON or new not in fields or not may_hold_line(given):
+                    raise TransformFailed(f"{old} cannot become {new}, which exists; overwrite=true replaces it")
+                set_aside(fields, new)  # a parser may gain a field with this name, which must not stop the task
             target = place_for(fields, new)
             fields = with_field(fields, target, value)
             if schema is not None:

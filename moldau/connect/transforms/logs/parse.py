@@ -21,6 +21,7 @@ class Parse(ParserSettings, Transform):
     on_failure = Setting(
         "on.failure", str, "keep", allowed=("keep", "drop", "reject"), doc="What happens if the text is not parsed."
     )
+    parses = True
 
     def prepare(self) -> None:
         problems = self.parser_problems()

@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 
 from moldau.connect.encoded_records import JsonValues
+from moldau.connect.log_records import may_hold_line
 from moldau.connect.patterns import Match, Pattern
 from moldau.connect.records import SameKeyRecords, Schema, Texts
 from moldau.connect.settings import BadSettings, Secret, Setting
@@ -24,7 +25,7 @@ from moldau.connect.transforms.logs.paths import glob_matcher
 from moldau.connect.transforms.logs.redactor import Redactor, Replacer
 from moldau.connect.transforms.removal.copies import Copies, RemovedValue, neighbours_of, scalar_text
 from moldau.connect.transforms.removal.fields import MasksCopies, may_contain, undone_on_error
-from moldau.connect.transforms.removal.names import is_log_record, line_field, owners
+from moldau.connect.transforms.removal.names import line_field, owners
 from moldau.connect.transforms.removal.occurrences import replaced
 from moldau.connect.transforms.removal.origin_key import mask_origin_key
 from moldau.connect.transforms.removal.pieces import SplitLines
@@ -187,7 +188,7 @@ class Redact(MasksCopies, LogTransform):
             fields = None if self._copies == "keep" else parsed(value)
         except (ValueError, RecursionError, msgspec.DecodeError):
             return None  # malformed JSON is redacted as it is
-        return fields if type(fields) is dict and (self._copies == "mask" or is_log_record(fields)) else None
+        return fields if type(fields) is dict and (self._copies == "mask" or may_hold_line(fields)) else None
 
     def _log_value(self, record: Record, given: dict[str, Any]) -> dict[str, Any]:
         redactor, fields = self._redactor, given

@@ -11,6 +11,7 @@ from typing import Any
 
 import msgspec
 
+from moldau.connect.log_records import may_hold_line
 from moldau.connect.parsing.severity import severity_of_level
 from moldau.connect.records import SameKeyRecords
 from moldau.connect.settings import Setting
@@ -24,7 +25,7 @@ from moldau.connect.transforms.removal.copies import (
     scalar_text,
     scalars,
 )
-from moldau.connect.transforms.removal.names import NamedValues, is_log_record, line_field, owners
+from moldau.connect.transforms.removal.names import NamedValues, line_field, owners
 from moldau.connect.transforms.removal.occurrences import replaced
 from moldau.connect.transforms.removal.origin_key import mask_origin_key
 from moldau.connect.transforms.removal.pieces import SHORTEST_PIECE, SplitLines
@@ -76,7 +77,7 @@ class FieldRemoval:
 
     def applies_to(self, fields: Collection[Any]) -> bool:
         """Return whether copies are masked in a value with these fields."""
-        return is_log_record(fields) if self._copies == "auto" else self._copies == "mask"
+        return may_hold_line(fields) if self._copies == "auto" else self._copies == "mask"
 
     def without_copies(
         self, record: Record, before: dict[str, Any], after: dict[str, Any], removed: Sequence[tuple[str, Any]]

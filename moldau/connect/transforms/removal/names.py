@@ -7,22 +7,14 @@ import re
 from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import Any
 
+from moldau.connect.log_records import UNPARSED
 from moldau.connect.transforms.logs.paths import glob_matcher
 from moldau.connect.transforms.removal.assignments import QUOTE, Span, value_span
-
-UNPARSED = "unparsed_line"  # what a file of plain data has instead of a message
 
 _PAIR = re.compile(rf"(?<![\w.@-])(?P<name>[\w.@-]{{1,256}}+)(?:=|(?P<quoted>{QUOTE})\s{{0,64}}+:\s{{0,64}}+)")
 _JSON_TOKEN = re.compile(r'("(?>(?:[^"\\]++|\\.)*)")(\s*+:\s*+)?|[{}\[\]]|[^\s,{}\[\]"]++', re.DOTALL)
 _LONGEST_NAME = 1024  # with longer ones, the work for all of a name's parents would be quadratic
 _WILDCARD = re.compile(r"[*?]|\[[^\]]*\]")
-
-
-def is_log_record(fields: Collection[Any]) -> bool:
-    """Return whether these are the fields of a log record, of which earlier steps may have removed some."""
-    if "message" in fields:
-        return "severity" in fields or "timestamp" in fields or "file" in fields or "sender" in fields
-    return ("severity" in fields and "timestamp" in fields) or UNPARSED in fields
 
 
 def line_field(fields: Collection[Any]) -> str:

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from moldau.connect.log_keys import HEADER, log_header
+from moldau.connect.log_keys import HEADER, ORIGIN_FIELDS, log_header
 from moldau.connect.transforms.base import Record, Transform
-
-ORIGIN_FIELDS = ("file", "sender", "host")
 
 
 def mask_origin_key(transform: Transform, record: Record, before: dict[str, Any], after: dict[str, Any]) -> bool:
