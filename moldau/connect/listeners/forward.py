@@ -3,8 +3,8 @@
 A request with the option `chunk` is acknowledged after its commit. The protocol has no error response, so an invalid
 request with a `chunk` ends the connection.
 
-The parts of a line that waits for its rest are acknowledged before they are committed: Docker sends the next part only
-then. A stop commits them.
+That also holds for the parts of a line: their chunk is acknowledged when the line is committed. Fluentd and Fluent Bit
+send the next chunk meanwhile. Docker, which sends one event in each request, does not, so its part is stored at once.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import hashlib
 import hmac
 import secrets
 import socket
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 
 import msgspec
@@ -26,7 +26,7 @@ from moldau.connect.listeners.fluent_events import FluentEvents
 from moldau.connect.listeners.forward_requests import Batch, ForwardRequests
 from moldau.connect.listeners.limits import Malformed
 from moldau.connect.listeners.message_pack import Reader, StreamSplitter
-from moldau.connect.listeners.partial_lines import PartialLines
+from moldau.connect.listeners.partial_lines import PartialLines, WaitingLine
 from moldau.connect.listeners.server import Handlers, Server
 from moldau.connect.listeners.source import ListenerSource, listeners_setting, request_bytes_setting
 from moldau.connect.settings import Secret, Setting
@@ -66,10 +66,13 @@ class ForwardSource(ListenerSource):
         return Handlers(protocol.serve, release=protocol.release)
 
 
-@dataclass(frozen=True)
+@dataclass
 class _ForwardProtocol:
     requests: ForwardRequests
     shared_key: bytes | None
+    # Both change only under the server's `decoding` lock.
+    _held_acks: dict[asyncio.Event, list[WaitingLine]] = field(default_factory=dict)  # set when the lines are queued
+    _last_commit: asyncio.Event | None = None  # of the last entry that a sender waits for
 
     async def serve(self, server: Server, connection: Connection) -> None:
         stream = StreamSplitter(_PING_BYTES)
@@ -82,15 +85,20 @@ class _ForwardProtocol:
             server.report("rejected_requests", f"{connection.sender} is disconnected for its request: {error}")
 
     async def release(self, server: Server, elapsed_ms: int | None) -> None:
-        """Queue the parts whose rest has not come in time, or all at a stop."""
+        """Queue the parts whose rest has not come in time. A stop queues first those that hold an ack, then all."""
         lines = self.requests.lines
 
-        def items() -> list[tuple[str, bytes, bool]]:
-            return list(self.requests.joined_items(lines.flush() if elapsed_ms is None else lines.advance(elapsed_ms)))
+        def due() -> Batch:
+            released = lines.flush() if elapsed_ms is None else lines.advance(elapsed_ms)
+            if server.is_draining:
+                released += lines.flush(line for waiting in self._held_acks.values() for line in waiting)
+            batch = Batch(is_last=True)
+            for sender, item in self.requests.joined_items(released):
+                batch.items[sender].append(item)
+            return batch
 
         if lines.size or elapsed_ms is None:
-            for sender, item, _ in await server.decoded(items):
-                server.put([item], sender)
+            self._put(server, await server.decoded(due))
 
     async def _receive(self, server: Server, connection: Connection, stream: StreamSplitter) -> None:
         events = FluentEvents(self.requests.values)
@@ -115,32 +123,38 @@ class _ForwardProtocol:
                     await server.await_room()
                     if (batch := await server.decoded(partial(next, batches, None))) is None:
                         return False
-                    committed = _put(server, batch)
+                    self._put(server, batch)
                     if batch.is_last:
                         break
             except asyncio.CancelledError:
                 server.report("connections_cut_at_stop", f"a request of {connection.sender} was cut by the stop")
                 raise
+            is_queued = asyncio.Event() if batch.waiting else None
+            if is_queued is not None:
+                self._held_acks[is_queued] = batch.waiting
         batches.close()  # it holds the request
         if batch.error is not None:
             raise batch.error
         connection.hold(len(stream.buffer))
-        if committed is not None:
-            await committed.wait()
         if batch.chunk is not None:
+            if is_queued is not None:
+                await is_queued.wait()
+            if self._last_commit is not None:  # the queue commits in order
+                await self._last_commit.wait()
             await connection.write(msgspec.msgpack.encode({"ack": batch.chunk}))
         return True
 
-
-def _put(server: Server, batch: Batch) -> asyncio.Event | None:
-    """Returns the event of its commit, if its sender waits for that. The queue commits in order."""
-    committed = None
-    for sender, items in batch.items.items():
-        if batch.chunk is None:
-            server.put(items, sender)
-        else:
-            _, committed = server.put_awaited(items, sender, is_resent=not batch.has_parts)
-    return committed
+    def _put(self, server: Server, batch: Batch) -> None:
+        for sender, items in batch.items.items():
+            if batch.chunk is None and not self._held_acks:
+                server.put(items, sender)
+            else:
+                _, self._last_commit = server.put_awaited(items, sender, is_resent=batch.chunk is not None)
+        if batch.is_last:  # until then, the decoder may have released lines whose items are still to come
+            for is_queued, waiting in list(self._held_acks.items()):
+                if all(line.is_released for line in waiting):
+                    del self._held_acks[is_queued]
+                    is_queued.set()
 
 
 async def _shake_hands(connection: Connection, stream: StreamSplitter, key: bytes) -> bool:

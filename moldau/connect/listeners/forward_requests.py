@@ -23,12 +23,14 @@ from moldau.connect.listeners.event_values import EventValues
 from moldau.connect.listeners.fluent_events import FluentEvent, FluentEvents
 from moldau.connect.listeners.limits import Malformed, gunzip
 from moldau.connect.listeners.message_pack import Reader, StreamSplitter
-from moldau.connect.listeners.partial_lines import MARKS, JoinedLine, PartialLines, marks_of
+from moldau.connect.listeners.partial_lines import MARKS, JoinedLine, PartialLines, WaitingLine, marks_of
 from moldau.connect.listeners.queue import ITEM_BYTES
 
 _HEARTBEAT = b"\xc0"
 _NAME_MAX = 1024  # of a tag and a chunk id
 _BATCHES_PER_QUEUE = 8
+_NOT_TOGETHER = "its parts did not come together; see container.partial.wait.ms and queue.max.bytes"
+_ACK_OF_EACH_PART = "it needs each part stored before it sends the next; turn off Docker's fluentd-request-ack"
 _TIME_AS_TEXT = re.compile(rb"[ -~]+")  # packed entries never begin with such a byte
 
 
@@ -38,9 +40,9 @@ class Batch:
 
     items: defaultdict[str, list[bytes]] = field(default_factory=lambda: defaultdict(list))
     size: int = 0
-    has_parts: bool = False  # of lines, which may be acknowledged already
     is_last: bool = False
     chunk: str | None = None
+    waiting: list[WaitingLine] = field(default_factory=list)  # the incomplete lines that have parts of the chunk
     error: Malformed | None = None
 
 
@@ -66,46 +68,47 @@ class ForwardRequests:
             while batch.chunk is None and max(taken, batch.size) < most and (data := stream.next_value()) is not None:
                 taken += len(data)
                 request = _Request(self, data, sender, events)
-                for owner, item, has_parts in request.items():
+                for owner, item in request.items():
                     if batch.size >= most:
                         yield batch
                         batch, taken = Batch(), most
                     batch.items[owner].append(item)
                     batch.size += len(item) + ITEM_BYTES
-                    batch.has_parts |= has_parts
-                batch.chunk = request.chunk
+                batch.chunk, batch.waiting = request.chunk, request.waiting
         except Malformed as error:
             batch.error = error
         batch.is_last = True
         if taken or batch.error is not None:
             yield batch
 
-    def joined_items(self, lines: list[JoinedLine]) -> Iterator[tuple[str, bytes, bool]]:
-        """The sender and the item of each line."""
+    def joined_items(self, lines: list[JoinedLine], why: str = _NOT_TOGETHER) -> Iterator[tuple[str, bytes]]:
+        """The sender and the item of each line. `why` explains those that are not whole."""
         events, now_ms = FluentEvents(self.values), time.time_ns() // 1_000_000
         for line in lines:
             if not line.is_whole:
-                why = f"a line of {line.sender} stays in pieces: its parts did not come together"
-                self.counters.report("incomplete_lines", f"{why}; see container.partial.wait.ms and queue.max.bytes")
+                self.counters.report("incomplete_lines", f"a line of {line.sender} stays in pieces: {why}")
             event = FluentEvent(*msgspec.json.decode(line.envelope))
             event.record["log"] = line.text.decode(errors="backslashreplace")
             if (item := events.item(event, now_ms)) is not None:
-                yield line.sender, item, True
+                yield line.sender, item
 
 
 class _Request:
-    """`chunk` is known after the last item."""
+    """`chunk` and `waiting` are known after the last item."""
 
     def __init__(self, decoder: ForwardRequests, data: bytearray, sender: str, events: FluentEvents) -> None:
         self.chunk: str | None = None
+        self.waiting: list[WaitingLine] = []
+        self._line_names: dict[tuple[str, ...], None] = {}  # of which it has parts
+        self._is_single = False  # whether it has the mode Message
         self._decoder = decoder
         self._data = data
         self._sender = sender
         self._events = events
         self._now_ms = time.time_ns() // 1_000_000
 
-    def items(self) -> Iterator[tuple[str, bytes, bool]]:
-        """Each with its sender, and whether it was joined from parts. Raises Malformed to end the connection."""
+    def items(self) -> Iterator[tuple[str, bytes]]:
+        """Each with its sender. Raises Malformed to end the connection."""
         if self._data == _HEARTBEAT:
             return
         reader = Reader(self._data, self._decoder.queue_bytes)
@@ -117,10 +120,17 @@ class _Request:
                 raise
             # Its sender would not notice the end of the connection, and the requests after this one would be lost.
             self._decoder.counters.report("rejected_requests", f"a request of {self._sender} is skipped: {error}")
-        if not self._decoder.lines.wait_ms:
-            yield from self._decoder.joined_items(self._decoder.lines.flush())
+        lines = self._decoder.lines
+        if not lines.wait_ms:
+            yield from self._decoder.joined_items(lines.flush())
+        elif self.chunk is not None and self._line_names:
+            waiting = lines.waiting(self._sender, self._line_names)
+            if self._is_single:
+                yield from self._decoder.joined_items(lines.flush(waiting), _ACK_OF_EACH_PART)
+            else:
+                self.waiting = waiting
 
-    def _items(self, reader: Reader, size: int) -> Iterator[tuple[str, bytes, bool]]:
+    def _items(self, reader: Reader, size: int) -> Iterator[tuple[str, bytes]]:
         tag = reader.next_value()
         if type(tag) is not str or len(tag) > _NAME_MAX:
             tag = (tag if type(tag) is str else msgspec.json.encode(tag).decode())[:_NAME_MAX]
@@ -136,6 +146,7 @@ class _Request:
         elif size < 3:
             raise Malformed("it has a tag, but no entries")
         elif (only := self._events.next_event(reader, own, is_bare=True)) is not None:
+            self._is_single = True
             yield from self._of_events([only], reader)
         self._read_options(reader)
 
@@ -159,13 +170,14 @@ class _Request:
             raise Malformed("the only supported compression is gzip; change `compress` in the sender")
         return Reader(gunzip(entries.rest(), self._decoder.request_bytes), self._decoder.queue_bytes)
 
-    def _of_events(self, events: Iterable[FluentEvent], reader: Reader) -> Iterator[tuple[str, bytes, bool]]:
+    def _of_events(self, events: Iterable[FluentEvent], reader: Reader) -> Iterator[tuple[str, bytes]]:
         """Each event must be the last that `reader` has read."""
         for event in events:
             if "partial_id" in event.record and (marks := marks_of(event.record)) is not None:
+                self._line_names[marks.line] = None
                 text = reader.undecoded(event.record["log"])
                 record = {name: value for name, value in event.record.items() if name not in MARKS} | {"log": ""}
                 envelope = msgspec.json.encode(event._replace(record=record))
                 yield from self._decoder.joined_items(self._decoder.lines.add(self._sender, marks, text, envelope))
             elif (item := self._events.item(event, self._now_ms)) is not None:
-                yield self._sender, item, False
+                yield self._sender, item

@@ -6,7 +6,7 @@ within a character. Time is an argument, and nothing here is thread-safe.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import groupby
 from typing import Any, NamedTuple
@@ -32,14 +32,18 @@ class JoinedLine(NamedTuple):
     is_whole: bool
 
 
-@dataclass(slots=True)
-class _Waiting:
+@dataclass(slots=True, eq=False)
+class WaitingLine:
+    """The parts that have come of one line."""
+
+    key: tuple[str, ...]
     sender: str
     envelope: bytes
     size: int
     parts: dict[int, bytes] = field(default_factory=dict)
     count: int | None = None  # of all its parts, once the last has come
     active_ms: int = 0
+    is_released: bool = False
 
 
 def marks_of(record: dict[str, Any]) -> PartMarks | None:
@@ -61,7 +65,7 @@ class PartialLines:
         self.wait_ms = wait_ms
         self._capacity = capacity
         self._now_ms = 0
-        self._lines: dict[tuple[str, ...], _Waiting] = {}  # the one that got a part last comes last
+        self._lines: dict[tuple[str, ...], WaitingLine] = {}  # the one that got a part last comes last
 
     def add(self, sender: str, marks: PartMarks, text: bytes, envelope: bytes) -> list[JoinedLine]:
         """Take a part. Returns the line that it completes, and the lines that must make room for it."""
@@ -70,7 +74,7 @@ class PartialLines:
             released += self._release(key)  # not a resent part, so it belongs to another line
         line = self._lines.pop(key, None)
         if line is None:
-            line = _Waiting(sender, envelope, _LINE_BYTES + len(envelope) + sum(map(len, key)))
+            line = WaitingLine(key, sender, envelope, _LINE_BYTES + len(envelope) + sum(map(len, key)))
             self.size += line.size
         self._lines[key], line.active_ms = line, self._now_ms
         if marks.ordinal not in line.parts:
@@ -85,20 +89,26 @@ class PartialLines:
             released += self._release(next(iter(self._lines)))
         return released
 
+    def waiting(self, sender: str, names: Iterable[tuple[str, ...]]) -> list[WaitingLine]:
+        """Those of a sender's lines that are incomplete. A name is a `PartMarks.line`."""
+        return [line for name in names if (line := self._lines.get((sender, *name))) is not None]
+
     def advance(self, elapsed_ms: int) -> list[JoinedLine]:
         """Let time pass. Returns what there is of the lines that have waited long enough."""
         overdue = [key for key, line in self._lines.items() if self._now_ms - line.active_ms >= self.wait_ms]
         self._now_ms += elapsed_ms  # afterwards, because a part may have come at the very end of that time
         return [joined for key in overdue for joined in self._release(key)]
 
-    def flush(self) -> list[JoinedLine]:
-        """What there is of all lines."""
-        return [joined for key in list(self._lines) for joined in self._release(key)]
+    def flush(self, lines: Iterable[WaitingLine] | None = None) -> list[JoinedLine]:
+        """What there is of these lines, or of all."""
+        lines = list(self._lines.values()) if lines is None else lines
+        return [joined for line in lines if not line.is_released for joined in self._release(line.key)]
 
     def _release(self, key: tuple[str, ...]) -> Iterator[JoinedLine]:
         """The text on the two sides of a missing part is not joined."""
         line = self._lines.pop(key)
         self.size -= line.size
+        line.is_released = True
         for _, numbered in groupby(enumerate(sorted(line.parts)), lambda pair: pair[1] - pair[0]):
             ordinals = [ordinal for _, ordinal in numbered]
             text = b"".join(map(line.parts.__getitem__, ordinals))

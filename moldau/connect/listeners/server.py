@@ -166,9 +166,12 @@ class Server(TaskResource):
         deadline_s = time.monotonic() + _DRAIN_S
         for connection in self._connections:
             connection.end_by(deadline_s)
-        if self._connections:
-            await asyncio.wait(self._connections.values())
         await releasing
+        while self._connections:
+            await asyncio.wait(self._connections.values(), timeout=_TICK_S)
+            if self._handlers.release is not None:  # a connection may wait for what is held back
+                async with self.decoding:
+                    await self._handlers.release(self, 0)
         if self._handlers.release is not None:
             await self._handlers.release(self, None)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import gzip
 import hashlib
 import random
+import select
 import socket
 import ssl
 import struct
@@ -191,31 +192,80 @@ def part(line: str, ordinal: int, text: bytes, *, is_last: bool = False) -> list
     return [TIME, {"log": as_string(text), "source": "stdout", **marks, "partial_last": str(is_last).lower()}]
 
 
+def sent(listener: Listening, entries: list[Any]) -> socket.socket:
+    """Send a chunk on a connection of its own, and return when the listener has queued its last entry."""
+    sender, size = listener.connect(), listener.server.queue.size
+    count = len(listener.values)
+    sender.sendall(encode(["web", [*entries, ENTRY], {"chunk": "1"}]))
+    until(lambda: len(listener.values) > count or listener.server.queue.size > size)
+    return sender
+
+
+def has_response(listener: Listening, sender: socket.socket) -> bool:
+    with listener.connect() as other:  # a round trip, after which an earlier ack would have arrived
+        other.sendall(encode("no request"))
+        rest_of(other)
+    return bool(select.select([sender], [], [], 0)[0])
+
+
+def joined(listener: Listening) -> list[dict[str, Any]]:
+    return [value for value in listener.values if "source" in value]
+
+
 def test_dockers_parts_are_joined_over_connections_and_within_a_character() -> None:
     line = '{"msg": "5 €", "order": 7}'.encode()
+    entries = part("a", 1, line[:12]), part("b", 2, b"two", is_last=True), part("a", 1, line[:12])
     with listening(ForwardSource, "tcp", parser="json", container_partial_wait_ms="600000") as listener:
-        for entry in (part("a", 1, line[:12]), part("b", 2, b"two", is_last=True), part("a", 1, line[:12])):
-            assert stored(listener, "web", *entry) == []
-        first, second = stored(listener, "web", [part("a", 2, line[12:], is_last=True), part("b", 1, b"one ")])
+        senders = [sent(listener, [entry]) for entry in entries]
+        stored(listener, "web", [part("a", 2, line[12:], is_last=True), part("b", 1, b"one ")])
+        for sender in senders:
+            with sender:
+                assert decode(sender.recv(100)) == {"ack": "1"}
+    first, second = joined(listener)
     assert (first["message"], first["order"], first["source"], second["message"]) == ("5 €", 7, "stdout", "one two")
     assert ("partial_id" in first, listener.counts["incomplete_lines"]) == (False, 0)
 
 
-def test_a_stop_commits_the_acknowledged_parts_of_a_line() -> None:
+def test_a_chunk_with_a_part_is_acknowledged_only_when_its_line_is_committed() -> None:
+    listener_context = listening(ForwardSource, "tcp", container_partial_wait_ms="600000")
+    with listener_context as listener, sent(listener, [part("a", 1, b"one ")]) as sender, listener.connect() as other:
+        listener.awaited(1)
+        until(lambda: not listener.server.queue.size)
+        assert not has_response(listener, sender)
+        listener.commits.clear()
+        other.sendall(encode(["web", *part("a", 2, b"two", is_last=True)]))
+        until(lambda: listener.server.queue.size > 0)
+        assert not has_response(listener, sender)
+        listener.commits.set()
+        assert decode(sender.recv(100)) == {"ack": "1"}
+        assert [value["message"] for value in joined(listener)] == ["one two"]
+
+
+def test_a_sender_that_needs_an_ack_for_each_part_gets_it_stored_at_once(caplog: pytest.LogCaptureFixture) -> None:
     with listening(ForwardSource, "tcp", container_partial_wait_ms="600000") as listener:
-        stored(listener, "web", [part("a", 1, b"one "), part("a", 2, b"two"), part("a", 4, b"four")])
+        assert [value["message"] for value in stored(listener, "web", *part("a", 1, b"one "))] == ["one "]
+        assert stored(listener, "web", *part("a", 2, b"two", is_last=True))[1]["message"] == "two"
+    assert listener.counts["incomplete_lines"] == 2
+    assert "fluentd-request-ack" in caplog.text
+
+
+def test_a_stop_commits_and_acknowledges_the_parts_of_a_line() -> None:
+    entries = [part("a", 1, b"one "), part("a", 2, b"two"), part("a", 4, b"four")]
+    listener_context = listening(ForwardSource, "tcp", container_partial_wait_ms="600000")
+    with listener_context as listener, sent(listener, entries) as sender:
         listener.server.drain()
+        assert decode(sender.recv(100)) == {"ack": "1"}
         until(lambda: not listener.server.holds_records)
-        assert [value["message"] for value in listener.values] == ["one two", "four"]
+        assert [value["message"] for value in joined(listener)] == ["one two", "four"]
     assert (listener.counts["incomplete_lines"], listener.counts["records_lost_at_stop"]) == (2, 0)
 
 
-def test_acknowledged_parts_that_a_stop_cannot_commit_are_counted() -> None:
+def test_parts_without_an_ack_that_a_stop_cannot_commit_are_counted() -> None:
     listener_context = listening(ForwardSource, "tcp", container_partial_wait_ms="600000")
     with listener_context as listener, listener.connect() as sender:
-        stored(listener, "web", [part("a", 1, b"one "), part("b", 1, b"one ")])
         listener.commits.clear()
-        sender.sendall(encode(["web", *part("a", 2, b"two", is_last=True), {"chunk": "2"}]))
+        entries = [part("a", 1, b"one "), part("b", 1, b"one "), part("a", 2, b"two", is_last=True)]
+        sender.sendall(encode(["web", entries]))
         until(lambda: listener.server.queue.size > 0)
         listener.server.close()
     assert listener.counts["records_lost_at_stop"] == 2
@@ -223,8 +273,7 @@ def test_acknowledged_parts_that_a_stop_cannot_commit_are_counted() -> None:
 
 def test_a_part_whose_rest_does_not_come_is_sent_alone() -> None:
     with listening(ForwardSource, "tcp", container_partial_wait_ms="1") as listener:
-        stored(listener, "web", *part("a", 1, b"one"))
-        assert listener.messages(1) == ["one"]
+        assert [value["message"] for value in stored(listener, "web", [part("a", 1, b"one")])] == ["one"]
     with listening(ForwardSource, "tcp", container_partial_wait_ms="0") as listener:
         values = stored(listener, "web", [part("a", 1, b"one "), part("a", 2, b"two")])
         assert [value["message"] for value in values] == ["one two"]
