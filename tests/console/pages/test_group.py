@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import uuid
+from collections.abc import Iterator
 
 import pytest
 
@@ -11,16 +12,17 @@ from moldau.client.config import Connection
 from moldau.client.groups.group_admin import commit, one_group
 from moldau.client.net.broker_pool import BrokerPool
 from tests.console.pages.conftest import Full
-from tests.support.console.full_stack import HOSTILE, Surroundings
+from tests.support.console.full_stack import HOSTILE
 
 
 @pytest.fixture
-def group(around: Surroundings) -> str:
-    """One of the test's own, at offset 100 of every partition."""
+def group(full: Full) -> Iterator[str]:
+    """One of the test's own, at offset 100 of every partition. Left behind, it would crowd the shared overview."""
     name = f"group-{uuid.uuid4().hex[:8]}"
-    with BrokerPool(Connection.build(around.bootstrap, "")) as brokers:
+    with BrokerPool(Connection.build(full.around.bootstrap, "")) as brokers:
         commit(brokers, name, {("orders", part): 100 for part in range(3)})
-    return name
+    yield name
+    full.web.post("/groups/delete", {"group": name})
 
 
 def committed(full: Full, group: str) -> dict[int, int]:
