@@ -23,7 +23,8 @@ class _Counters:
         self._by_view: dict[str, RecordCounter] = {}  # the most recently used last
 
     def of(self, view: str) -> RecordCounter:
-        counter = self._by_view[view] = self._by_view.pop(view, None) or RecordCounter(waits=False)
+        counter = self._by_view.pop(view) if view in self._by_view else RecordCounter(waits=False)
+        self._by_view[view] = counter
         if len(self._by_view) > _VIEWS_MAX:
             del self._by_view[next(iter(self._by_view))]
         return counter
