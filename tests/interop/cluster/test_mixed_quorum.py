@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from typing import Self
 
@@ -12,7 +13,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
-from moldau.core.metadata.image.metadata_image import ResourceType
+from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
 from moldau.core.protocol.messages.update_features import (
     FeatureUpdateKey,
     UpdateFeaturesRequest,
@@ -202,8 +203,18 @@ def test_apache_kafkas_controllers_join(tmp_path: Path) -> None:
     assert {type(record) for record in records_in(replayed)} >= record_kinds.WRITTEN
     # What Apache Kafka made of it all is what we make of it, also what it does not know.
     image = image_of(standby.snapshot(theirs))
-    assert image == image_of([*standby.snapshot(ours), *replayed])
+    assert without_original_orders(image) == without_original_orders(image_of([*standby.snapshot(ours), *replayed]))
     assert [image.config(ResourceType.TOPIC, name) for name in own_topics] == [record_kinds.OWN_SETTINGS] * 2
+
+
+def without_original_orders(image: MetadataImage) -> MetadataImage:
+    """Only our snapshots keep the order that the replicas had before a reassignment."""
+    topics = [
+        topic._replace(partitions=tuple(partition._replace(original=()) for partition in topic.partitions))
+        for topic in image.topics_by_id.values()
+    ]
+    by_name, by_id = {topic.name: topic for topic in topics}, {topic.id: topic for topic in topics}
+    return replace(image, topics_by_name=by_name, topics_by_id=by_id)
 
 
 def fill_until_snapshot(quorum: Quorum, stored: Stored, prefix: str) -> list[str]:
