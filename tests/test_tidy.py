@@ -66,6 +66,12 @@ def test_every_module_starts_with_a_docstring() -> None:
     assert [short(path) for path, tree in trees().items() if ast.get_docstring(tree) is None] == []
 
 
+def test_no_pattern_repeats_a_group_possessively() -> None:
+    """Python before 3.11.5 matches that wrongly. Write an atomic group instead."""
+    possessive = re.compile(r"(?<!\\)\)(?:[*+?]|\{+[0-9,]+\}+)\+(?![`,])")
+    assert [short(path) for path in python_files("moldau") if possessive.search(path.read_text(encoding="utf-8"))] == []
+
+
 def test_no_bare_except() -> None:
     bare = [
         f"{short(path)}:{node.lineno}"

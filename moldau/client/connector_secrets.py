@@ -23,7 +23,7 @@ _HARMLESS = re.compile(r"\.(?:ms|url|class|enabled?|name|source|location|path|fi
 _REFERENCE = re.compile(r"\$\{[^{}]*\}")
 
 _PARAMETER = rf"[\w.-]{{0,40}}?(?:{SECRET_WORDS}|pwd|sig|signature|(?<!ssl)key)"
-_USER = r"(?:\$\{[^{}]{0,500}\}|\$(?!\{)|[^/:?\s\[$])*+"
+_USER = r"(?>(?:\$\{[^{}]{0,500}\}|\$(?!\{)|[^/:?\s\[$])*)"
 _NO_PORT = r"(?!\d+[/?,;])"  # a URL without a password can have an @ after its port
 # Secrets inside a value. Each pattern ends with the group that is hidden.
 _EMBEDDED = [

@@ -26,6 +26,20 @@ def test_named_groups_in_both_syntaxes() -> None:
         Pattern("p", "(a")
 
 
+@pytest.mark.parametrize(
+    ("source", "text", "matched"),
+    [
+        ("(?:ab?c)*+", "aca", "ac"),
+        (r"([)]\(b?c)?+", ")(", ""),
+        ("((?:ab?c){1,}+a)++", "acaa", "aca"),
+        ("(a)*+a", "aa", None),
+    ],
+)
+def test_a_possessive_group_keeps_only_its_complete_repeats(source: str, text: str, matched: str | None) -> None:
+    match = Pattern("p", source).match(text)
+    assert (match and match[0]) == matched
+
+
 @pytest.mark.parametrize("source", [SLOW, r"(a+)+b", r"(\w+\s?)*$", r"(a*)*b", r"(?i)(a|A.?)*b", r"(.*a){12}b"])
 def test_a_pattern_that_can_explode_is_not_left_to_re(source: str) -> None:
     assert safe_length(re.compile(source), 10**7, searching=False) < 24

@@ -15,7 +15,7 @@ from moldau.core.base import options
 from moldau.serialization.schemas import limits
 from moldau.serialization.schemas.errors import SchemaError, excerpt
 
-_STRING_OR_COMMENT = re.compile(r'("(?:[^"\\]|\\.)*+")|/\*.*?\*/|//[^\n]*', re.DOTALL)
+_STRING_OR_COMMENT = re.compile(r'("(?>(?:[^"\\]|\\.)*)")|/\*.*?\*/|//[^\n]*', re.DOTALL)
 _ESCAPED = re.compile(r'[\x00-\x1f"\\]')
 _SHORT_ESCAPES = {'"': '\\"', "\\": "\\\\", "\b": "\\b", "\t": "\\t", "\n": "\\n", "\f": "\\f", "\r": "\\r"}
 _MAX_DIGITS = 1000

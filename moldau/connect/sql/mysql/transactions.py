@@ -17,7 +17,7 @@ from typing import Any
 _TRANSACTION = re.compile(r"(\d+), (?!not started)")
 _THREAD = re.compile(r"^\w+ thread id (\d+),", re.MULTILINE)
 _READ_ONLY_IDS = 2**48  # from here on, MySQL shows the address of a transaction that has not written
-_READS = re.compile(r"(?:[\s(]|/\*.*?\*/)*+(select|show|explain)\b", re.IGNORECASE | re.DOTALL)
+_READS = re.compile(r"(?>(?:[\s(]|/\*.*?\*/)*)(select|show|explain)\b", re.IGNORECASE | re.DOTALL)
 _STATEMENTS = """
 SELECT id, {identity}, LEFT(info, 1000) FROM information_schema.processlist
 WHERE command IN ('Query', 'Execute', 'Bulk_execute') AND id <> CONNECTION_ID()

@@ -9,7 +9,7 @@ from moldau.serialization.schemas.errors import SchemaError, excerpt
 
 _TOKEN: Final = re.compile(
     r"""(?P<space>\s+|//[^\r\n]*|/\*.*?\*/)
-    |(?P<string>"(?:[^"\\\n]|\\.)*+"|'(?:[^'\\\n]|\\.)*+')
+    |(?P<string>"(?>(?:[^"\\\n]|\\.)*)"|'(?>(?:[^'\\\n]|\\.)*)')
     |(?P<number>\.?\d(?:[eE][+-]?|[\w.])*)
     |(?P<name>[A-Za-z_]\w*)
     |(?P<sign>[{}()\[\]<>=;:,.+\-/])""",
