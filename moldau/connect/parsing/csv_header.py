@@ -5,14 +5,14 @@
     ;;
     id; user; price          the header: the first row that is no title, and that the rows after it fit
 
-In doubt, the header is the first line that is not blank.
+In doubt, the header is the first line that is not blank. In a W3C log, such as IIS's, it is the directive `#Fields:`.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from typing import NamedTuple
 
 from moldau.connect.parsing.csv_cells import CsvDialect
@@ -20,6 +20,7 @@ from moldau.connect.parsing.csv_cells import CsvDialect
 DEFAULT_DELIMITER = ","
 _OTHER_DELIMITERS = ";\t|"
 _SEPARATOR_LINE = re.compile(r'"?sep=(.)"?[,;]*', re.IGNORECASE)
+_FIELDS_DIRECTIVE = re.compile(r"#Fields: *|#fields\t")  # the second is Zeek's
 _ROWS_COMPARED = 5
 _CELLS_MAX = 65_536
 _NUMBER_OR_TIME = re.compile(r"[+-]?[0-9][0-9 .,:/TZ+-]*")
@@ -31,6 +32,8 @@ class CsvHeader(NamedTuple):
     line_count: int  # of the header and all before it
     title_count: int = 0
     row_width: int = 0  # differs from the header's if only one of them ends with a delimiter
+    text: str = ""
+    has_directives: bool = False  # whether a line that begins with # is no row
 
 
 class _Row(NamedTuple):
@@ -46,21 +49,44 @@ def find_header(lines: Sequence[str], delimiter: str, quote: str) -> CsvHeader:
     delimiters = delimiter + _OTHER_DELIMITERS if delimiter == DEFAULT_DELIMITER else delimiter
     if first < len(lines) and (named := _SEPARATOR_LINE.fullmatch(lines[first])) and named[1] != quote:
         first, delimiters = first + 1, named[1] if delimiter == DEFAULT_DELIMITER else delimiter
+    if header := _directive_header(lines, first, delimiters, quote):
+        return header
     choices = []
     for candidate in delimiters.replace(quote, ""):
         rows = _rows(lines, first, CsvDialect(candidate, quote, is_padded=candidate != " "))
         index = _header_index(rows, is_guess=candidate != delimiters[0])
         if index is not None:
             fits_all = all(_fits(rows[index], row) for row in _rows_after(rows, index))
-            choices.append(((fits_all, -index, len(rows[index].cells)), candidate, rows, index))
+            is_plausible = not _splits_text(rows[index], _rows_after(rows, index), candidate, quote)
+            choices.append(((fits_all, -index, is_plausible, len(rows[index].cells)), candidate, rows, index))
         elif candidate == delimiters[0]:
-            choices.append(((False, -len(lines), 0), candidate, rows, 0))
+            choices.append(((False, -len(lines), False, 0), candidate, rows, 0))
     _, delimiter, rows, index = max(choices, key=lambda choice: choice[0])
     if not rows:
         return CsvHeader(CsvDialect(delimiter, quote), [], len(lines))
     header = rows[index]
     dialect = CsvDialect(delimiter, quote, is_padded=_is_padded(header.text, delimiter, quote))
-    return CsvHeader(dialect, header.cells, header.end, index, _row_width(header, _rows_after(rows, index)))
+    return CsvHeader(
+        dialect, header.cells, header.end, index, _row_width(header, _rows_after(rows, index)), header.text
+    )
+
+
+def _directive_header(lines: Sequence[str], first: int, delimiters: str, quote: str) -> CsvHeader | None:
+    directives = list(takewhile(lambda line: line.startswith("#"), lines[first:]))
+    for line in reversed(directives):
+        if directive := _FIELDS_DIRECTIVE.match(line):
+            names = line[directive.end() :].strip()
+            dialect = CsvDialect(next((mark for mark in delimiters if mark in names), " "), quote)
+            if cells := dialect.cells(names):
+                return CsvHeader(dialect, cells, first + len(directives), len(directives) - 1, len(cells), line, True)
+    return None
+
+
+def _splits_text(header: _Row, rows: Sequence[_Row], delimiter: str, quote: str) -> bool:
+    """Whether the delimiter looks like punctuation in a name, such as the comma of `Price (EUR, net)`."""
+    if any(cell.count("(") != cell.count(")") for cell in header.cells):
+        return True
+    return _is_padded(header.text, delimiter, quote) and not all(_is_padded(row.text, delimiter, quote) for row in rows)
 
 
 def _rows(lines: Sequence[str], first: int, dialect: CsvDialect) -> list[_Row]:
@@ -89,7 +115,8 @@ def _header_index(rows: Sequence[_Row], *, is_guess: bool) -> int | None:
             return 0
         # The cells of a file with one column may contain any delimiter, so its name must not pass for a title.
         is_one_name = len(rows[0].cells) == 1 and not rows[0].is_before_blank and " " not in rows[0].text
-        is_sure = is_fitted and not (is_guess and is_one_name) if later else not is_one_name
+        may_be_values = is_one_name and (is_guess or all(map(_has_names, later)))
+        is_sure = (is_fitted or not later) and not may_be_values
         return index if is_sure and _has_names(row) else None
     return None
 

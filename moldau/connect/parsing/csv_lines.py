@@ -57,6 +57,8 @@ class CsvTable:
 
     def fields(self, row: str) -> dict[str, Any] | None:
         """The value of each column. None if the row does not fit."""
+        if self.header.has_directives and row.startswith("#"):
+            return None
         cells, names = self.dialect.cells(row), self._names
         if cells is None or (len(cells) != len(names) and (len(cells) != self.width or cells[-1])):
             return None

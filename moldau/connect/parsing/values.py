@@ -151,6 +151,16 @@ class CsvValueParser(DataParser):
         self._form = form
         super().__init__(table.parse, table.fields, table.dialect.is_blank, counts)
 
+    def without_blanks(self, texts: Sequence[str]) -> Sequence[str]:
+        """Also without the header, which is repeated in files that were concatenated."""
+        texts, header = super().without_blanks(texts), self.table.header
+        forms = {header.text, f"\ufeff{header.text}"}
+        if len(header.cells) < 2 or forms.isdisjoint(texts):  # a single name may also be a value
+            return texts
+        kept = [text for text in texts if text not in forms]
+        self._counts["repeated_headers"] += len(texts) - len(kept)
+        return kept
+
     def with_header(self, *first_lines: str) -> CsvValueParser:
         """The parser for a file that begins with these lines. The caller does not pass its header on as a record."""
         return CsvValueParser(self._form, self._counts, first_lines)

@@ -48,6 +48,10 @@ def read(path: Path, content: str | bytes, settings: dict[str, str]) -> tuple[li
         "id,user\n1,ann,\n2,bob,\n",
         "id,user,\n1,ann\n2,bob\n",
         "id,user,\n1,ann,\n2,bob,\n",
+        "id,user\n1,ann\nid,user\n\ufeffid,user\n2,bob\n",
+        "#Software: IIS\n#Fields: id user\n1 ann\n#Fields: id user\n2 bob\n",
+        "#Software: Exchange, 15\n#Fields: id,user\n1,ann\n2,bob\n",
+        "#path\tconn\n#fields\tid\tuser\n#types\tcount\tstring\n1\tann\n2\tbob\n",
     ],
 )
 def test_the_header_is_found(tmp_path: Path, content: str | bytes, batch_size: str) -> None:
@@ -57,6 +61,13 @@ def test_the_header_is_found(tmp_path: Path, content: str | bytes, batch_size: s
 @pytest.mark.parametrize(
     ("content", "rows"),
     [
+        (
+            "name\nLee, Ann\nRay, Bob\nname\n",
+            [{"unparsed_line": "Lee, Ann"}, {"unparsed_line": "Ray, Bob"}, {"name": "name"}],
+        ),
+        ("a;net (EUR,CZK)\nx;1,5\n", [{"a": "x", "net (EUR,CZK)": "1,5"}]),
+        ("a;net, EUR\nx;1,5\n", [{"a": "x", "net, EUR": "1,5"}]),
+        ("#Fields: a,b\n#Fields: a,b\n1,2\n#Fields: b,a\n", [{"a": "1", "b": "2"}, {"unparsed_line": "#Fields: b,a"}]),
         ("tags\na;b\nc;d\n", [{"tags": "a;b"}, {"tags": "c;d"}]),
         ("id,my tags\nx,a;b;c\ny,d;e;f\n", [{"id": "x", "my tags": "a;b;c"}, {"id": "y", "my tags": "d;e;f"}]),
         (",user\nx,ann\ny,bob\n", [{"column_1": "x", "user": "ann"}, {"column_1": "y", "user": "bob"}]),
@@ -85,8 +96,13 @@ def test_a_file_that_grows_line_by_line_with_restarts(tmp_path: Path) -> None:
 
 
 def test_skipped_lines_are_counted(tmp_path: Path) -> None:
-    counts = read(tmp_path / "a.csv", "Users of March\n\nid,user\n1,ann\n\n2,bob\n", CSV)[1]
-    assert counts == {"title_lines": 1, "blank_lines": 1}
+    counts = read(tmp_path / "a.csv", "Users of March\n\nid,user\n1,ann\n\n2,bob\nid,user\n", CSV)[1]
+    assert counts == {"title_lines": 1, "blank_lines": 1, "repeated_headers": 1}
+
+
+def test_a_repeated_column_name_causes_a_warning(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    read(tmp_path / "a.csv", "ssn,,,ssn\n1,2,3,4\n5,6,7,8\n", CSV | {"batch.size": "1"})
+    assert caplog.text.count("has the column 'ssn' twice") == 1
 
 
 @pytest.mark.parametrize(

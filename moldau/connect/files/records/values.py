@@ -69,6 +69,8 @@ class FileValues:
             if titles and header_starts[-1] < block.start + len(block.data):
                 self._counts["title_lines"] += titles
                 logger.info("The header of %s is in line %d; the lines above it are skipped", file, len(header_starts))
+            if (name := _repeated_name(parser.table.header.cells)) and header_starts[0] >= block.start:
+                logger.warning("%s has the column %r twice; a transform must name each, such as %s_*", file, name, name)
         return self._parsed(parser, file, texts, most, now_ms)
 
     def of_lines(self, file: str, texts: Sequence[str], size: int, most: int, now_ms: int) -> Sequence[Any]:
@@ -175,6 +177,10 @@ class FileValues:
         if len(parts) > 1:
             self._too_large(file)
         return parts
+
+
+def _repeated_name(cells: Sequence[str]) -> str | None:
+    return next((name for name, count in Counter(map(str.strip, cells)).items() if name and count > 1), None)
 
 
 def _split_values(fitting: list[Any], texts: Sequence[str], values: list[dict[str, Any]], most: int) -> list[Any]:
