@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, ClassVar
 
@@ -103,6 +103,7 @@ class SourceConnector(Connector, ABC):
     gives_log_keys = False  # a key names only a file or sender, so sinks must not use it as the record's id
     fixed_schemas = False  # set by the worker: a registry checks schemas, so they must not depend on the values
     record_bytes: int | None = None  # set by the worker: room for a key and a value in `split_topic`, if it is small
+    later_removed: Collection[str] = ()  # set by the worker: the fields that transforms drop or mask by name
     node: str | None = None  # set by the worker: the setting `node`, for sources that add it to their records
     share: Mapping[str, str] = {}  # set by the worker: this task's element of what `divide` returned
     divide_interval_s: float | None = None  # how often the worker calls `divide` again; None: never

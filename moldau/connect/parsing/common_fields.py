@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from typing import Any
 
@@ -47,7 +47,10 @@ _INTEGER = re.compile(r"[+-]?[0-9]{1,19}")
 
 
 class CommonFields:
-    """`time_field` and `level_field` replace the usual names, and `read_time` the usual formats of a time."""
+    """`time_field` and `level_field` replace the usual names, and `read_time` the usual formats of a time.
+
+    A field in `later_removed` stays although it is the message, so that its removal finds the copy there.
+    """
 
     def __init__(
         self,
@@ -55,12 +58,14 @@ class CommonFields:
         time_field: str | None = None,
         read_time: TimeReader | None = None,
         level_field: str | None = None,
+        later_removed: Collection[str] = (),
     ) -> None:
         self._read = read_time or times.read
         self._doubtful_times = _DOUBTFUL_TIMES if time_field is None else ()
         self._times = _TIMES if time_field is None else (time_field,)
         self._other_times = _OTHER_TIMES if time_field is None else ()
         self._level_field = level_field
+        self._later_removed = later_removed
 
     def extract(self, fields: dict[str, Any], line: str, *, are_columns: bool = False) -> ParsedLine:
         """Takes over `fields`. Without a message field, the message is the line.
@@ -71,7 +76,8 @@ class CommonFields:
         severity = self._severity(fields, are_columns)
         for name in _MESSAGES:
             if isinstance(fields.get(name), str):
-                message = fields[name] if are_columns and name != "message" else fields.pop(name)
+                stays = name != "message" and (are_columns or name in self._later_removed)
+                message = fields[name] if stays else fields.pop(name)
                 return ParsedLine(timestamp, severity, message, fields)
         message = next((fields[name] for name in _OTHER_MESSAGES if isinstance(fields.get(name), str)), line)
         return ParsedLine(timestamp, severity, message, fields)

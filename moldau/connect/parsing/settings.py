@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Any, ClassVar, TypeVar
 from zoneinfo import ZoneInfo
 
@@ -82,6 +82,8 @@ class ParserSettings:
         "timezone", str, None, doc="For times without a zone, such as Europe/Prague. By default local time."
     )
 
+    later_removed: Collection[str] = ()  # the fields that transforms drop or mask by name
+
     def parser_problems(self) -> dict[str, str]:
         """What is wrong with these settings, by name."""
         problems = {}
@@ -124,7 +126,7 @@ class ParserSettings:
             return ValueParser(own.parse, counts)
         formats = self.parser_time_format
         read_time = None if formats is None else _checked("parser.timestamp.format", time_reader, formats, times)
-        common = CommonFields(times, self.parser_time_field, read_time, self.parser_level_field)
+        common = CommonFields(times, self.parser_time_field, read_time, self.parser_level_field, self.later_removed)
         if self.parser == "csv":
             return self._csv_parser(common, counts)
         if self.parser in ("regex", "grok"):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import closing
 from copy import deepcopy
 from dataclasses import replace
@@ -27,7 +27,7 @@ from moldau.connect.runtime.sink.dead_letter_queue import Failure
 from moldau.connect.runtime.sink.sink_task import group_of
 from moldau.connect.runtime.source import source_conversion
 from moldau.connect.transforms.base import Record
-from moldau.connect.transforms.chain import Chain, Step
+from moldau.connect.transforms.chain import Chain
 
 _POLL_S = 0.25
 
@@ -58,14 +58,14 @@ def preview(config: ConnectorConfig, connection: Connection, count: int, timeout
         inputs = _of_sink(config, connection, timeout_s)
     with closing(inputs):  # type: ignore[type-var]
         for record, error in islice(inputs, count):
-            yield Trace(record, [] if error else _traced(chain.steps, record), error)
+            yield Trace(record, [] if error else _traced(chain, record), error)
     chain.warn_of_missing_fields(is_last_call=True)
 
 
-def _traced(steps: Sequence[Step], record: Record) -> list[StepResult]:
+def _traced(chain: Chain, record: Record) -> list[StepResult]:
     results, records = [], [record]
-    for step in steps:
-        after = Chain([step]).apply([_copied(each) for each in records])
+    for step in chain.steps:
+        after = chain.apply_step(step, record, [_copied(each) for each in records])
         error = next((each.why for each in after.rejected.values()), None)
         records = [] if error else after.records
         results.append(StepResult(step.name, step.type, records, error))
@@ -104,6 +104,7 @@ def _source(config: ConnectorConfig) -> SourceConnector:
     source = config.make()
     assert isinstance(source, SourceConnector)
     source.previewing = source.once = True
+    source.later_removed = config.make_chain().removed_by_name
     source.fixed_schemas = config.key_converter.fixed_schemas or config.value_converter.fixed_schemas
     return source
 

@@ -73,7 +73,15 @@ class Transform(_Configured, ABC):
     reshape: Callable[[dict[str, Any], str], dict[str, Any]] | None = None
     removes_data = False  # whether it drops, masks or redacts, so that it must see an oversized value before the split
     parses = False  # whether its results are log records, whose fields must not stop a sink
+    masks_copies = False  # whether it treats log records differently from others
+    removed_by_name: Collection[str] = ()  # the fields that it drops or masks
+    old_and_new_names: Sequence[tuple[str, str]] = ()  # of the fields that it renames
+
+    # Set by the chain, after `prepare`.
     later_fields: Collection[str] = ()  # the names that the steps after it use
+    later_removed: Collection[str] = ()  # those of them that they drop or mask
+    former_names: Mapping[str, str] = {}  # the parser's name of each field that an earlier step renames
+    gets_log_records = False  # whether the current records were log records before the earlier steps changed them
 
     def __init__(self, settings: Mapping[str, str], *, on_key: bool = False) -> None:
         super().__init__(settings)

@@ -8,15 +8,17 @@ from __future__ import annotations
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from itertools import repeat
+from itertools import groupby, repeat
 from typing import Any, NamedTuple
 
 import msgspec
 
 from moldau.connect.encoded_records import JsonValues
+from moldau.connect.log_records import PARSED_HEADER, may_hold_line
 from moldau.connect.patterns import PatternTimeout
 from moldau.connect.records import SameKeyRecords
 from moldau.connect.transforms.base import Outcome, Predicate, Record, Transform, TransformFailed
+from moldau.connect.transforms.data import parsed
 from moldau.connect.transforms.json_columns import Column, reshaped
 from moldau.connect.transforms.missing_fields import MissingFields
 from moldau.worker.user_code import describe_user_error
@@ -79,6 +81,7 @@ class Chain:
         self.counts: Counter[str] = Counter() if counts is None else counts
         self.masked_keys: set[str] = set()  # what the last batch's steps made of the keys of a log source
         self._first_batch_s: float | None = None
+        self._masks_copies = any(step.transform.masks_copies for step in steps)
 
     def __bool__(self) -> bool:
         return bool(self.steps)
@@ -98,6 +101,11 @@ class Chain:
         """Whether a step makes log records."""
         return any(step.transform.parses for step in self.steps)
 
+    @property
+    def removed_by_name(self) -> set[str]:
+        """The fields that a step drops or masks by name."""
+        return {name for step in self.steps for name in step.transform.removed_by_name}
+
     def warn_of_missing_fields(self, *, is_last_call: bool, now_s: Callable[[], float] = time.monotonic) -> None:
         """Warn of the named fields that have not occurred. A task calls it regularly, for input with few records."""
         watches = [step.missing_fields for step in self.steps if step.missing_fields and step.missing_fields.unseen]
@@ -110,12 +118,38 @@ class Chain:
     def apply(self, records: list[Record]) -> Transformed:
         """Transform records, which it may change."""
         self.masked_keys.clear()
-        return self._apply(self.steps, records)
+        if not self._masks_copies:
+            return self._apply(self.steps, records)
+        results: list[Record] = []
+        origins: list[int] = []
+        rejected: dict[int, Rejection] = {}
+        start = 0
+        for are_logs, alike in groupby(records, _enters_as_log):  # a sink may read logs and rows
+            self._announce(are_logs)
+            result = self._apply(self.steps, run := list(alike))
+            results += result.records
+            origins += map(start.__add__, result.origins)
+            rejected |= {start + index: rejection for index, rejection in result.rejected.items()}
+            start += len(run)
+        return Transformed(results, origins, rejected)
+
+    def apply_step(self, step: Step, given: Record, records: list[Record]) -> Transformed:
+        """Run one step on `records`, which the steps before it have made of `given`."""
+        self._announce(_enters_as_log(given))
+        return self._apply([step], records)
+
+    def _announce(self, are_logs: bool) -> None:
+        """A step cannot tell a log record by its fields once earlier steps have renamed or dropped them."""
+        for step in self.steps:
+            step.transform.gets_log_records = are_logs
+            are_logs = are_logs or (step.transform.parses and step.predicate is None)
 
     def apply_same_key(self, records: SameKeyRecords) -> tuple[SameKeyRecords, Transformed | None]:
         """The records after the leading steps that take them as a whole, and what the other steps made of those."""
         given, done = len(records), 0
         self.masked_keys.clear()
+        if self._masks_copies and records:  # a source parses all of its lines or none
+            self._announce(_enters_as_log(Record(records.topic, records.values[0])))
         while done < len(self.steps):
             records, taken = _reshaped(records, self.steps[done:])
             if taken:
@@ -159,6 +193,14 @@ class Chain:
             step.transform.counts.clear()
             self.masked_keys |= step.transform.masked_keys
             step.transform.masked_keys.clear()
+
+
+def _enters_as_log(record: Record) -> bool:
+    try:
+        fields = parsed(record.value)
+    except (ValueError, RecursionError, msgspec.DecodeError):  # the steps report it
+        return False
+    return type(fields) is dict and (may_hold_line(fields) or PARSED_HEADER in (record.headers or ()))
 
 
 def _reshaped(records: SameKeyRecords, steps: Sequence[Step]) -> tuple[SameKeyRecords, int]:

@@ -99,9 +99,20 @@ def build_steps(settings: Mapping[str, str]) -> list[Step]:
     if problems:
         raise BadSettings(problems)
     chain = [step for step in steps if step is not None]
-    for index, step in enumerate(chain, 1):
-        step.transform.later_fields = {field.name for later in chain[index:] for field in later.transform.named_fields}
+    _link(chain)
     return chain
+
+
+def _link(chain: Sequence[Step]) -> None:
+    """Tell each step what the others do to fields."""
+    former: dict[str, str] = {}
+    for index, step in enumerate(chain, 1):
+        transform, later = step.transform, [other.transform for other in chain[index:]]
+        transform.later_fields = {field.name for other in later for field in other.named_fields}
+        transform.later_removed = {name for other in later for name in other.removed_by_name}
+        transform.former_names = former.copy()
+        for old, new in transform.old_and_new_names:
+            former[new] = former.get(old, old)
 
 
 def chain_settings(settings: Mapping[str, str]) -> dict[str, Setting[Any]]:

@@ -70,6 +70,7 @@ class SourceConversion:
         self._config = config
         self._counts = task.counts
         self._chain = config.make_chain(task.counts)
+        self.removed_by_name = self._chain.removed_by_name
         self._pending: tuple[Sequence[SourceRecord], _Transformed] | None = None  # transformed, but not yet converted
 
     @property

@@ -129,6 +129,7 @@ class _RemovesFields(MasksCopies, ReadsStructs, DataTransform):
 
     def _prepare_removal(self, names: Collection[str], mask: str | None = None) -> None:
         self._named = frozenset(names)
+        self.removed_by_name = () if self.on_key else self._named
         copies = self.copies if self.removes_data and not self.on_key else "keep"
         self._removal = FieldRemoval(self, copies, NamedValues(map(glob.escape, names)), mask)
         self._fitter = SchemaFitter()
@@ -282,6 +283,7 @@ class ReplaceField(_RemovesFields):
                 raise BadSettings({"renames": f"{entry} is not OLD:NEW"})
             self._renames[old] = new
         self.reshape = None if self.on_key else self._reshape
+        self.old_and_new_names = () if self.on_key else list(self._renames.items())
         self.removes_data = bool(self._excluded or self._included)
         self.named_fields = [
             *(NamedField(name, has_parts=True) for name in sorted(self._excluded)),

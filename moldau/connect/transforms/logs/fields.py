@@ -96,6 +96,7 @@ class DropFields(MasksCopies):
         self._drops, self._stays = glob_matcher(self.fields), glob_matcher(self.exceptions)
         self._has_exceptions = bool(self.exceptions)
         self.named_fields = [NamedField(glob, True, True, True) for glob in (*self.fields, *self.exceptions)]
+        self.removed_by_name = [name for name in self.fields if not self._stays(name)]
         named = NamedValues(self.fields, self._stays if self._has_exceptions else None)
         self._removal = FieldRemoval(self, self.copies, named)
         self._parts = lru_cache(256)(self._parts_of)
@@ -192,6 +193,7 @@ class RenameFields(Transform):
         self._pairs = [[name.strip() for name in entry.split(":")] for entry in self.renames]
         if bad := [":".join(pair) for pair in self._pairs if len(pair) != 2 or not all(pair)]:
             raise BadSettings({"renames": f"{bad[0]} is not OLD:NEW"})
+        self.old_and_new_names = [(old, new) for old, new in self._pairs]
         new_names = {new for _, new in self._pairs}
         self.named_fields = [NamedField(old, is_nested=True) for old, _ in self._pairs if old not in new_names]
         self._schemas = SchemaCache(_moved)

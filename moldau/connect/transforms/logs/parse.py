@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import cached_property
 from typing import Any
 
 from moldau.connect.parsing.parsed_line import ParsedLine, renamed
@@ -30,10 +32,14 @@ class Parse(ParserSettings, Transform):
         problems |= {name: "must not be empty" for name in ("field", "target.field") if self.settings[name] == ""}
         if problems:
             raise BadSettings(problems)
-        self._parse = self.value_parser(self.counts).parse
         self._schemas = SchemaFitter()
         self._field, self._target = self.field, self.target
         self.named_fields = [NamedField(self._field, is_nested=True)]
+
+    @cached_property
+    def _parse(self) -> Callable[[str], ParsedLine | None]:
+        """Created on first use, when `later_removed` is known."""
+        return self.value_parser(self.counts).parse
 
     def apply(self, record: Record) -> Record | None:
         if record.value is None:

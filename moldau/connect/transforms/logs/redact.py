@@ -13,7 +13,6 @@ from typing import Any
 import msgspec
 
 from moldau.connect.encoded_records import JsonValues
-from moldau.connect.log_records import may_hold_line
 from moldau.connect.patterns import Match, Pattern
 from moldau.connect.records import SameKeyRecords, Schema, Texts
 from moldau.connect.settings import BadSettings, Secret, Setting
@@ -25,7 +24,7 @@ from moldau.connect.transforms.logs.paths import glob_matcher
 from moldau.connect.transforms.logs.redactor import Redactor, Replacer
 from moldau.connect.transforms.removal.copies import Copies, RemovedValue, neighbours_of, scalar_text
 from moldau.connect.transforms.removal.fields import MasksCopies, may_contain, undone_on_error
-from moldau.connect.transforms.removal.names import line_field, owners
+from moldau.connect.transforms.removal.names import owners
 from moldau.connect.transforms.removal.occurrences import replaced
 from moldau.connect.transforms.removal.origin_key import mask_origin_key
 from moldau.connect.transforms.removal.pieces import SplitLines
@@ -188,11 +187,11 @@ class Redact(MasksCopies, LogTransform):
             fields = None if self._copies == "keep" else parsed(value)
         except (ValueError, RecursionError, msgspec.DecodeError):
             return None  # malformed JSON is redacted as it is
-        return fields if type(fields) is dict and (self._copies == "mask" or may_hold_line(fields)) else None
+        return fields if type(fields) is dict and self.searches(fields) else None
 
     def _log_value(self, record: Record, given: dict[str, Any]) -> dict[str, Any]:
         redactor, fields = self._redactor, given
-        name = line_field(fields)
+        name = self.line_field(fields)
         line = fields.get(name)
         if type(line) is str and not self._is_exempt(name) and (rest := self._continued(record, line)) is not line:
             fields = fields | {name: rest}
@@ -227,7 +226,7 @@ class Redact(MasksCopies, LogTransform):
     def _copies_in(self, fields: dict[str, Any], matches: dict[str, tuple[str, bool]]) -> Copies:
         neighbours = {scalar_text(fields[name]): texts for name, texts in neighbours_of(fields).items()}
         values = [RemovedValue(text, *match, neighbours.get(text, ())) for text, match in matches.items()]
-        return Copies(values, masks_equal=True)
+        return Copies(values, masks_equal=True, line_field=self.line_field(fields))
 
     def _continued(self, record: Record, value: Any) -> Any:
         """A text without the rest of a match that began in the previous piece of its line."""

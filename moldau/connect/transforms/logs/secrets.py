@@ -12,22 +12,25 @@ from moldau.connect.transforms.removal.names import owners
 _PASSWORDS = ("password", "passwd", "passphrase")
 # The short words must begin a name or a part of it: not bypass, or OLDPWD.
 _WORDS = (
-    r"(?i:password|passwd|passphrase|secret|token|authorization|cookie|(?:api|access|private|secret)[_-]?key)"
+    r"(?i:(?:api|access|private|secret)[_-]?key|secret|token|authorization|cookie"
+    r"|(?:password|passwd|passphrase)(?:[_-]?(?:confirmation|confirm|repeat|again|new|old)|[0-9])?)"
     r"|(?<![A-Za-z])(?i:pwd|pass)|(?<=[a-z])P(?:wd|ass)|(?<=%[0-9A-F]{2})(?i:pwd|pass)"
 )
 _NAME = re.compile(rf"(?:{_WORDS})\Z", re.ASCII)
 _OPTION = re.compile(rf"--?[\w.-]{{0,64}}?(?:{_WORDS})", re.ASCII)
 _WORD = re.compile(rf"(?=[PpSsTtAaCcIi])(?:(?P<word>{_WORDS})|(?i:identified (?:with \w{{1,64}} )?by))", re.ASCII)
 _BEFORE_OPTION = re.compile(r"(?<![\w-])--?(?:\w[\w.-]*)?\Z", re.ASCII)
+_BEFORE_PAIR = re.compile(rf"\(b?{QUOTE}[\w.-]*\Z", re.ASCII)
 _BEFORE_ELEMENT = re.compile(r"<[\w:.-]*\Z", re.ASCII)
 _AT_LINE_START = re.compile(r"(?:\A|\n)[ \t]*[\w.-]*\Z", re.ASCII)
 _LONGEST_NAME = 96
 
 _SIGN = re.compile(
-    rf"(?P<quote>{QUOTE})?\]?+[ \t]*+(?P<sign>={{1,3}}+>?|->|:=|:|%3[AD]|\\x3[AD])"
+    rf"(?P<quote>{QUOTE})?(?:\]|%5[Dd])?[ \t]*+(?P<sign>={{1,3}}+>?|->|:=|:|%3[AD]|\\x3[AD])"
     r"""(?:\s++(?=["'\[])|[ \t]*+)(?:=>[ \t]*+)?"""
 )
 _AFTER_OPTION = re.compile(rf"(?:{QUOTE},?+)?[ \t]*+(?<=[ \t,])(?!--)")
+_IN_PAIR = re.compile(rf"{QUOTE}, ?(?=b?{QUOTE})")
 _BEFORE_LITERAL = re.compile(rf"(?:[ \t]++\(?|\()(?=[EN]?{QUOTE})")
 _ELEMENT = re.compile(r"(?:\s[^<>]{0,256}+)?(?<!/)>(?:<!\[CDATA\[(.*?)(?:\]\]>|\Z)|([^<]*+))", re.DOTALL)
 _PARAMETER = r"""[\w-]++=(?:\\?"[^"]*+"|[^\s,"'\\]*+)"""
@@ -44,6 +47,7 @@ _FORMS = [
     for form in (
         r"Bearer ([\w.~+/=-]{8,}+)",
         r"://[^\s/:@]{0,256}+:([^\s/]{1,256})@",
+        r"""://[^\s/:@\[]{0,256}+:(?![0-9]*+[/?#])([^\s@"']{1,256}+)@""",  # a slash, unless it follows a port
         r"(-----BEGIN [A-Z ]{0,20}PRIVATE KEY[A-Z ]{0,6}-----.*?(?:-----END [A-Z ]{0,40}-----|\Z))",
         r"(?<![\w-])(eyJ[\w-]{8,}+\.[\w-]{4,}+\.[\w-]*+|A[KS]IA[A-Z0-9]{16}\b"
         r"|(?:gh[pousr]_|github_pat_|glpat-|xox[abprs]-|[sr]k_live_)[\w-]{16,}+)",
@@ -81,7 +85,7 @@ def find_secrets(text: str) -> Iterator[Span]:
 @lru_cache(4096)
 def _is_secret_name(name: str) -> bool:
     # PWD is the working directory.
-    return any(_NAME.search(part, max(0, len(part) - 20)) and part != "PWD" for part in (name, *owners(name)))
+    return any(_NAME.search(part, max(0, len(part) - 32)) and part != "PWD" for part in (name, *owners(name)))
 
 
 def _value_after(word: re.Match[str], text: str) -> Span | None:
@@ -91,10 +95,12 @@ def _value_after(word: re.Match[str], text: str) -> Span | None:
         return _assigned(word[0], before, sign, text)
     if _BEFORE_OPTION.search(before) and (gap := _AFTER_OPTION.match(text, end)):
         return value_span(text, gap.end())
+    if (gap := _IN_PAIR.match(text, end)) and _BEFORE_PAIR.search(before):  # a header as a tuple of Python
+        return value_span(text, gap.end())
     if _BEFORE_ELEMENT.search(before) and (element := _ELEMENT.match(text, end)):
         return element.span(element.lastindex or 0)
     # SQL. Not for the others, because of messages such as: unexpected token '<'
-    if name in (*_PASSWORDS, "secret") and (gap := _BEFORE_LITERAL.match(text, end)):
+    if (name == "secret" or name.startswith(_PASSWORDS)) and (gap := _BEFORE_LITERAL.match(text, end)):
         return value_span(text, gap.end())
     return None
 
@@ -117,5 +123,6 @@ def _assigned(word: str, before: str, sign: re.Match[str], text: str) -> Span | 
     # A connection string and a line of settings allow spaces without quotes.
     if before.rstrip().endswith(";") and (value := _TO_SEMICOLON.match(text, start)):
         return start, max(end, value.end())
-    is_setting = name in _PASSWORDS and sign[0] != "=" and len(before) < _LONGEST_NAME and _AT_LINE_START.search(before)
+    begins_line = len(before) < _LONGEST_NAME and _AT_LINE_START.search(before)
+    is_setting = name.startswith(_PASSWORDS) and sign[0] != "=" and begins_line
     return start, rest.end() if is_setting and (rest := _REST_OF_LINE.match(text, end)) else end

@@ -116,6 +116,7 @@ class Copies:
         kept: Collection[str] = (),
         named: NamedValues = _NOTHING_NAMED,
         replacement: str = MASK,
+        line_field: str = "message",
     ) -> None:
         self.masked = 0
         self.equal_fields: list[str] = []
@@ -126,6 +127,7 @@ class Copies:
         self._names = names
         self._kept = kept
         self._named = named
+        self._line_field = line_field
         self._replacement = replacement
         signs = names if len(names) <= _MOST_SIGNS else ("",)
         self._signs = {*(value.text for value in values), *signs, *named.literals, "\\", "%", '""', "\x1b"}
@@ -174,7 +176,7 @@ class Copies:
         return self._masks_equal
 
     def _in_text(self, name: str, text: str) -> str:
-        is_message = name.rpartition(".")[2] in _MESSAGES
+        is_message = name == self._line_field or name.rpartition(".")[2] in _MESSAGES
         if not is_message and text in self._distinctive:
             return self._distinctive[text].replacement if self._is_equal_masked(name) else text
         if text.lstrip().startswith(("{", "[")) and is_json(text):
@@ -183,7 +185,9 @@ class Copies:
         named_values = {text[start:end] for start, end, _ in masks}
         searched = SearchedText(text)
         for value in self._values:
-            is_certain = value.is_distinctive or (is_message and len(value.text) >= _SHORTEST_WORD)
+            is_certain = value.is_distinctive or (
+                is_message and (len(value.text) >= _SHORTEST_WORD or value.text == text)
+            )
             if is_certain or (value.text not in named_values and _is_in_parsed_line(value, text, searched)):
                 within_words = len(value.text) >= _SHORTEST_DISTINCTIVE
                 spans = searched.find(value.text, is_number=value.is_number, within_words=within_words)
@@ -216,6 +220,9 @@ class Copies:
                 clean = self._replacement
             elif is_name:
                 clean = self._in_name(value)
+            elif value in self._distinctive and name not in self._kept:  # no duplicate that stays, but a former name
+                clean = self._distinctive[value].replacement
+                self.masked += 1
             else:  # the names of a message's own fields vary, such as msg and text
                 clean = self.in_value(name if token[0] != '"' or " " not in value else "message", value)
             if clean != value:

@@ -6,12 +6,13 @@ import logging
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import cached_property
 from itertools import repeat
 from typing import Any
 
 import msgspec
 
-from moldau.connect.log_records import may_hold_line
+from moldau.connect.log_records import UNPARSED, may_hold_line
 from moldau.connect.parsing.severity import severity_of_level
 from moldau.connect.records import SameKeyRecords
 from moldau.connect.settings import Setting
@@ -25,7 +26,7 @@ from moldau.connect.transforms.removal.copies import (
     scalar_text,
     scalars,
 )
-from moldau.connect.transforms.removal.names import NamedValues, line_field, owners
+from moldau.connect.transforms.removal.names import NamedValues, owners
 from moldau.connect.transforms.removal.occurrences import replaced
 from moldau.connect.transforms.removal.origin_key import mask_origin_key
 from moldau.connect.transforms.removal.pieces import SHORTEST_PIECE, SplitLines
@@ -52,6 +53,18 @@ class MasksCopies(Transform):
     most_values = Setting(
         "copies.max.values", int, 1000, least=1, doc="The values of one record whose copies are searched."
     )
+    masks_copies = True
+
+    def searches(self, fields: Collection[Any]) -> bool:
+        """Return whether copies are masked in a value with these fields."""
+        return self.gets_log_records or may_hold_line(fields) if self.copies == "auto" else self.copies == "mask"
+
+    def line_field(self, fields: Collection[Any]) -> str:
+        """Return the present name of the field that has the line, or a piece of it."""
+        for name, former in self.former_names.items():
+            if former in ("message", UNPARSED) and name in fields:
+                return name
+        return UNPARSED if UNPARSED in fields else "message"
 
     def searched(self, texts: Collection[str]) -> Collection[str]:
         """Return the texts whose copies are searched. Each costs a pass over the record, so their number is bounded."""
@@ -65,19 +78,24 @@ class FieldRemoval:
     """One step's state. `mask` is None if the step drops its fields, and otherwise the text for their copies."""
 
     def __init__(self, transform: MasksCopies, copies: str, named: NamedValues, mask: str | None = None) -> None:
-        self.named = named
+        self._named = named
         self.is_on = copies != "keep"
         self.split_lines = SplitLines()
-        self._copies = copies
         self._transform = transform
         self._counts = transform.counts
         self._is_masking = mask is not None
         self._replacement = mask or MASK
         self._warned: set[str] = set()
 
+    @cached_property
+    def named(self) -> NamedValues:
+        """The step's fields, also by their names in the line, which are known only after `prepare`."""
+        former_names = self._transform.former_names
+        return self._named.including(former for name, former in former_names.items() if self._named.selects(name))
+
     def applies_to(self, fields: Collection[Any]) -> bool:
         """Return whether copies are masked in a value with these fields."""
-        return may_hold_line(fields) if self._copies == "auto" else self._copies == "mask"
+        return self.is_on and self._transform.searches(fields)
 
     def without_copies(
         self, record: Record, before: dict[str, Any], after: dict[str, Any], removed: Sequence[tuple[str, Any]]
@@ -87,12 +105,13 @@ class FieldRemoval:
         It also changes the record's headers and, for a mask, the key.
         """
         after = self._without_continuation(record, after)
-        removed = [(name, value) for name, value in removed if not _is_computed(name, value)]
+        former = self._transform.former_names
+        removed = [(name, value) for name, value in removed if not _is_computed(former.get(name, name), value)]
         items = {
             (text, name): item for name, value in removed for item in scalars(value) if (text := scalar_text(item))
         }
         texts = self._transform.searched(dict.fromkeys(text for text, _ in items))
-        names = _names_in_line((name for name, _ in removed), after)
+        names = _names_in_line(self._with_former(name for name, _ in removed), after)
         if self._is_masking:
             mask_origin_key(self._transform, record, before, after)
         if record.key is not None and texts and "the key" not in self._warned:
@@ -114,6 +133,7 @@ class FieldRemoval:
             kept=after,
             named=self.named,
             replacement=self._replacement,
+            line_field=self._transform.line_field(after),
         )
         after = copies.in_fields(after)
         if record.headers:
@@ -151,10 +171,18 @@ class FieldRemoval:
 
     def pair_names(self, removed: Iterable[str]) -> set[str]:
         """Return texts of which each pair that must be masked has one in its name."""
-        return {*self.named.literals, *(name.rstrip("_").rpartition(".")[2] for name in removed)}
+        return {*self.named.literals, *(name.rstrip("_").rpartition(".")[2] for name in self._with_former(removed))}
+
+    def _with_former(self, names: Iterable[str]) -> Iterator[str]:
+        former_names = self._transform.former_names
+        for name in names:
+            yield name
+            for renamed in (name, *owners(name, is_log=False)) if former_names else ():
+                if renamed in former_names:
+                    yield former_names[renamed] + name[len(renamed) :]
 
     def _without_continuation(self, record: Record, fields: dict[str, Any]) -> dict[str, Any]:
-        message = fields.get(name := line_field(fields))
+        message = fields.get(name := self._transform.line_field(fields))
         if type(message) is not str or (len(message) < SHORTEST_PIECE and not self.split_lines.endings):
             return fields
         spans = self.split_lines.continued(record, message, self.named.spans)

@@ -5,9 +5,8 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator
-from typing import Any
+from glob import escape
 
-from moldau.connect.log_records import UNPARSED
 from moldau.connect.transforms.logs.paths import glob_matcher
 from moldau.connect.transforms.removal.assignments import QUOTE, Span, value_span
 
@@ -15,11 +14,6 @@ _PAIR = re.compile(rf"(?<![\w.@-])(?P<name>[\w.@-]{{1,256}}+)(?:=|(?P<quoted>{QU
 _JSON_TOKEN = re.compile(r'("(?>(?:[^"\\]++|\\.)*)")(\s*+:\s*+)?|[{}\[\]]|[^\s,{}\[\]"]++', re.DOTALL)
 _LONGEST_NAME = 1024  # with longer ones, the work for all of a name's parents would be quadratic
 _WILDCARD = re.compile(r"[*?]|\[[^\]]*\]")
-
-
-def line_field(fields: Collection[Any]) -> str:
-    """Return the name of the field that has the piece of a split line."""
-    return UNPARSED if UNPARSED in fields else "message"
 
 
 def owners(name: str, *, is_log: bool = True) -> Iterator[str]:
@@ -42,6 +36,7 @@ class NamedValues:
 
     def __init__(self, globs: Iterable[str], is_exception: Callable[[str], bool] | None = None) -> None:
         # A glob such as * says nothing about a text: any pair in a sentence would match it.
+        self._globs = globs = list(globs)
         leaves = {glob: glob.removesuffix(".*").rpartition(".")[2] for glob in globs}
         literals = {glob: max(_WILDCARD.split(leaf), key=len) for glob, leaf in leaves.items()}
         usable = [glob for glob, literal in literals.items() if literal]
@@ -50,6 +45,10 @@ class NamedValues:
         self._matches_leaf = glob_matcher([leaves[glob] for glob in usable])
         self._is_exception = is_exception
         self.has_exceptions = is_exception is not None
+
+    def including(self, names: Iterable[str]) -> NamedValues:
+        """Return one that also finds these fields."""
+        return NamedValues([*self._globs, *map(escape, names)], self._is_exception)
 
     def selects(self, name: str) -> bool:
         """Return whether the dotted name is one of the fields, or a part of one."""

@@ -8,9 +8,13 @@ from typing import Any
 import pytest
 
 from moldau.connect.converters.inference import infer_schema
+from moldau.connect.encoded_records import JsonValues
+from moldau.connect.log_records import PARSED_HEADER
 from moldau.connect.records import SameKeyRecords
 from moldau.connect.transforms import Record
-from tests.support.apps.log_transforms import chain_of, chain_of_steps, one_by_one
+from moldau.connect.transforms.data import parsed
+from tests.support.apps.connect_rig import ConnectRig
+from tests.support.apps.log_transforms import chain_of, chain_of_steps, one_by_one, settings_of
 
 X = "[REDACTED]"
 DROPS = [("DropFields", "fields"), ("ReplaceField$Value", "exclude")]
@@ -161,3 +165,65 @@ def test_only_the_longest_of_very_many_values_are_searched() -> None:
     chain = chain_of("DropFields", {"fields": "ids", "copies.max.values": "1"})
     assert one_by_one(chain, [log("abc T-55501", ids=["abc", "T-55501"])]) == [log(f"abc {X}")]
     assert chain.counts["transforms.t.values_not_searched"] == 1
+
+
+RENAMES = ["RenameFields", "ReplaceField$Value"]
+
+
+def on_each_path(steps: list[tuple[str, dict[str, str]]], value: dict[str, Any]) -> list[Any]:
+    """The results for a single record, a batch of dicts and a batch of JSON. A batch's first record is special."""
+    results = one_by_one(chain_of_steps(*steps), [value])
+    for values in ([value] * 2, JsonValues([json.dumps(value).encode()] * 2)):
+        records, rest = chain_of_steps(*steps).apply_same_key(SameKeyRecords("t", None, values))
+        results.append(parsed(records.values[1] if rest is None else rest.records[1].value))
+    return results
+
+
+@pytest.mark.parametrize("rename", RENAMES)
+@pytest.mark.parametrize(("kind", "setting"), REMOVALS)
+@pytest.mark.parametrize(
+    "value",
+    [log('{"pin":"42","n":42}', pin="42", n=42), log("not parsed: pin=42 n=42")],
+    ids=["parsed", "unparsed"],
+)
+def test_a_renamed_field_is_masked_under_its_former_name(
+    rename: str, kind: str, setting: str, value: dict[str, Any]
+) -> None:
+    steps = [(rename, {"renames": "pin:code"}), (rename, {"renames": "code:secret"}), (kind, {setting: "secret"})]
+    assert {result["message"] for result in on_each_path(steps, value)} == {value["message"].replace("42", X, 1)}
+
+
+def test_a_field_that_a_function_renamed_is_masked_in_the_line() -> None:
+    chain = chain_of_steps((f"python:{__name__}:forget_tax_id", {}), ("DropFields", {"fields": "name"}))
+    (value,) = one_by_one(chain, [log('{"user":"ann-1984"}', user="ann-1984", tax_id=None)])
+    assert value == log(f'{{"user":"{X}"}}')
+
+
+@pytest.mark.parametrize("rename", RENAMES)
+@pytest.mark.parametrize("step", [("DropFields", {"fields": "user"}), ("Redact", {"regex.u": "ann", "fields": "user"})])
+def test_copies_are_masked_after_the_common_fields_were_renamed(rename: str, step: tuple[str, dict[str, str]]) -> None:
+    steps = [(rename, {"renames": "timestamp:at,severity:level,message:body"}), step]
+    assert {result["body"] for result in on_each_path(steps, log("ann left", user="ann"))} == {f"{X} left"}
+
+
+def test_a_header_marks_a_log_record_among_rows() -> None:
+    value = {"body": "ann-1984 left", "user": "ann-1984"}
+    records = [Record("t", value), Record("t", value, headers=[PARSED_HEADER]), Record("t", 7), Record("t", value)]
+    result = chain_of("ReplaceField$Value", {"exclude": "user"}).apply(records)
+    assert [record.value["body"] for record in result.records] == ["ann-1984 left", f"{X} left", "ann-1984 left"]
+    assert (list(result.origins), list(result.rejected)) == ([0, 1, 3], [2])
+
+
+@pytest.mark.parametrize(("kind", "setting"), REMOVALS)
+@pytest.mark.parametrize("note", ["private note", "no"])
+def test_removing_the_field_that_became_the_message_masks_the_message(kind: str, setting: str, note: str) -> None:
+    chain = chain_of_steps(("Parse", {"parser": "json"}), (kind, {setting: "text"}))
+    assert one_by_one(chain, [json.dumps({"text": note})])[0]["message"] == X
+
+
+@pytest.mark.slow
+def test_a_source_keeps_the_message_field_for_the_step_that_removes_it(rig: ConnectRig) -> None:
+    rig.input.write_text('{"text": "private note"}\n{"msg": "started"}\n')
+    source = {"connector.class": "FileStreamSource", "parser": "json"}
+    rig.once(rig.source() | source | settings_of("DropFields", {"fields": "text"}))
+    assert [json.loads(value or "")["message"] for value in rig.values()] == [X, "started"]
