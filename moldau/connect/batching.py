@@ -42,3 +42,6 @@ class BatchingSink(SinkConnector, ABC):
         Return True to have `flush` called and the offsets committed now.
         """
         return False
+
+    def finish(self) -> None:
+        """Raise a failure that had to wait for its commit. Called after the last commit of a run with `--once`."""

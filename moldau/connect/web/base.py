@@ -163,6 +163,9 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
             safe[place] = min(safe[place], item.record.offset)
         return safe
 
+    def finish(self) -> None:
+        self._fail_if_committed()
+
     def close(self, partitions: Sequence[TopicPartition]) -> None:
         del partitions  # a rebalance takes all of them
         self._disconnect()
@@ -186,6 +189,10 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
     def split(self, items: Sequence[Item]) -> None:
         """Send these items again in two requests. They must stay queued."""
         self._sizes += [len(items) - len(items) // 2, len(items) // 2]
+
+    def fail_after_commit(self, why: str) -> None:
+        """Send nothing more, and fail the task when the records that have left the queue are committed."""
+        self._fatal = ConnectorTaskFailed(why)
 
     def send_next_alone(self) -> None:
         """Limit the next request to one item."""

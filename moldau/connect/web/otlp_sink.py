@@ -43,7 +43,7 @@ class OtlpSink(UrlSink):
 
     def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
         if self.counts[_REJECTED] and not self.skips_bad_records:
-            # A restart begins at the rejected record. The receiver would store the others of its request each time.
+            # A restart may begin at a rejected record. Among good ones, it would be part of a partial success.
             self.send_next_alone()
         return super().open(partitions)
 
@@ -70,13 +70,22 @@ class OtlpSink(UrlSink):
             self.counts[_REJECTED] += len(items)
             why = f"{self.endpoint.name} rejects all records of its request: {message}"
             return [left for item in items for left in self.leftover(item, why)], None
-        if not self.skips_bad_records:  # only halving finds the record at which the task must stop
-            self.split(items)
-            return items, None
         self.counts[_REJECTED] += rejected
         why = f"{self.endpoint.name} rejects {rejected} of {len(items)} log records, without saying which: {message}"
         self.reminders.warn("%s: %s", self.name, why)
-        if self.has_dead_letter_topic:
+        if not self.skips_bad_records:
+            self.fail_after_commit(
+                f"{why}; they are among {_offset_ranges(items)}. The receiver has kept the others, so a restart "
+                "continues after these offsets. With errors.tolerance=all, a dead letter queue keeps such requests"
+            )
+        elif self.has_dead_letter_topic:
             for item in items:
                 item.reject(item.index, why)
         return [], None
+
+
+def _offset_ranges(items: Sequence[Item]) -> str:
+    offsets: dict[TopicPartition, list[int]] = {}
+    for item in items:
+        offsets.setdefault(item.record.origin, []).append(item.record.offset)
+    return ", ".join(f"{topic}-{number} offsets {own[0]} to {own[-1]}" for (topic, number), own in offsets.items())

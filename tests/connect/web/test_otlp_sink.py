@@ -114,17 +114,24 @@ def test_a_partial_success_keeps_its_request_as_dead_letters(server: WebServer) 
     assert "rejects 1 of 3 log records" in delivery.rejected[0]
 
 
-def test_without_tolerance_the_task_stops_at_the_rejected_record_and_restarts_repeat_nothing(server: WebServer) -> None:
+def test_without_tolerance_a_partial_success_fails_the_task_and_repeats_nothing(server: WebServer) -> None:
     stored: list[str] = []
-    server.respond, records = rejecting_old(stored), records_of("a", "b", "old", "c", "d")
+    server.respond, delivery = rejecting_old(stored), Delivery(sink(server), tolerates=False)
+    with pytest.raises(ConnectorTaskFailed, match=r"rejects 1 of 5 .* offsets 0 to 4"):
+        delivery.run(records_of("a", "b", "old", "c", "d"))
+    assert (stored, list(delivery.committed.values())) == (["a", "b", "c", "d"], [5])
+    assert delivery.sink.counts["rejected_log_records"] == 1
+
+
+def test_without_tolerance_restarts_stay_at_a_record_that_is_known_to_be_rejected(server: WebServer) -> None:
+    stored: list[str] = []
+    server.respond, records = rejecting_old(stored), records_of("old", "old", "a")
     first, restarted = (Delivery(sink(server), tolerates=False) for _ in range(2))
-    with pytest.raises(ConnectorTaskFailed, match="offset 2"):
-        first.run(records)
-    assert list(first.committed.values()) == [2]
-    stored.clear()
+    with pytest.raises(ConnectorTaskFailed, match="offset 0"):
+        first.run(records[:2])
     restarted.sink.counts = first.sink.counts
-    with pytest.raises(ConnectorTaskFailed, match="offset 2"):
-        restarted.run(records[2:])
+    with pytest.raises(ConnectorTaskFailed, match="offset 0"):
+        restarted.run(records)
     assert not stored
 
 

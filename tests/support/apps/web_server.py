@@ -119,6 +119,7 @@ class Delivery:
                     self.waits.append(error)
                     self.while_waiting()
                     time.sleep(0.002)
+            self.sink.finish()
         finally:
             self.sink.stop()
         return self

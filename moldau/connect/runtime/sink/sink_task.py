@@ -214,6 +214,8 @@ class SinkTask:
             logger.warning(
                 "%s stops while its target is unavailable; unwritten records stay in the topic", self._task.name
             )
+        elif self._task.once and isinstance(self._sink, BatchingSink):
+            self._sink.finish()
 
     def _has_topics(self) -> bool:
         """Without a topic there is no assignment, and --once would wait forever. Raises NotFound, Unreachable."""
