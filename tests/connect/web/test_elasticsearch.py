@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import random
 import uuid
+from collections import Counter
 from collections.abc import Iterator
 from datetime import UTC, date, datetime
 from decimal import Decimal
@@ -18,6 +19,9 @@ from moldau.connect import BadSettings, Schema
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.testing import SinkContract
 from moldau.connect.web.elasticsearch import ElasticsearchSink
+from moldau.connect.web.elasticsearch.documents import Action
+from moldau.connect.web.elasticsearch.responses import Cause, Result
+from moldau.connect.web.elasticsearch.strict_mappings import StrictMappings
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.fake_search import CONTENT_MAX, FakeSearch, SearchApi
 from tests.support.apps.opensearch import OpenSearch
@@ -399,3 +403,50 @@ def test_it_warns_when_keys_replace_documents_by_default(
 ) -> None:
     Delivery(sink(fake, batch_size="1", **more)).run(records_of({"line": "first"}, {"line": "second"}, keys=keys))
     assert ("key.ignore=true" in caplog.text) is warns
+
+
+def create_strict(search: SearchApi, index: str) -> None:
+    text = {"type": "keyword"}
+    pod = {"properties": {"name": text, "node": {"properties": {"name": text}}}}
+    fields = {"timestamp": {"type": "date"}, "severity": text, "message": text, "pod": pod}
+    search.call("PUT", f"/{index}", {"mappings": {"dynamic": "strict", "properties": fields}})
+
+
+@pytest.mark.parametrize("method", ["insert", "upsert"])
+def test_a_strict_index_gets_log_records_without_the_fields_that_it_lacks(
+    search: SearchApi, index: str, method: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    create_strict(search, index)
+    flat = {"level": "INFO", "pod.name": "web", "pod.node.zone": "a", "http.status": 200}
+    nested = {"level": "INFO", "pod": [{"name": "web", "node": {"zone": "a", "name": "n1"}}]}
+    settings = {"index": index, "write_method": method, "batch_size": "2", "key_ignore": "false"}
+    records = records_of(LOG | flat, LOG, LOG | nested, keys="abc")
+    done = Delivery(sink(search, **settings), tolerates=False).run(records)
+    assert search.documents(index) == {
+        "a": LOG | {"pod.name": "web"},
+        "b": LOG,
+        "c": LOG | {"pod": [{"name": "web", "node": {"name": "n1"}}]},
+    }
+    assert (done.sink.counts["omitted_log_fields"], done.sink.counts["retried_requests"]) == (5, 0)
+    assert caplog.text.count("lacks the field 'level'") == 1
+
+
+def test_a_strict_index_still_rejects_other_records_and_required_fields(search: SearchApi, index: str) -> None:
+    create_strict(search, index)
+    records = records_of(LOG | {"level": "INFO"}, {"level": 3})
+    assert list(Delivery(sink(search, index=index)).run(records).rejected) == [1]
+    assert list(Delivery(sink(search, index=index, moldau_log_fields_required="true")).run(records).rejected) == [0, 1]
+
+
+def test_an_omitted_field_is_tried_again_after_a_minute_and_numbers_keep_their_digits() -> None:
+    now_s, action, payload = 0.0, Action("index", "logs", None), b'{}\n{"level":"INFO","price":1.10}'
+    strict = StrictMappings("out", Counter(), lambda: now_s)
+
+    def error(field: str) -> Result:
+        reason = f"mapping set to strict, dynamic introduction of [{field}] within [_doc] is not allowed"
+        return Result(400, Cause("strict_dynamic_mapping_exception", reason))
+
+    assert strict.learn(payload, action, error("added_by_a_pipeline")) is None
+    assert strict.learn(payload, action, error("level")) == strict.fitted(payload, action) == b'{}\n{"price":1.10}'
+    now_s = 60.0
+    assert strict.fitted(payload, action) == payload

@@ -141,6 +141,16 @@ class FakeSearch(WebServer, SearchApi):
         return status
 
 
+def _require_mapped(properties: dict[str, Any], path: str, value: Any, parent: str) -> None:
+    name, dot, rest = path.partition(".")
+    if name not in properties:
+        reason = f"mapping set to strict, dynamic introduction of [{name}] within [{parent}] is not allowed"
+        raise _Refused(400, "strict_dynamic_mapping_exception", reason)
+    for item in [{rest: value}] if dot else value if isinstance(value, list) else [value]:
+        for inner in item.items() if isinstance(item, dict) else ():
+            _require_mapped(properties[name]["properties"], *inner, name if parent == "_doc" else f"{parent}.{name}")
+
+
 def _map(mappings: dict[str, Any], source: dict[str, Any]) -> None:
     """Dynamic mapping of the top level."""
     properties = mappings.setdefault("properties", {})
@@ -149,6 +159,8 @@ def _map(mappings: dict[str, Any], source: dict[str, Any]) -> None:
     }
     for path, value in source.items():
         name, dot, _ = path.partition(".")
+        if mappings.get("dynamic") == "strict":
+            _require_mapped(properties, path, value, "_doc")
         kind = "object" if dot or isinstance(value, dict) else "long" if isinstance(value, int) else "text"
         kind = "date" if re.match(r"\d{4}-\d\d-\d\d", str(value)) else kind
         known = properties.setdefault(name, dynamic.get(name, {"type": kind})).get("type", "object")

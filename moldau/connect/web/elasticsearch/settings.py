@@ -35,6 +35,12 @@ class ElasticsearchSettings(ConnectionSettings):
     connect_ms = Setting("connection.timeout.ms", int, 10_000, least=0, doc="How long to wait for a connection.")
     read_ms = Setting("read.timeout.ms", int, 60_000, least=0, doc="How long to wait for a response.")
     idle_ms = Setting("max.connection.idle.time.ms", int, 60_000, least=-1, doc="When to drop an idle connection.")
+    requires_log_fields = Setting(
+        "moldau.log.fields.required",
+        bool,
+        False,
+        doc="Whether a log record with a field that a strict mapping lacks is bad.",
+    )
     batch_size = Setting("batch.size", int, 2000, least=1, most=1_000_000, doc="The most documents in a request.")
     batch_bytes = Setting("bulk.size.bytes", int, 5 << 20, least=-1, doc="The most bytes in a request; -1: no limit.")
 

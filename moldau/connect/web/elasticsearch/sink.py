@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 from moldau.client.net.http_client import HttpResponse
 from moldau.connect.batching import TargetUnavailable
+from moldau.connect.log_records import is_log_record
 from moldau.connect.records import Offsets, SinkRecord, TopicPartition
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.web.base import Item, Limits, WebSink
@@ -23,6 +24,7 @@ from moldau.connect.web.elasticsearch.responses import (
     verdict_of,
 )
 from moldau.connect.web.elasticsearch.settings import ElasticsearchSettings
+from moldau.connect.web.elasticsearch.strict_mappings import StrictMappings
 from moldau.connect.web.endpoint import Endpoint, retry_after_s
 from moldau.connect.web.settings import secret_text
 
@@ -55,6 +57,7 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
 
     def start(self) -> None:
         self._documents = Documents(self)
+        self._strict = StrictMappings(self.name, self.counts)
         super().start()
 
     def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
@@ -65,6 +68,8 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
         encoded = self._documents.encode(record, part)
         if encoded is None:
             self.counts["ignored_tombstones"] += 1
+        elif self._strict.unmapped and self._may_omit_fields(record):
+            return self._strict.fitted(*encoded), encoded[1]
         return encoded
 
     def send(self, items: Sequence[Item]) -> HttpResponse:
@@ -99,7 +104,10 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
             if verdict is Verdict.RETRY or (again and action.id and (action.index, action.id) in again):
                 again.add((action.index, action.id))
                 left.append(item)
-                why = why or self._describe(item, result)
+                why = why or (self._describe(item, result) if verdict is Verdict.RETRY else None)
+            elif verdict is Verdict.MALFORMED and self._omit_unmapped_field(item, result):
+                again.add((action.index, action.id))
+                left.append(item)
             elif verdict is Verdict.MALFORMED:
                 left += self.leftover(item, self._describe(item, result))
             elif verdict is Verdict.CONFLICT:
@@ -119,6 +127,15 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
         else:
             self._remind("%s drops %s; errors.tolerance=all and a dead letter queue would keep such records", item)
         return True
+
+    def _may_omit_fields(self, record: SinkRecord) -> bool:
+        return not self.requires_log_fields and record.value is not None and is_log_record(record)
+
+    def _omit_unmapped_field(self, item: Item, result: Result) -> bool:
+        """Return whether the item is worth sending again. Each time it has lost a field, so that ends."""
+        shorter = self._strict.learn(item.payload, item.route, result) if self._may_omit_fields(item.record) else None
+        item.payload = shorter or item.payload
+        return shorter is not None
 
     def _describe(self, item: Item, result: Result) -> str:
         text = str(result.error)

@@ -1,0 +1,92 @@
+"""Leaves out the fields of log records that a mapping with `dynamic: strict` does not have.
+
+They are learned from the cluster's errors, which needs no right to read the mapping and also works through an alias.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections import Counter
+from collections.abc import Callable
+
+import msgspec
+
+from moldau.connect.log_records import OmissionWarnings
+from moldau.connect.web.elasticsearch.documents import Action
+from moldau.connect.web.elasticsearch.responses import Result
+
+_UNKNOWN_FIELD = re.compile(r"dynamic introduction of \[(.+)\] within \[(.+)\] is not allowed")
+_ROOT = "_doc"
+_RETRY_S = 60.0  # after this time the fields are sent again, because a user may have mapped them
+_FIELDS_MAX = 10_000
+_OBJECT = msgspec.json.Decoder(dict[str, msgspec.Raw])
+_ARRAY = msgspec.json.Decoder(list[msgspec.Raw])
+
+
+class StrictMappings:
+    """The fields that each index is known to lack, as paths with dots. A payload is an action line and a document."""
+
+    def __init__(self, name: str, counts: Counter[str], clock: Callable[[], float] = time.monotonic) -> None:
+        self.unmapped: dict[str, set[str]] = {}  # by index
+        self._name = name
+        self._counts = counts
+        self._clock = clock
+        self._size = 0
+        self._expires_s = 0.0
+        self._warnings = OmissionWarnings("add it to the mapping, which is strict")
+
+    def learn(self, payload: bytes, action: Action, result: Result) -> bytes | None:
+        """Return the payload without the field that the error names; None if that cannot help."""
+        reasons = (cause.reason or "" for cause in result.causes() if cause.type == "strict_dynamic_mapping_exception")
+        if (match := next(filter(None, map(_UNKNOWN_FIELD.search, reasons)), None)) is None:
+            return None
+        self._forget_if_due()
+        fields = self.unmapped.setdefault(action.index, set())
+        path = match[1] if match[2] == _ROOT else f"{match[2]}.{match[1]}"
+        self._size += path not in fields
+        fields.add(path)
+        shorter = self._without(payload, action, fields)
+        return None if shorter is payload else shorter  # an ingest pipeline may have added the field
+
+    def fitted(self, payload: bytes, action: Action) -> bytes:
+        """Return the payload without the fields that its index is known to lack."""
+        self._forget_if_due()
+        fields = self.unmapped.get(action.index)
+        return self._without(payload, action, fields) if fields else payload
+
+    def _forget_if_due(self) -> None:
+        if self._clock() >= self._expires_s or self._size >= _FIELDS_MAX:
+            self.unmapped, self._size, self._expires_s = {}, 0, self._clock() + _RETRY_S
+
+    def _without(self, payload: bytes, action: Action, fields: set[str]) -> bytes:
+        line, _, source = payload.partition(b"\n")
+        update = _OBJECT.decode(source) if action.kind == "update" else None
+        omitted: list[str] = []
+        document = _pruned(msgspec.Raw(source) if update is None else update["doc"], "", fields, omitted)
+        if not omitted:
+            return payload
+        self._counts["omitted_log_fields"] += len(omitted)
+        self._warnings.warn(f"{self._name}: the index {action.index}", omitted)
+        return b"%b\n%b" % (line, document if update is None else msgspec.json.encode(update | {"doc": document}))
+
+
+def _pruned(value: msgspec.Raw, prefix: str, fields: set[str], omitted: list[str]) -> msgspec.Raw:
+    """The other values stay encoded, so that no number changes. The cluster reads a dot in a name as nesting."""
+    first = bytes(memoryview(value)[:1])
+    if first not in (b"{", b"[") or not any(field.startswith(prefix) for field in fields):
+        return value
+    if first == b"[":
+        return msgspec.Raw(
+            msgspec.json.encode([_pruned(item, prefix, fields, omitted) for item in _ARRAY.decode(value)])
+        )
+    kept = {}
+    for name, inner in _OBJECT.decode(value).items():
+        owner = path = prefix + name
+        while owner and owner not in fields:
+            owner = owner.rpartition(".")[0]
+        if owner:
+            omitted.append(path)
+        else:
+            kept[name] = _pruned(inner, f"{path}.", fields, omitted)
+    return msgspec.Raw(msgspec.json.encode(kept))
