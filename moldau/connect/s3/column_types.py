@@ -172,6 +172,25 @@ def without_nulls(kind: ColumnType, known: ColumnType) -> ColumnType:
     return _nested(kind.name, {name: field for name, field in fields.items() if field.name != "null"} or fields)
 
 
+def valueless_paths(kind: ColumnType, prefix: str = "") -> list[str]:
+    """The lists and objects that `without_nulls` had to leave with the null type inside."""
+    paths = []
+    for name, field in kind.fields.items():
+        if field.name != "null":
+            paths += valueless_paths(field, f"{prefix}{name}.") if _has_values(field) else [prefix + name]
+    return paths
+
+
+def without_valueless(kind: ColumnType) -> ColumnType:
+    """Leave those out, unless no column would remain."""
+    fields = {name: without_valueless(field) for name, field in kind.fields.items() if _has_values(field)}
+    return _nested(kind.name, fields) if fields else kind
+
+
+def _has_values(kind: ColumnType) -> bool:
+    return any(map(_has_values, kind.fields.values())) if kind.fields else kind.name != "null"
+
+
 def array(values: Sequence[Any], kind: ColumnType) -> pa.Array:
     if kind.name == "double" and {Decimal, msgspec.Raw} & set(map(type, values)):
         values = [

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import pickle
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
@@ -16,6 +17,8 @@ from moldau.connect.s3 import column_types
 from moldau.connect.s3.column_types import ColumnType
 from moldau.connect.s3.formats import Chunk, FileFormat, Mixed
 from moldau.connect.s3.settings import S3Settings
+
+logger = logging.getLogger("moldau.connect")
 
 _VALUE = "value"  # the column of values that are not objects
 _SCHEMAS_MAX = _TOPICS_MAX = 1000
@@ -51,6 +54,9 @@ class Parquet(FileFormat):
     def __init__(self, settings: S3Settings) -> None:
         self._codec = settings.parquet_codec.replace("uncompressed", "none")
         self.extension = _INFIXES.get(self._codec, f".{self._codec}") + ".parquet"
+        self._name = settings.name
+        self._omits_valueless = settings.parquet_empty_fields == "omit"
+        self._warns_of_valueless = settings.parquet_empty_fields is None
         self._declared: dict[int, _Declared] = {}
         self._known: dict[str, ColumnType] = {}  # by topic: the latest type of each field in earlier files
 
@@ -89,7 +95,15 @@ class Parquet(FileFormat):
         if len(self._known) >= _TOPICS_MAX:
             del self._known[next(iter(self._known))]
         self._known[topic] = column_types.updated(known, shape)
-        return column_types.without_nulls(shape, known)
+        shape = column_types.without_nulls(shape, known)
+        if self._warns_of_valueless and (paths := column_types.valueless_paths(shape)):
+            self._warns_of_valueless = False
+            logger.warning(
+                "%s: %.200r has no value inside in a whole file, so it gets Parquet's null type, which some query "
+                "engines cannot combine with other files. Set parquet.empty.fields to omit, or to keep",
+                *(self._name, paths[0]),
+            )
+        return column_types.without_valueless(shape) if self._omits_valueless else shape
 
     def file(self, shape: Any, chunks: Sequence[bytes]) -> bytes:
         output = pa.BufferOutputStream()

@@ -94,6 +94,13 @@ class S3Settings(Connector):
     format = Setting("format.class", str, "JsonFormat", allowed=_FORMATS, doc="The format of the values.")
     compression = Setting("s3.compression.type", str, "none", allowed=["none", "gzip"], doc="For JSON and bytes.")
     compression_level = Setting("s3.compression.level", int, -1, least=-1, most=9, doc="The level of gzip.")
+    parquet_empty_fields = Setting(
+        "parquet.empty.fields",
+        str,
+        None,
+        allowed=["keep", "omit"],
+        doc="For a list or object with no value inside in a whole file. By default it is kept, with a warning.",
+    )
     parquet_codec = Setting(
         "parquet.codec",
         str,

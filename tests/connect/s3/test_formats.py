@@ -144,6 +144,17 @@ def test_a_field_that_is_null_in_a_whole_file_has_its_earlier_type_or_no_column(
     assert rows(found) == [{"id": 1, "pod": {"name": "web"}, "tags": []}, typed, nulls]
 
 
+@pytest.mark.parametrize("choice", [None, "keep", "omit"])
+def test_a_list_or_object_without_any_value_is_kept_or_omitted_as_set(
+    choice: str | None, caplog: pytest.LogCaptureFixture
+) -> None:
+    value = {"id": 1, "tags": [], "user": {"name": None}, "pods": [{"name": "web", "ports": [[]]}]}
+    settings = {**PARQUET, "flush.size": "1"} | ({"parquet.empty.fields": choice} if choice else {})
+    files = written(records_of([value, value]), settings)
+    assert rows(files) == [{"id": 1, "pods": [{"name": "web"}]} if choice == "omit" else value] * 2
+    assert caplog.text.count("'tags' has no value inside") == (choice is None)
+
+
 def any_value(random: Random, depth: int) -> Any:
     choice = random.randrange(4 if depth else 2)
     if choice == 2:
