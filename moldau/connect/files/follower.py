@@ -23,7 +23,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import nullcontext, suppress
+from contextlib import nullcontext
 
 from moldau.connect.files.discovery import FileFinder
 from moldau.connect.files.file_system import SAMPLE_BYTES, UTF_16, FileId, FileStat, LogFiles, OsLogFiles, why_not_text
@@ -295,8 +295,6 @@ class FileFollower:
         for path in new:
             if self._generations.of_inode(self._matched[path].id):
                 self._continue_in_inode(path)
-            if self._detached:
-                self._continue_unread_in_copy(path)
             if self._polled_ms is not None:  # other files may have come and gone under this name
                 changed.update(key for key in (path, self._key(path)) if key in self._generations.by_key)
         if self._polled_ms is None:  # positions also remain of files that are no longer configured
@@ -440,35 +438,15 @@ class FileFollower:
         finally:
             self._files.close(handle)
 
-    def _continue_unread_in_copy(self, path: str) -> None:
-        """A file that a copy replaces before its first line is read has no generation that a search could find."""
-        files = self._plain_files
-        for original in self._trackers.of(self._key(path)):
-            handle = self._trackers.handles.get(original.id)
-            if original.generation is not None or original.path != path or original.matched or handle is None:
-                continue
-            if not isinstance(files, OsLogFiles) or (both := self._opened(path, original.key)) is None:
-                continue
-            try:
-                size = original.stat.size
-                is_replaced = files.is_deleted(handle) and self._trackers.is_copy(both[0], size, original)
-            except OSError:
-                is_replaced = False
-            finally:
-                self._files.close(both[0])
-            if is_replaced:
-                self._trackers.remove(original)
-                self._track(path, original.key, None)
-                if (copy := self._open.get(both[1].id)) is not None:
-                    copy.skip_to = original.skip_to
-
     def _follow_new(self, path: str) -> None:
         key = self._key(path)
         if self._is_copy(path, key):
             return
         self._track(path, key, None)
         tracker = self._open.get(self._matched[path].id)
-        if tracker is not None and self._skips is not None and self._skips(tracker.stat, self._polled_ms is None):
+        if tracker is None or tracker.replaces_unread or self._skips is None:
+            return
+        if self._skips(tracker.stat, self._polled_ms is None):
             tracker.skip_to = tracker.stat.size
 
     def _is_copy(self, path: str, key: str) -> bool:
@@ -514,6 +492,10 @@ class FileFollower:
             return
         position = None if generation is None else self._positions[generation]
         tracker = TrackedFile(path, found, key, generation, position, self._now_ms, found.size if self._once else None)
+        for original in self._sources.unread_originals(key, handle) if generation is None and self._detached else ():
+            # It stays until it is idle: its few bytes may be equal by chance, and its true copy yet to come.
+            tracker.skip_to, tracker.replaces_unread = max(tracker.skip_to, original.skip_to), True
+            original.offset, original.skip_to, original.exhausted = original.stat.size, 0, True
         self._trackers.add(tracker, handle)
         if generation is not None and position is not None:
             self._generations.set_closed(generation, closed=False)
@@ -644,6 +626,11 @@ class FileFollower:
                 self._close_if_deleted(tracker)
             if not tracker.exhausted or (not self._once and self._now_ms - tracker.active_ms < _IDLE_MS):
                 continue
+            may_be_replaced = not (self._once or tracker.was_copy_sought) and tracker.key in self._matched
+            if may_be_replaced and self._sources.is_deleted(tracker):
+                # rsync delivers the new file first, and then the rotated one with the last lines of this.
+                tracker.was_copy_sought, self._search_ms[tracker.key], self._moved = True, self._now_ms, True
+                continue
             if tracker.stat.size > tracker.offset:
                 if size < _POLL_BYTES and (block := self._guarded(tracker, self._last_line)) is not None:
                     blocks.append(block)
@@ -656,18 +643,11 @@ class FileFollower:
                 self._trackers.release(tracker)
             elif not self._once:
                 self._trackers.remove(tracker)
-                may_be_replaced = tracker.generation is None or tracker.generation in self._generations.closed
-                if may_be_replaced and tracker.key in self._matched:
-                    # rsync delivers the new file first, and then the rotated one with the last lines of this.
-                    self._search_ms[tracker.key] = self._now_ms
         return blocks
 
     def _close_if_deleted(self, tracker: TrackedFile) -> None:
-        files, handle = self._plain_files, self._trackers.handles.get(tracker.id)
-        if tracker.generation is None or handle is None or not isinstance(files, OsLogFiles):
-            return
-        with suppress(OSError):  # such as a stale NFS handle, which the next read reports
-            is_complete = tracker.stat.size == tracker.offset and files.is_deleted(handle)
+        if tracker.generation is not None and tracker.id in self._trackers.handles:
+            is_complete = tracker.stat.size == tracker.offset and self._sources.is_deleted(tracker)
             self._generations.set_closed(tracker.generation, closed=is_complete)
 
     def _is_latest_rotation(self, tracker: TrackedFile) -> bool:

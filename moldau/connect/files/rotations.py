@@ -16,11 +16,11 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 
 from moldau.connect.files import rotation_names
-from moldau.connect.files.file_system import COMPRESSED_NAMES, FileId, FileStat, LogFiles, resolved
+from moldau.connect.files.file_system import COMPRESSED_NAMES, FileId, FileStat, LogFiles, OsLogFiles, resolved
 from moldau.connect.files.generations import HEAD_BYTES, FileGenerations, has_head, head_of, inode_of
 from moldau.connect.files.gzip_files import GZIP, LENGTH_MODULUS, peek_gzip
 from moldau.connect.files.listings import DirectoryListing, DirectoryListings
-from moldau.connect.files.trackers import TrackedFiles, open_with_stat, same_start
+from moldau.connect.files.trackers import TrackedFile, TrackedFiles, open_with_stat, same_start
 
 _SHORTEST_HEAD = 128  # a shorter one is too likely to be a header that every rotation has
 _SHORTEST_PROOF = 32  # bytes that must match if a file's name has nothing in common with the followed one
@@ -40,6 +40,25 @@ class SearchContext:
     left_out: dict[str, str]
     finished_gzips: dict[str, FileStat] = field(default_factory=dict)  # by generation: not to be uncompressed again
     older_copies: dict[FileId, FileStat] = field(default_factory=dict)  # files with only lines that were read elsewhere
+
+    def is_deleted(self, tracker: TrackedFile) -> bool:
+        """Whether only a descriptor is left of a file."""
+        files, handle = self.plain_files, self.trackers.handles.get(tracker.id)
+        with suppress(OSError):  # such as a stale NFS handle, which the next read reports
+            return (
+                not tracker.matched
+                and handle is not None
+                and isinstance(files, OsLogFiles)
+                and files.is_deleted(handle)
+            )
+        return False
+
+    def unread_originals(self, key: str, handle: int) -> list[TrackedFile]:
+        """The deleted files that this one is a copy of, and of which no line was read: they have no generation."""
+        unread = (each for each in self.trackers.of(key) if each.generation is None and self.is_deleted(each))
+        with suppress(OSError):  # it is reported when that file is read
+            return [tracker for tracker in unread if self.trackers.is_copy(handle, tracker.stat.size, tracker)]
+        return []
 
 
 def claim_copies(sources: SearchContext, paths: list[str], keys: Iterable[str]) -> None:
@@ -273,9 +292,11 @@ class RotationSearch:
             is_recent = found.modified_ns > self._since_ns
             if path.endswith(COMPRESSED_NAMES) and not path.endswith(GZIP):
                 self.suspects += [path] if is_recent else []
-            elif (is_new := is_recent or (after_known and was_rotated)) or not path.endswith(GZIP):
+            elif is_recent or after_known or self._has_unread_original or not path.endswith(GZIP):
+                is_new = is_recent or (after_known and was_rotated)
                 with self._reading(path, quiet=not is_new):
-                    if self._is_unread(path, was_rotated=was_rotated) and is_new:
+                    is_unread = self._is_unread(path, was_rotated=was_rotated) and is_new
+                    if is_unread or self._has_come_late(path, after_known=after_known):
                         self._sources.track(path, self._key, None)
         if was_rotated and self._names and self.path_exists:
             self.suspects += [
@@ -340,6 +361,21 @@ class RotationSearch:
                 return False
             # A file that seems not to have been rotated may have been truncated and given the same header again.
             return was_rotated or sources.generations.is_in(self._names[-1], handle)
+
+    @property
+    def _has_unread_original(self) -> bool:
+        return any(each.generation is None and not each.matched for each in self._sources.trackers.of(self._key))
+
+    def _has_come_late(self, path: str, *, after_known: bool) -> bool:
+        """Whether a rotation was never read, although its successor may have been: rsync delivers that one first."""
+        sources = self._sources
+        if not (after_known or self._has_unread_original) or not self._is_unread(path, was_rotated=True):
+            return False
+        with self._opened(path) as (handle, found):
+            if any(sources.generations.is_in(name, handle) for name in self._names):
+                return False
+            originals = sources.unread_originals(self._key, handle)
+        return after_known or any(found.modified_ns > original.stat.modified_ns for original in originals)
 
     def _is_copy_of_current(self, handle: int, size: int) -> bool:
         if self._current is None:

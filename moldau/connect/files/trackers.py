@@ -26,6 +26,8 @@ class TrackedFile:
     skip_to: int = 0  # the lines before this byte are not wanted
     header: bytes | None = None
     exhausted: bool = False  # whether it has no whole line left, as long as `stat` stays the same
+    replaces_unread: bool = False  # whether it is a copy of a deleted file of which no line was read
+    was_copy_sought: bool = False  # for a last time, after it was deleted
 
     @property
     def id(self) -> FileId:

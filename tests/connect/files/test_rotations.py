@@ -134,6 +134,7 @@ def test_files_that_rsync_replaces_give_each_line_once(tmp_path: Path, seed: int
     folder.mkdir()
     pattern, rotates = rng.choice(["app.log", "*.log", "*", None]), rng.random() < 0.5
     remote = [b""]  # app.log, app.log.1, ...
+    modified_ms = [0]  # rsync keeps these times
     written: list[str] = []
     found: list[str] = []
     positions: dict[str, FilePosition] = {}
@@ -143,6 +144,11 @@ def test_files_that_rsync_replaces_give_each_line_once(tmp_path: Path, seed: int
         folders, patterns = ([], [f"{folder}/{pattern}"]) if pattern else ([str(folder)], [])
         return FileFollower(OsLogFiles(), [], folders, positions, patterns=patterns)
 
+    def restart() -> None:
+        nonlocal follower
+        follower.close()
+        follower = start()
+
     def sync(look: float) -> None:
         """In the order of the names. The last line of app.log may be incomplete."""
         for age, content in enumerate(remote):
@@ -151,28 +157,31 @@ def test_files_that_rsync_replaces_give_each_line_once(tmp_path: Path, seed: int
                 continue
             temporary = path.with_name(f".{path.name}.Xy{rng.randrange(10_000):04}")
             temporary.write_bytes(content)
-            os.utime(temporary, ns=(next(clock) * 10**6,) * 2)
+            os.utime(temporary, ns=(modified_ms[age] * 10**6,) * 2)
             if rng.random() < look:
                 found.extend(drain(follower, positions, next(clock)))
+            if rng.random() < look / 5:
+                restart()
             temporary.rename(path)
 
     def write(count: int) -> None:
         for _ in range(count):
             written.append(f"line {len(written)} of the program that is followed")
             remote[0] += f"{written[-1]}\n".encode()
+            modified_ms[0] = next(clock)
 
     follower = start()
     for _ in range(12):
         write(rng.randint(1, 3))
-        if rotates and found and rng.random() < 0.3:
+        while rotates and found and rng.random() < 0.3:
             remote.insert(0, b"")
-            write(2)
+            modified_ms.insert(0, 0)
+            write(rng.randint(1, 2))
         whole, remote[0] = remote[0], remote[0][: rng.choice([None, -5])]
         sync(look=0.3)
         remote[0] = whole
         if rng.random() < 0.2:
-            follower.close()
-            follower = start()
+            restart()
         found += drain(follower, positions, next(clock))
     write(1)
     sync(look=0)
@@ -195,3 +204,27 @@ def test_a_rotated_copy_that_arrives_after_the_new_file_gives_its_last_lines(tmp
     log.with_name("app.log.1").write_text(f"{first}last\n")
     assert drain(follower, {}, 70_000) + drain(follower, {}, 71_000) == ["last"]
     follower.close()
+
+
+@pytest.mark.parametrize("pattern", ["app.log", "*"])
+@pytest.mark.parametrize("content", ["", "the ", "the first li"])
+def test_a_file_without_a_whole_line_is_continued_in_its_rotated_copy(
+    tmp_path: Path, content: str, pattern: str
+) -> None:
+    folder = tmp_path / "logs"
+    folder.mkdir()
+
+    def deliver(name: str, text: str, modified_s: int) -> None:
+        (tmp_path / "new").write_text(text)
+        os.utime(tmp_path / "new", (modified_s, modified_s))
+        (tmp_path / "new").rename(folder / name)
+
+    deliver("app.log", content, 1)
+    follower = FileFollower(OsLogFiles(), [], [], {}, patterns=[f"{folder}/{pattern}"])
+    assert drain(follower, {}, 10_000) == []
+    deliver("app.log", "the new\n", 3)
+    assert drain(follower, {}, 11_000) == ["the new"]
+    deliver("app.log.1", "the first line\nlast\n", 2)
+    lines = [line for now_ms in (12_000, 80_000, 81_000, 150_000) for line in drain(follower, {}, now_ms)]
+    follower.close()
+    assert lines == ["the first line", "last"]
