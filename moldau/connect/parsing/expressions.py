@@ -159,8 +159,9 @@ class ExpressionParser:
             if has_more_lines := len(text) > end + 1:
                 start = text.rfind("\n", 0, match.start()) + 1
                 end = f"{text}\n".index("\n", max(match.start(), match.end() - 1))
-            if match.start() > start and not self._is_grok and has_message(fields):
-                fields |= renamed({"rest": text[start : match.start()]}, fields)
+            if (match.start() > start or match.end() < end) and has_message(fields):
+                around = text[start : match.start()].strip(), text[match.end() : end].strip()
+                fields |= renamed({"rest": " ".join(filter(None, around))}, fields) if any(around) else {}
             parsed = self._common.extract(fields, text[start:end])
             return parsed._replace(message=text[:start] + parsed.message + text[end:]) if has_more_lines else parsed
         return None

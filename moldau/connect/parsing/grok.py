@@ -10,6 +10,7 @@ from typing import Any
 from moldau.connect.onigmo.translation import translated
 from moldau.connect.parsing.common_fields import TYPES, typed
 from moldau.connect.parsing.grok_library import LIBRARY
+from moldau.connect.parsing.parsed_line import renamed
 from moldau.connect.patterns import Match, Pattern
 from moldau.connect.settings import BadSettings
 
@@ -53,12 +54,15 @@ class Expansion:
     def field_reader(self, pattern: Pattern) -> Callable[[Match], dict[str, Any]]:
         """For the compiled `text`. The reader raises ValueError for a text that does not have its field's type."""
         captures = [(pattern.groupindex[group] - 1, *field) for group, field in self.fields.items()]
+        names = {name for name, _ in self.fields.values()}
 
         def fields_of(match: Match) -> dict[str, Any]:
             texts, fields = match.groups(), dict[str, Any]()
             for index, name, kind in captures:
                 if fields.get(name) is None:  # alternatives may name the same field
                     fields[name] = texts[index] if kind == "string" else typed(texts[index], kind)
+                elif texts[index] and (value := _further_value(texts[index], kind)) != fields[name]:
+                    fields |= renamed({name: value}, names.union(fields))
             return fields
 
         return fields_of
@@ -108,3 +112,11 @@ class Expansion:
         group = f"g{len(self.fields)}"
         self.fields[group] = name.strip("[]").replace("][", "."), kind or "string"
         return f"(?P<{group}>"
+
+
+def _further_value(text: str | None, kind: str) -> Any:
+    """Only a field's first value decides whether the line matches."""
+    try:
+        return typed(text, kind)
+    except ValueError:
+        return text

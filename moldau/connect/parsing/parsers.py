@@ -17,6 +17,8 @@ from moldau.connect.parsing.timestamps import CTIME, ISO, TimestampParser
 from moldau.connect.parsing.web_logs import WebLogParser
 
 _TIMED = re.compile(rf"\[?(?:{ISO}|{CTIME.replace('?P<', '?P<c_')})\]?(?:[\s,|:]++|-(?!\w))*(?P<message>.*)", re.DOTALL)
+# After the seconds, a comma begins a column, unless it has as many digits as loggers write or a space follows them.
+_NUMBER_COLUMN = re.compile(r",(?:[0-9]++\.[0-9]|(?!(?:[0-9]{3}){1,3}\b)[0-9]++(?:,|$))")
 
 NAMES = ("auto", "json", "logfmt", "nginx", "apache", "syslog")
 
@@ -63,6 +65,10 @@ class LineParsers:
             return None
         parts = {name.removeprefix("c_"): text for name, text in found.groupdict().items() if text is not None}
         message = parts.pop("message")
+        start = max(found.end("second"), found.end("c_second"))
+        if "fraction" in parts and _NUMBER_COLUMN.match(line, start):
+            message = line[start + 1 :]
+            del parts["fraction"]
         timestamp = self._times.of(**parts)
         return None if timestamp is None else after_time(timestamp, message)
 

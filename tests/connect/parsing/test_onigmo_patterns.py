@@ -70,7 +70,33 @@ def test_a_pattern_sees_all_lines_of_a_record(parser: str, source: str, fields: 
 
 def test_text_outside_the_match_is_kept() -> None:
     assert parsed("regex", "^# User (?<message>.*)", ENTRY) == ("# Start 7\nann\n# Took 2.5\nSELECT 1;", {})
-    assert parsed("regex", "said: (?<message>.*)", "ann said: hi") == ("hi", {"rest": "ann "})
+    assert parsed("regex", "said: (?<message>.*)", "ann said: hi") == ("hi", {"rest": "ann"})
+
+
+@pytest.mark.parametrize(
+    ("parser", "source", "text", "fields"),
+    [
+        ("grok", "said: %{GREEDYDATA:message}", "web-7 ann said: hi", {"rest": "web-7 ann"}),
+        ("grok", "<%{WORD:message}>", "ann <hi> again", {"rest": "ann again"}),
+        ("regex", r"<(?P<message>\w+)>", "<hi> again", {"rest": "again"}),
+        ("grok", "<%{WORD:message}>", " <hi> ", {}),
+    ],
+)
+def test_text_around_a_message_is_the_rest(parser: str, source: str, text: str, fields: dict[str, Any]) -> None:
+    assert parsed(parser, source, text) == ("hi", fields)
+
+
+@pytest.mark.parametrize(
+    ("source", "text", "fields"),
+    [
+        ("%{WORD:a} %{WORD:a} %{WORD:a}", "x y z", {"a": "x", "a_": "y", "a__": "z"}),
+        ("%{WORD:a} %{WORD:a} %{WORD:a_}", "x y z", {"a": "x", "a__": "y", "a_": "z"}),
+        ("%{WORD:a} %{WORD:a}", "x x", {"a": "x"}),
+        ("%{WORD:a:int} %{WORD:a:int} %{WORD:a:int}", "1 2 z", {"a": 1, "a_": 2, "a__": "z"}),
+    ],
+)
+def test_a_field_that_occurs_twice_keeps_both_values(source: str, text: str, fields: dict[str, Any]) -> None:
+    assert parsed("grok", source, text) == (text, fields)
 
 
 def test_a_definition_has_the_syntax_of_logstash() -> None:
@@ -92,7 +118,7 @@ def test_what_is_not_supported_is_rejected(parser: str, source: str) -> None:
     [
         ("regex", r"(?<user>\w+) (?<message>.*)", "Jiří left", ("left", {"user": "Jiří"})),
         ("regex", r"[^[]+\[(?<message>[^]]*)\]", "a [b]", ("b", {})),
-        ("regex", r"/(?<message>\w+)/", "/api/ x", ("api", {})),
+        ("regex", r"/(?<message>\w+)/", "/api/ x", ("api", {"rest": "x"})),
         ("regex", r"(?P<user>[a-z]+): ", "7 ann: hi", None),
         (
             "grok",

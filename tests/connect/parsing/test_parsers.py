@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from moldau.connect.parsing.parsed_line import value_of
 from moldau.connect.parsing.parsers import NAMES, LineParsers
 from moldau.connect.parsing.timestamps import TimestampParser
+from tests.support.line_parsers import value_of_line
 
 NOW = round(datetime(2026, 11, 24, 15, tzinfo=UTC).timestamp() * 1000)
 AT = round(datetime(2026, 11, 24, 14, 49, 1, tzinfo=UTC).timestamp() * 1000)
@@ -227,3 +228,20 @@ def test_any_line_is_parsed_or_not(name: str, line: str) -> None:
 def test_fields_are_right_or_the_line_is_unparsed(line: str, fields: dict[str, Any] | None) -> None:
     found = parsed("auto", line)
     assert (found and {name: found.get(name) for name in fields or found}) == fields
+
+
+@pytest.mark.parametrize(
+    ("after", "fraction_ms", "message"),
+    [
+        (",57,ann,ok", 0, "57,ann,ok"),
+        (",57", 0, "57"),
+        (",120.5,ok", 0, "120.5,ok"),
+        (",1200,ok", 0, "1200,ok"),
+        (",570,INFO,up", 570, "INFO,up"),
+        (",57 up", 570, "up"),
+        (".57,ann", 570, "ann"),
+    ],
+)
+def test_a_column_after_the_time_is_no_fraction(after: str, fraction_ms: int, message: str) -> None:
+    value = value_of_line({"parser": "auto"}, f"2026-11-24 14:49:01{after}")
+    assert (value["timestamp"], value["message"]) == (AT + fraction_ms, message)
