@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from typing import Any
 
-from moldau.connect.parsing.parsed_line import ParsedLine
+from moldau.connect.parsing.parsed_line import COMMON, ParsedLine
 from moldau.connect.parsing.severity import CRITICAL, DEBUG, ERROR, INFO, PLAIN, WARNING, severity_of_level
 from moldau.connect.parsing.time_formats import TimeReader
 from moldau.connect.parsing.timestamps import TimestampParser
@@ -36,8 +36,10 @@ _MONGODB_LEVELS = {"F": CRITICAL, "E": ERROR, "W": WARNING, "I": INFO} | {
     f"D{number}": DEBUG for number in ("", *"12345")
 }
 
-_ALL_LEVELS = (*_LEVELS, *_OTHER_LEVELS)
-_LEVEL_NAMES = frozenset(_ALL_LEVELS)
+ALL_LEVELS = (*_LEVELS, *_OTHER_LEVELS)
+_LEVEL_NAMES = frozenset(ALL_LEVELS)
+# What a record has in one of these fields is also in a common field. Earlier releases removed them.
+REPEATED_FIELDS = frozenset((*_TIMES, *_LEVELS, *_MESSAGES)) - COMMON
 _ALL_MESSAGES = (*_MESSAGES, *_OTHER_MESSAGES)
 _DOUBTFUL_TIMES = ("t", "date")  # in data, these often mean something else than the time of the line
 _YEAR_2001_MS = 10**12  # before it, a number is more likely a duration or an id
@@ -123,7 +125,7 @@ def has_message(fields: Mapping[str, Any]) -> bool:
 
 
 def _level_rank(fields: Mapping[str, Any], name: str) -> tuple[bool, int]:
-    return str(fields[name]).isdigit(), _ALL_LEVELS.index(name)
+    return str(fields[name]).isdigit(), ALL_LEVELS.index(name)
 
 
 def _integer(text: str) -> int:

@@ -117,6 +117,7 @@ class BaseSqlSink(SinkConnector):
         self._writer.rows.may_round = self.rounding == "allow" or (self.rounding == "auto" and self._offsets.rounds())
         self._warnings = dict(_WARNINGS)
         self._omissions = OmissionWarnings(f"add the column, or set {options.names.evolves}")
+        self._misfits = OmissionWarnings("rename the field, or change the column", "cannot store some values of")
         self._rounded_columns: set[tuple[TableName, str]] = set()
 
     def interrupt(self) -> None:
@@ -218,9 +219,13 @@ class BaseSqlSink(SinkConnector):
         self._report_changed_values()
 
     def _report_changed_values(self) -> None:
-        for (table, field), count in (+self._writer.rows.omitted).items():
-            self.counts["omitted_log_fields"] += count
-            self._omissions.warn(f"{self.name}: the table {table}", [field])
+        for warnings, omitted in (
+            (self._omissions, self._writer.rows.omitted),
+            (self._misfits, self._writer.rows.misfits),
+        ):
+            for (table, field), count in (+omitted).items():
+                self.counts["omitted_log_fields"] += count
+                warnings.warn(f"{self.name}: the table {table}", [field])
         for (table, column), count in self._writer.rows.rounded.items():
             self.counts["rounded_values"] += count
             if (table, column) not in self._rounded_columns:

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from datetime import UTC
 from functools import partial
+from operator import itemgetter
 from typing import Any
 
 import sqlalchemy as sa
 
 from moldau.connect.log_records import has_log_fields, is_log_record
+from moldau.connect.parsing.common_fields import REPEATED_FIELDS
 from moldau.connect.records import RowRecords, Schema, SinkRecord
 from moldau.connect.settings import BadSettings
 from moldau.connect.sql.database import Database, SqlTable, TableName
@@ -31,6 +33,7 @@ class RowWriter:
 
     def __init__(self, database: Database, options: SinkOptions, tables: TargetTables) -> None:
         self.omitted: Counter[tuple[TableName, str]] = Counter()  # the values of log records without a column
+        self.misfits: Counter[tuple[TableName, str]] = Counter()  # those that their column cannot store
         self.rounded: Counter[tuple[TableName, str]] = Counter()  # by table and column
         self.may_round = False
         self._db = database
@@ -49,6 +52,9 @@ class RowWriter:
         def types_of(missing: Sequence[str]) -> Types:
             return self._types([], list(values()), False, missing)
 
+        if self._misfitting(name, fields, lambda field: list(map(itemgetter(fields.index(field)), rows))):
+            self.write(name, list(records))
+            return
         required = self._required(name, fields, (), values(), records)
         self._write_alike(self._tables.fitted(name, required, (), types_of), fields, rows)
 
@@ -66,8 +72,10 @@ class RowWriter:
         samples = dict(zip(ids, records, strict=True))
         schemas = {each: field_schemas(options, record, changes[0].key) for each, record in samples.items()}
         known = list(schemas.values())
-        written = [change.key if change.fields is None else change.fields for change in changes]
-        fields = dict.fromkeys(field for shape in dict.fromkeys(map(tuple, written)) for field in shape)
+        written, fields = _written(changes)
+        if not captured and self._misfitting(name, fields, lambda field: [row.get(field) for row in written]):
+            changes = [self._without_misfits(name, *pair) for pair in zip(changes, records, strict=True)]
+            written, fields = _written(changes)
         fill = partial(self._fill, known) if captured else None
         required = fields if captured else self._required(name, fields, keys, written, records)
         table = self._tables.fitted(name, required, keys, partial(self._types, known, written, captured), fill)
@@ -110,6 +118,43 @@ class RowWriter:
             }
             self._tables.add_if_possible(table, types)
         return [field for field in fields if field not in of_logs or self._options.requires_log_columns]
+
+    def _misfitting(
+        self, name: TableName, fields: Collection[str], values_of: Callable[[str], Sequence[Any]]
+    ) -> list[str]:
+        """Those of REPEATED_FIELDS whose column may be meant for other data, so that not all of these values fit."""
+        if self._options.requires_log_columns or not (repeated := REPEATED_FIELDS.intersection(fields)):
+            return []
+        table = self._tables.get(name)
+        other_cases = {field.casefold() for field in fields if field not in repeated}
+        return [
+            field
+            for field in repeated
+            if (field in other_cases and (table is None or not _has_own_column(table, field, fields)))
+            or (table is not None and not self._fit(table, field, values_of(field)))
+        ]
+
+    def _fit(self, table: SqlTable, field: str, values: Sequence[Any]) -> bool:
+        column = table.column(field)
+        if column is None or field in self._options.field_types:
+            return True
+        try:
+            self._db.fitted(table, column, in_zone(table.kinds[column], values, self._options.zone))
+        except ValueError as error:
+            if not (self.may_round and isinstance(error, ValueChanged)):
+                return False
+            return len(values) == 1 or all(self._fit(table, field, [value]) for value in values)
+        return True
+
+    def _without_misfits(self, name: TableName, change: RowChange, record: SinkRecord) -> RowChange:
+        row = change.fields
+        if row is None or not is_log_record(record):
+            return change
+        misfits = [
+            field for field in self._misfitting(name, row, lambda field: [row[field]]) if field not in change.key
+        ]
+        self.misfits.update((name, field) for field in misfits if row[field] is not None)
+        return RowChange({field: value for field, value in row.items() if field not in misfits}, change.key)
 
     def _apply(self, table: SqlTable, keys: Sequence[str], changes: Sequence[RowChange]) -> None:
         is_keyed = self._options.insert_mode != "insert" or self._options.deletes
@@ -224,6 +269,16 @@ class RowWriter:
             return [self._fitted(table, column, [value])[0] for value in values]
         self.rounded[table.name, column] += 1
         return [self._db.rounded(table, column, values[0])]
+
+
+def _written(changes: Sequence[RowChange]) -> tuple[list[Mapping[str, Any]], dict[str, None]]:
+    """The fields of each change, and the names of all."""
+    written = [change.key if change.fields is None else change.fields for change in changes]
+    return written, dict.fromkeys(field for shape in dict.fromkeys(map(tuple, written)) for field in shape)
+
+
+def _has_own_column(table: SqlTable, field: str, fields: Iterable[str]) -> bool:
+    return list(map(table.column, fields)).count(table.column(field)) == 1
 
 
 def _first(schemas: Sequence[Mapping[str, Schema]], field: str) -> Schema | None:

@@ -12,17 +12,19 @@ import warnings
 from collections.abc import Callable
 from typing import Any, NoReturn
 
+from moldau.connect.parsing.common_fields import ALL_LEVELS
 from moldau.connect.parsing.severity import PLAIN
 from moldau.connect.patterns import Pattern
 from moldau.connect.settings import BadSettings
 from moldau.connect.transforms.base import NamedField, Record
 from moldau.connect.transforms.logs import operations
 from moldau.connect.transforms.logs.operations import Binary, as_level, as_severity, as_text, severity_rank
-from moldau.connect.transforms.logs.paths import field_of, path_of, readable
+from moldau.connect.transforms.logs.paths import field_of, field_or_parts, path_of, readable
 
 Expression = Callable[[Any, Record], Any]  # of a record's readable value, and the record
 
 _MOST_DEPTH = 100
+_OTHER_LEVELS = [name for name in ALL_LEVELS if name != "severity"]
 _CONSTANTS = {"true": True, "false": False, "null": None}
 _ROOTS: dict[str, Expression] = {
     "value": lambda value, _: value,
@@ -147,8 +149,8 @@ class _Compiler:
         if owner is None and name == "level":
             return lambda value, _: _level_of(value)
         if owner is None:
-            self._named_fields.append(NamedField(name, is_nested=True))
-            return lambda value, _: field_of(value, name)
+            self._named_fields.append(NamedField(name, is_nested=True, has_parts=True))
+            return lambda value, _: field_or_parts(value, name)
         return _applied(lambda data: field_of(data, name) if isinstance(data, dict) else None, owner)
 
     def _arithmetic(self, node: ast.BinOp) -> Expression:
@@ -188,7 +190,7 @@ class _Compiler:
         if name == "exists":
             owner, field = self._reference(arguments[0])
             return _applied(
-                lambda data: field_of(data, field) is not None or path_of(data, field) is not None,
+                lambda data: field_or_parts(data, field) is not None or path_of(data, field) is not None,
                 owner or _ROOTS["value"],
             )
         if name == "matches":
@@ -240,11 +242,14 @@ def _is_level(node: ast.expr) -> bool:
 
 
 def _level_of(value: Any) -> Any:
-    """Most parsers write only the severity, and earlier releases removed the level."""
+    """Without the field `level`: the one that the severity was read from, or else the severity."""
     level = field_of(value, "level")
-    if level is None and (severity := field_of(value, "severity")) != PLAIN:
-        return severity if severity_rank(severity) is not None else None
-    return level
+    if level is not None or (severity := field_of(value, "severity")) == PLAIN or severity_rank(severity) is None:
+        return level
+    for name in filter(value.__contains__, _OTHER_LEVELS) if type(value) is dict else ():
+        if type(other := value[name]) is str and other.isalpha() and as_severity(other) == severity:
+            return other
+    return severity
 
 
 def _as_levels(level: Expression, other: Expression) -> tuple[Expression, Expression]:
@@ -252,10 +257,9 @@ def _as_levels(level: Expression, other: Expression) -> tuple[Expression, Expres
 
     def spelled_alike(value: Any, record: Record) -> Any:
         own, wanted = level(value, record), other(value, record)
-        is_severity = field_of(value, "level") is None
         if type(wanted) is list:
-            return [as_level(name, own, is_severity=is_severity) for name in wanted]
-        return as_level(wanted, own, is_severity=is_severity)
+            return [as_level(name, own) for name in wanted]
+        return as_level(wanted, own)
 
     return level, spelled_alike
 

@@ -32,6 +32,21 @@ _RANKS = {
     severity.ERROR: 3,
     severity.CRITICAL: 4,
 }
+# Levels that share their severity with a more common one, and must not be taken for it.
+_FINER_GRADES = {
+    name: grade
+    for grade in (
+        "trace trc trac trce",
+        "verbose vrb",
+        "finer",
+        "finest",
+        "notice",
+        "alert",
+        "emerg emergency",
+        "panic pnc pani",
+    )
+    for name in grade.split()
+}
 
 
 def as_number(value: Any) -> Any:
@@ -62,16 +77,12 @@ def as_severity(value: Any) -> Any:
     return (type(value) in (str, int) and severity.severity_of_level(value)) or value
 
 
-def as_level(name: Any, level: Any, *, is_severity: bool) -> Any:
-    """`level` if `name` is another spelling of it, or else `name`.
-
-    A severity and a number have fewer grades or other names than the logger, so any name of their severity counts.
-    """
+def as_level(name: Any, level: Any) -> Any:
+    """`level` if `name` is another spelling of it, or else `name`."""
     if type(name) is not str or not name.isalpha() or severity_rank(name) is None or type(level) not in (str, int):
         return name
-    if is_severity or str(level).isdigit():
-        return level if as_severity(name) == as_severity(level) else name
-    return level if name.lower() == str(level).lower() else name
+    is_same_grade = _FINER_GRADES.get(name.lower()) == _FINER_GRADES.get(str(level).lower())
+    return level if is_same_grade and as_severity(name) == as_severity(level) else name
 
 
 def severity_rank(value: Any) -> int | None:

@@ -66,6 +66,15 @@ def field_of(data: Any, name: str) -> Any:
     return data
 
 
+def field_or_parts(data: Any, name: str) -> Any:
+    """The same, but an object that a parser has flattened is returned as a struct of its parts."""
+    if (field := field_of(data, name)) is not None or type(data) is not dict:
+        return field
+    prefix = f"{name}."
+    parts = {part[len(prefix) :]: data[part] for part in data if type(part) is str and part.startswith(prefix)}
+    return parts or None
+
+
 def place_for(fields: dict[str, Any], name: str) -> Path:
     """Where a field is, or else where it belongs: in the structs that its name begins with, as far as they exist."""
     if path := path_of(fields, name):

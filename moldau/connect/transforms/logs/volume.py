@@ -11,19 +11,22 @@ import math
 import time
 from abc import abstractmethod
 from collections import OrderedDict
+from datetime import UTC
 from hashlib import blake2b
 from itertools import starmap
-from typing import Any
+from typing import Any, TypeGuard
 
 import msgspec
 
+from moldau.connect.parsing.parsed_line import set_aside
+from moldau.connect.parsing.timestamps import TimestampParser
 from moldau.connect.records import TOPIC_NAME, SameKeyRecords
 from moldau.connect.settings import BadSettings, Setting
 from moldau.connect.transforms.base import Record
 from moldau.connect.transforms.data import parsed
 from moldau.connect.transforms.logs.base import LogTransform
 from moldau.connect.transforms.logs.fields import complete_fields
-from moldau.connect.transforms.logs.operations import as_number
+from moldau.connect.transforms.logs.operations import as_number, as_text
 from moldau.connect.transforms.logs.paths import readable
 from moldau.connect.transforms.schemas import SchemaFitter
 
@@ -41,6 +44,10 @@ def _digest(value: Any) -> bytes:
     except (TypeError, ValueError):  # such as half of a surrogate pair
         content = ascii(value).encode()
     return blake2b(content, digest_size=16).digest()
+
+
+def _is_rate(value: Any) -> TypeGuard[int]:
+    return type(value) is int and value > 0
 
 
 def _is_missing(identity: Any) -> bool:
@@ -61,6 +68,7 @@ class Sample(LogTransform):
         self._rate, self._field = self.rate, self.rate_field
         self._most_keys = self.most_keys
         self._repetitions: dict[bytes, int] = {}
+        self._has_warned = False
         self._generation = 0  # how often `_repetitions` was full
         self._fitter = SchemaFitter()
 
@@ -85,7 +93,7 @@ class Sample(LogTransform):
         """The earlier rate, the hash (None if the record passes), and whether equal hashes are unrelated records."""
         value = readable(data)
         before = value.get(self._field) if type(value) is dict else None
-        before = before if type(before) is int and before > 0 else 1
+        before = before if _is_rate(before) else 1
         if value is None or self._is_exempt(value, record):
             return before, None, False
         is_alone = _is_missing(identity := self._by(value, record))
@@ -111,8 +119,19 @@ class Sample(LogTransform):
         if not self._field or not isinstance(fields := parsed(data), dict):
             return data
         schema = record.value_schema
-        is_map = schema is not None and schema.type == "map"  # its values have one type
-        return data if is_map else {**complete_fields(fields, schema), self._field: rate}
+        if schema is not None and schema.type == "map":  # its values have one type
+            return data
+        fields = complete_fields(fields, schema).copy()
+        if (before := fields.get(self._field)) is not None:
+            if not _is_rate(before):
+                set_aside(fields, self._field)
+            elif not self._has_warned:
+                self._has_warned = True
+                logger.warning(
+                    "Sample multiplies the field %s of its input; if that is data, set rate.field", self._field
+                )
+        fields[self._field] = rate
+        return fields
 
 
 class _Windowed(LogTransform):
@@ -130,6 +149,7 @@ class _Windowed(LogTransform):
         self._window_ms: int = self.settings["window.ms"]
         self._known: OrderedDict[Any, Any] = OrderedDict()
         self.now_s = time.time
+        self._times = TimestampParser(UTC, lambda: int(self.now_s() * 1000))  # only differences matter
 
     @abstractmethod
     def _identity(self, data: Any, value: Any, record: Record) -> bytes | None:
@@ -162,6 +182,9 @@ class _Windowed(LogTransform):
             number = as_number(value.get("timestamp"))
             if type(number) in (int, float) and _LEAST_MS <= number < _MOST_MS:
                 return identity, number
+            time_ms = self._times.read(text) if (text := as_text(value.get("timestamp"))) else None
+            if time_ms is not None and _LEAST_MS <= time_ms < _MOST_MS:
+                return identity, time_ms
         return identity, record.timestamp
 
     def _remember(self, key: object, state: object) -> None:

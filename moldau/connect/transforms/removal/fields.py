@@ -86,6 +86,7 @@ class FieldRemoval:
         self._is_masking = mask is not None
         self._replacement = mask or MASK
         self._warned: set[str] = set()
+        self._is_silent_about_line = self._is_masking or copies != "auto"
 
     @cached_property
     def named(self) -> NamedValues:
@@ -135,7 +136,9 @@ class FieldRemoval:
             replacement=self._replacement,
             line_field=self._transform.line_field(after),
         )
-        after = copies.in_fields(after)
+        kept, after = after, copies.in_fields(after)
+        if copies.masked:
+            self._warn_of_masked_line(kept, after)
         if record.headers:
             record.headers = [(name, copies.in_value(name, value)) for name, value in record.headers]
         if copies.masked:
@@ -191,6 +194,19 @@ class FieldRemoval:
             return fields
         self._counts["copies_masked"] += count
         return fields | {name: message}
+
+    def _warn_of_masked_line(self, before: dict[str, Any], after: dict[str, Any]) -> None:
+        """Some drop a field only because the message repeats it, and would then have it nowhere."""
+        if self._is_silent_about_line:
+            return
+        name = self._transform.line_field(before)
+        if after.get(name) != before.get(name):
+            self._is_silent_about_line = True
+            logger.warning(
+                "A transform drops fields of log records, and masks their values in %s too. "
+                "Set its copies=keep to leave them there, or copies=mask to end this warning.",
+                name,
+            )
 
     def _warn(self, place: str, remedy: str) -> None:
         if place not in self._warned and len(self._warned) < _MOST_WARNINGS:

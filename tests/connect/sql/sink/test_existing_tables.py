@@ -84,6 +84,35 @@ def test_any_other_record_is_rejected_for_a_field_without_a_column(sqlite: Targe
     assert list(raised.value.reasons) == [1]
 
 
+@batches
+def test_a_level_or_time_that_its_column_cannot_store_is_left_out(
+    target: Target, batch: Any, caplog: pytest.LogCaptureFixture
+) -> None:
+    target.sql(LOG_TABLE.replace("file text", 'file text, level bigint, "time" double precision'))
+    precise = "2026-01-05T10:11:12.123456789Z"
+    with started(target.url) as sink:
+        sink.put(batch(LINE | {"level": "info", "time": 0.25}, LINE | {"message": "b", "level": 200, "time": precise}))
+    assert target.sql('SELECT level, "time" FROM t ORDER BY message') == [(None, 0.25), (200, None)]
+    assert sink.counts["omitted_log_fields"] == 2
+    assert "cannot store some values of the field 'level'" in caplog.text
+
+
+@batches
+def test_a_level_gives_way_to_a_field_that_differs_only_in_case(sqlite: Target, batch: Any) -> None:
+    with started(sqlite.url, CREATES) as sink:
+        for _ in range(2):  # with and without the table
+            sink.put(batch(LINE | {"level": "info", "Level": "x"}))
+    assert sqlite.sql("SELECT level FROM t") == [("x",)] * 2
+
+
+@pytest.mark.parametrize("value", [{"level": "info"}, LINE | {"pid": "none"}], ids=["of a row", "of another field"])
+def test_any_other_value_that_does_not_fit_is_rejected(sqlite: Target, value: dict[str, Any]) -> None:
+    sqlite.sql(LOG_TABLE.replace("file text", "file text, level bigint, pid bigint"))
+    with started(sqlite.url) as sink, pytest.raises(BadRecords) as raised:
+        sink.put(records(LINE | {"level": "info"}, value))
+    assert list(raised.value.reasons) == [1]
+
+
 def test_a_setting_requires_a_column_for_each_field_of_a_log_record(sqlite: Target) -> None:
     sqlite.sql(LOG_TABLE)
     with started(sqlite.url, {"moldau.log.columns.required": "true"}) as sink, pytest.raises(BadRecords, match="pid"):

@@ -12,6 +12,7 @@ import msgspec
 import pytest
 
 from moldau.connect import BadSettings
+from moldau.connect.parsing.severity import severity_of_level
 from moldau.connect.transforms import Record
 from moldau.connect.transforms.chain import Chain
 from moldau.connect.transforms.logs.expression import compile_expression
@@ -151,3 +152,23 @@ def test_route_leaves_a_record_for_which_it_has_no_good_topic() -> None:
 def test_route_copies() -> None:
     chain = chain_of("Route", {"topic": "${topic}-{status // 100}xx", "copy": "true"})
     assert [each.topic for each in chain.apply([Record("t", {"status": 503})]).records] == ["t", "t-5xx"]
+
+
+@pytest.mark.parametrize(
+    ("name", "matching", "others"),
+    [
+        ("trace", [{"lvl": "TRACE"}, {"level": "trc"}], [{"lvl": "debug"}, {"level": "20"}, {}]),
+        ("warning", [{"lvl": "WARN"}, {"level": "WARN"}, {}], [{"level": "error"}]),
+    ],
+)
+def test_a_level_equals_its_other_spellings_but_no_other_grade(
+    name: str, matching: list[Any], others: list[Any]
+) -> None:
+    values = [{"severity": severity_of_level(name), **fields} for fields in (*matching, *others)]
+    assert one_by_one(chain_of("Keep", {"condition": f"level == '{name}'"}), values) == values[: len(matching)]
+
+
+@pytest.mark.parametrize("condition", ["exists(user)", "user is not None", "'email' in user"])
+def test_a_flattened_object_is_a_field(condition: str) -> None:
+    values = [{"user.email": "ann@example.com"}, {"username": "bob"}]
+    assert one_by_one(chain_of("Keep", {"condition": condition}), values) == values[:1]

@@ -227,3 +227,11 @@ def test_a_source_keeps_the_message_field_for_the_step_that_removes_it(rig: Conn
     source = {"connector.class": "FileStreamSource", "parser": "json"}
     rig.once(rig.source() | source | settings_of("DropFields", {"fields": "text"}))
     assert [json.loads(value or "")["message"] for value in rig.values()] == [X, "started"]
+
+
+@pytest.mark.parametrize(("copies", "warnings"), [("auto", 1), ("mask", 0), ("keep", 0)])
+def test_a_drop_that_changes_the_message_names_the_setting_against_it(
+    copies: str, warnings: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    one_by_one(chain_of("DropFields", {"fields": "path", "copies": copies}), [log("GET /cart", path="/cart")] * 2)
+    assert caplog.text.count("copies=keep") == warnings

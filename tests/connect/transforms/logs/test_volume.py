@@ -101,3 +101,24 @@ def test_a_batch_of_any_values_equals_its_records(kind: str, own: dict[str, str]
     assert fast.counts == plain.counts
     assert fast.counts["transforms.t.dropped"] == 300 - len(kept) > 0
     assert kept.count(None) == values.count(None)
+
+
+@pytest.mark.parametrize(
+    "times",
+    [
+        [1767607872, 1767607873, 1767611472],
+        [1767607872000000, 1767607873000000, 1767611472000000],
+        ["2026-01-05T10:11:12Z", "2026-01-05T10:11:13Z", "2026-01-05T11:11:12Z"],
+    ],
+)
+def test_a_record_s_time_may_have_any_unit(times: list[Any]) -> None:
+    values = [{"timestamp": time, "s": "a"} for time in times]
+    assert one_by_one(chain_of("Deduplicate", {"by": "s"}), values) == values[::2]
+
+
+def test_sample_changes_no_field_with_its_name_silently(caplog: pytest.LogCaptureFixture) -> None:
+    chain = chain_of("Sample", {"rate": "1"})
+    assert one_by_one(chain, [{"sample_rate": 0.25}]) == [{"sample_rate": 1, "sample_rate_": 0.25}]
+    assert not caplog.text
+    one_by_one(chain, [{"sample_rate": 44100}] * 2)
+    assert caplog.text.count("multiplies the field sample_rate") == 1
