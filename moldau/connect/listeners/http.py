@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import re
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
@@ -24,6 +25,7 @@ _JSON = "application/json"
 _MESSAGE_PACK = ("application/msgpack", "application/x-msgpack")
 _UNDECLARED = ("", "application/x-www-form-urlencoded", "application/octet-stream")  # curl sends the second
 _BYTE_ORDER_MARK = b"\xef\xbb\xbf"
+_ARRAY_OF_EVENTS = re.compile(rb'\[\s*+[{"]')
 
 
 class HttpSource(HttpListenerSource):
@@ -65,7 +67,7 @@ class _Events:
             entries = events.of_entries(Reader(body, self.values.most_bytes), own)
             return (events.item(event, now_ms) for event in entries)
         if "json" in request.media_type or (request.media_type in _UNDECLARED and _looks_like_json(body)):
-            records = _json_records(body.strip(), ValueBudget(self.request_bytes))
+            records = _json_records(body.strip(), ValueBudget(self.request_bytes), request.media_type)
             return (self.values.of_json(record, own, now_ms) for record in records)
         lines = (text for line in io.BytesIO(body) if (text := line.rstrip(b"\r\n").decode(errors="backslashreplace")))
         return (self.values.of_line(line, own, now_ms) for line in lines)
@@ -77,7 +79,7 @@ def _looks_like_json(body: bytes) -> bool:
     return start.startswith((b'{"', b"{}", b"[{", b'["')) or start == b"[]"
 
 
-def _json_records(body: bytes, budget: ValueBudget) -> Iterable[bytes]:
+def _json_records(body: bytes, budget: ValueBudget, media_type: str) -> Iterable[bytes]:
     """The elements of an array, a value per line, or consecutive objects. Raises Malformed if it is none of these."""
     is_array = body.startswith(b"[")
     if is_array and budget.covers_json(body):
@@ -91,7 +93,8 @@ def _json_records(body: bytes, budget: ValueBudget) -> Iterable[bytes]:
         count = sum(1 for _ in lenient_json.values(body))
     except Malformed as error:
         # A truncated array is not taken for lines, although some of its lines may be objects.
-        is_lines = not is_array or io.BytesIO(body).readline().rstrip().endswith(b"]")
+        is_cut = _ARRAY_OF_EVENTS.match(body) and not io.BytesIO(body).readline().rstrip().endswith(b"]")
+        is_lines = not is_cut or media_type.endswith(("ndjson", "jsonl", "jsonlines"))
         if is_lines and any(line.startswith((b"{", b'"')) and _is_event(line) for line in _lines(body)):
             return _lines(body)
         raise Malformed(f"it is not valid JSON: {error}") from None

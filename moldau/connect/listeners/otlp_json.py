@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import Any
 
@@ -25,10 +26,38 @@ _JSON_DEPTH_MAX = 4 * (DEPTH_MAX + 2)  # a level of a map is four levels of JSON
 # Not strict: 64-bit numbers, NaN and the infinities come as strings.
 _REQUEST = msgspec.json.Decoder(ExportRequest, strict=False)
 _RECORD = msgspec.json.Decoder(LogRecord, strict=False)
+# Protobuf's JSON parsers also take the names of the .proto file. A user's names are values in OTLP, and never keys.
+_CAMEL_CASE = {
+    field.name.encode(): field.encode_name.encode()
+    for kind in (ExportRequest, ResourceLogs, ScopeLogs, LogRecord, AnyValue)
+    for field in msgspec.structs.fields(kind)
+    if "_" in field.name
+}
+_PROTO_NAME = re.compile(rb'(?<=")(?:%b)(?="\s*+:)' % b"|".join(_CAMEL_CASE))
+_PROTO_NAME_END = re.compile(rb'_[a-z]++"\s*+:')  # it is found much faster
 
 
 def request_of(data: bytes, budget: ValueBudget) -> ExportRequest:
     """Raises Malformed."""
+    if _PROTO_NAME_END.search(data):
+        data = _PROTO_NAME.sub(lambda name: _CAMEL_CASE[name[0]], data)
+    request = _decoded_request(data, budget)
+    if not any(scope.log_records for resource in request.resource_logs or () for scope in resource.scope_logs or ()):
+        _require_known_fields(data.strip() or b"{}", b"resourceLogs", b"scopeLogs", b"logRecords")
+    return request
+
+
+def _require_known_fields(data: bytes, array: bytes, *inner_arrays: bytes) -> None:
+    """Unknown fields are ignored. But if a request has no log record, they probably hold what the sender meant."""
+    for name, value in lenient_json.members(data):
+        if name not in (array, b"resource", b"scope", b"schemaUrl", b"schema_url"):
+            unknown = name[:100].decode(errors="replace")
+            raise Malformed(f"it has no log record, but the unknown field {unknown!r} where OTLP has {array.decode()}")
+        for element in lenient_json.elements(value) if name == array and inner_arrays else ():
+            _require_known_fields(element, *inner_arrays)
+
+
+def _decoded_request(data: bytes, budget: ValueBudget) -> ExportRequest:
     try:
         if budget.covers_json(data):
             return _REQUEST.decode(data or b"{}")

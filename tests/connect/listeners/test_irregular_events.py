@@ -306,3 +306,13 @@ def test_valid_json_is_split_as_by_a_decoder_and_needs_no_repair() -> None:
         assert list(map(json.loads, lenient_json.elements(text))) == values
         assert list(lenient_json.values(text + b" " + text)) == [text, text]
         assert lenient_json.repaired(text, 64) == text
+
+
+@pytest.mark.parametrize(
+    ("first", "media_type"),
+    [("[INFO] started", "application/json"), ("[1] 4711", "application/json"), ('[{"cut', "application/x-ndjson")],
+)
+def test_a_first_line_that_begins_with_a_bracket_does_not_cost_the_others(first: str, media_type: str) -> None:
+    with listening(HttpSource, "http") as listener:
+        assert listener.post(first.encode() + b'\n{"message":"a"}\n', media_type).status == 200
+    assert [value["message"] for value in listener.values] == [first, "a"]

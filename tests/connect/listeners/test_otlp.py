@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Any
 
 import pytest
-from google.protobuf.json_format import ParseDict
+from google.protobuf.json_format import MessageToJson, ParseDict
 from google.rpc.status_pb2 import Status
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceRequest
 
@@ -136,3 +136,29 @@ def test_a_mutated_request_is_read_or_rejected(media_type: str) -> None:
             items = otlp.items_of(Request("/v1/logs", media_type, "x"), bytes(body))
             read += len(list(map(json.loads, items.accepted)))
     assert 20 < read < 380
+
+
+def test_json_may_have_the_names_of_the_proto_file() -> None:
+    record = {"timeUnixNano": "1795531741000000000", "body": {"stringValue": '{"log_records": 1}'}}
+    record["attributes"] = [{"key": "int_value", "value": {"arrayValue": {"values": [{"intValue": 7}]}}}]
+    request = ParseDict(request_of(record), ExportLogsServiceRequest())
+    with listening(OtlpSource, "http") as listener:
+        for keeps_names in (False, True):
+            body = MessageToJson(request, preserving_proto_field_name=keeps_names).encode()
+            assert listener.post(body, JSON, "/v1/logs").status == 200
+    assert listener.values == [listener.values[0]] * 2
+    assert (listener.values[1]["message"], listener.values[1]["int_value"]) == ('{"log_records": 1}', [7])
+
+
+def test_json_with_unknown_fields_instead_of_log_records_is_rejected() -> None:
+    statuses = {
+        b'{"message": "x"}': 400,
+        b'{"resourceLogs": [{"instrumentationLibraryLogs": [{"logs": [{}]}]}]}': 400,
+        b'{"resourceLogs": [{"scopeLogs": [{"logs": [{}]}]}]}': 400,
+        b' {"resourceLogs": [{"schemaUrl": "", "scopeLogs": null}]}': 200,
+        json.dumps(request_of()).encode(): 200,
+        json.dumps(request_of({}) | {"new": 1}).encode(): 200,
+        b"": 200,
+    }
+    with listening(OtlpSource, "http") as listener:
+        assert {body: listener.post(body, JSON, "/v1/logs").status for body in statuses} == statuses
