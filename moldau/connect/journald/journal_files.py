@@ -13,10 +13,11 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 # Signature, state, file id, id of the sequence numbers, sizes of header and arena, the last and the first sequence
-# number, and the time of the first entry.
-_HEADER = struct.Struct("<8s8xB7x16s32x16sQQ56xQQ8xQ")
+# number, and the times of the first and the last entry.
+_HEADER = struct.Struct("<8s8xB7x16s32x16sQQ56xQQ8xQQ")
 _SIGNATURE = b"LPKSHHRH"
 _ARCHIVED = 2
+REMOTE_FOLDER = "remote"  # where systemd-journal-remote writes
 _MACHINE_ID = re.compile(r"[0-9a-f]{32}")
 
 
@@ -30,6 +31,8 @@ class JournalFile(NamedTuple):
     last: int
     first_us: int
     is_archived: bool  # nothing is added any more
+    last_us: int = 0
+    inode: int = 0
 
     def cursor_at(self, sequence: int) -> str:
         """Of the first entry with at least this sequence number."""
@@ -46,7 +49,15 @@ class JournalLocation(NamedTuple):
         """The journal files, and the folders that may not be listed."""
         if self.patterns:
             return [path for pattern in self.patterns for path in glob.glob(pattern)]
-        return [path for folder in self.folders for path in _paths_in(folder)]
+        folders = (*self.folders, *(os.path.join(folder, REMOTE_FOLDER) for folder in self.folders))
+        return [path for folder in folders for path in _paths_in(folder)]
+
+    def unread_folders(self) -> list[str]:
+        """The subfolders that have journal files, and whose names are not those that are read."""
+        patterns = [os.path.join(glob.escape(folder), "*", "*.journal") for folder in self.folders]
+        paths = {path for pattern in patterns for path in glob.iglob(pattern)} if not self.patterns else set()
+        read = set(map(os.path.dirname, self.paths()))
+        return sorted(set(map(os.path.dirname, paths)) - read)
 
     def scan(self) -> tuple[dict[str, JournalFile], dict[str, str]]:
         """The files by id, and by path why others cannot be read. Of several copies, the longest counts."""
@@ -71,16 +82,19 @@ def open_file(path: str) -> tuple[int, JournalFile]:
     descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
     try:
         header = os.pread(descriptor, _HEADER.size, 0).ljust(_HEADER.size, b"\0")
-        signature, state, file_id, sequence_id, header_size, arena_size, last, first, first_us = _HEADER.unpack(header)
+        signature, state, file_id, sequence_id, header_size, arena_size, last, first, *times_us = _HEADER.unpack(header)
         if signature != _SIGNATURE:
             raise OSError("it is not a journal file")
-        if os.fstat(descriptor).st_size < header_size + arena_size:
+        stat = os.fstat(descriptor)
+        if stat.st_size < header_size + arena_size:
             state = 0  # it may still be being copied
     except OSError:
         os.close(descriptor)
         raise
-    is_archived = state == _ARCHIVED
-    return descriptor, JournalFile(path, file_id.hex(), sequence_id.hex(), first, last, first_us, is_archived)
+    is_archived, (first_us, last_us) = state == _ARCHIVED, times_us
+    return descriptor, JournalFile(
+        path, file_id.hex(), sequence_id.hex(), first, last, first_us, is_archived, last_us, stat.st_ino
+    )
 
 
 def cursor_fields(cursor: str) -> dict[str, str]:

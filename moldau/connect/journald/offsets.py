@@ -1,10 +1,11 @@
 """The source offset of a journal: how far each of its files is read.
 
-    {"cursor": "s=...;i=...", "files": "ID:SEQUENCE,ID:SEQUENCE:complete,ID:SEQUENCE:1795000000000", "runtime": "..."}
+    {"cursor": "s=...;i=...", "files": "ID:SEQUENCE::TIME,ID:SEQUENCE:complete,ID:SEQUENCE:MS", "runtime": "..."}
 
 `files` has the beginning of each file's id and its last sequence number that was read; then `complete` if nothing more
-can come, or the time since which the file is missing. `cursor` is that of the last entry. An offset that has only
-`cursor` means everything up to that entry, in journalctl's order.
+can come, or the time since which the file is missing; then, if it is known, that entry's time in hexadecimal
+microseconds. `cursor` is that of the last entry. An offset that has only `cursor` means
+everything up to that entry, in journalctl's order.
 
 `runtime` is optional: the machine, the boot and the monotonic time of the last entry that was read from /run.
 """
@@ -32,6 +33,10 @@ class FileOffset:
     sequence: int = 0
     is_complete: bool = False
     missing_ms: int | None = None
+    time_us: int = 0  # of the entry `sequence`, if it is known: a restored file gives that number to another entry
+
+    def move_to_end(self, file: JournalFile) -> None:
+        self.sequence, self.time_us = file.last, file.last_us
 
 
 class JournalOffset:
@@ -43,15 +48,16 @@ class JournalOffset:
         self._runtime = str(stored.get("runtime") or "")
         self._files: dict[str, FileOffset] = {}
         for text in filter(None, str(stored.get("files") or "").split(",")):
-            file_id, sequence, state, *_ = *text.split(":"), ""
+            file_id, sequence, state, time_us, *_ = *text.split(":"), "", ""
             missing_ms = None if state in ("", _COMPLETE) else int(state)
-            self._files[file_id] = FileOffset(int(sequence), state == _COMPLETE, missing_ms)
+            self._files[file_id] = FileOffset(int(sequence), state == _COMPLETE, missing_ms, int(time_us or "0", 16))
 
     def position(self) -> Position:
         files = []
         for file_id, file in self._files.items():
-            state = file.missing_ms or (_COMPLETE if file.is_complete else None)
-            files.append(f"{file_id}:{file.sequence}" if state is None else f"{file_id}:{file.sequence}:{state}")
+            state = file.missing_ms or (_COMPLETE if file.is_complete else "")
+            time_us = f"{file.time_us:x}" if file.time_us else ""
+            files.append(f"{file_id}:{file.sequence}:{state}:{time_us}".rstrip(":"))
         return {"cursor": self.cursor, "files": ",".join(files)} | ({"runtime": self._runtime} if self._runtime else {})
 
     def of(self, file: JournalFile) -> FileOffset:

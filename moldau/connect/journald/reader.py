@@ -10,7 +10,7 @@ import os
 import re
 import time
 from collections.abc import Callable, Collection, Generator, Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from typing import Any, NamedTuple
 
 import msgspec
@@ -37,7 +37,8 @@ class Entry(NamedTuple):
 
 
 class JournalReader:
-    """Moves `offset` as it returns entries. `report(path, what)` gets the problems of single files.
+    """Moves `offset` as it returns entries. `report(path, what)` gets the problems of single files, and
+    `report_loss(count, what)` the offsets that no longer exist.
 
     `filters` are arguments of journalctl. Files below `runtime_folder` are those that journald keeps in memory.
     """
@@ -49,12 +50,15 @@ class JournalReader:
         most_bytes: int,
         runtime_folder: str | None,
         report: Callable[[str, str], None],
+        report_loss: Callable[[int, str], None],
     ) -> None:
         self._offset = offset
         self._filters = filters
         self._most_bytes = most_bytes
         self._runtime_folder = runtime_folder
         self._report = report
+        self._report_loss = report_loss
+        self._verified: dict[str, int] = {}  # by file id: the inode in which the entry at its offset was found
         self._running: set[Journalctl] = set()
         self._is_interrupted = False
         # By file id: its last sequence number at the last run, and when to run again although that has not changed.
@@ -63,14 +67,17 @@ class JournalReader:
     def entries(self, files: Collection[JournalFile]) -> Generator[Entry, None, None]:
         """The unread entries up to the files' `last`, in the order of their times. Raises JournalError."""
         self._tried = {file.id: self._tried[file.id] for file in files if file.id in self._tried}
+        self._verified = {file.id: self._verified[file.id] for file in files if file.id in self._verified}
+        for file in files:
+            with suppress(JournalError, OSError):  # reading the file reports it
+                self._follow_restore(file)
         waiting = sorted(filter(self._is_due, files), key=lambda file: (file.first_us, not self._is_runtime(file)))
         waiting.reverse()
         heads: list[tuple[int, bool, str, Entry, JournalFile, Iterator[Entry]]] = []
 
         def advance(file: JournalFile, run: Iterator[Entry]) -> None:
             if (entry := next(run, None)) is not None:
-                time_us = int(entry.fields.get("__REALTIME_TIMESTAMP") or 0)
-                heapq.heappush(heads, (time_us, not self._is_runtime(file), file.id, entry, file, run))
+                heapq.heappush(heads, (_time_us(entry.fields), not self._is_runtime(file), file.id, entry, file, run))
 
         with ExitStack() as runs:
             while waiting or heads:
@@ -78,9 +85,10 @@ class JournalReader:
                     file = waiting.pop()
                     advance(file, runs.enter_context(closing(self._unread(file))))
                     continue
-                _, is_persistent, _, entry, file, run = heapq.heappop(heads)
+                time_us, is_persistent, _, entry, file, run = heapq.heappop(heads)
                 cursor = self._offset.cursor = entry.fields["__CURSOR"]
-                self._offset.of(file).sequence = entry.sequence
+                offset = self._offset.of(file)
+                offset.sequence, offset.time_us = entry.sequence, time_us
                 if not is_persistent:
                     self._offset.note_runtime_entry(file, cursor)
                 if not (is_persistent and self._offset.was_read_from_runtime(file, cursor)):
@@ -107,6 +115,39 @@ class JournalReader:
 
     def _is_runtime(self, file: JournalFile) -> bool:
         return self._runtime_folder is not None and file.path.startswith(self._runtime_folder)
+
+    def _follow_restore(self, file: JournalFile) -> None:
+        """A file that went back to a snapshot repeats sequence numbers. Then the entries of a later time are unread."""
+        offset = self._offset.of(file)
+        if not self._has_other_history(file):
+            return
+        with self._opened(file) as descriptor:
+            later = self._look_up(descriptor, f"t={offset.time_us + 1:x}")
+        sequence = file.last if later is None else int(cursor_fields(later["__CURSOR"])["i"], 16) - 1
+        offset.sequence, offset.time_us, offset.is_complete = min(sequence, offset.sequence), 0, False
+        self._tried.pop(file.id, None)
+        self._report_loss(
+            1, f"{file.path} went back to an earlier state, so it is read from the time of its last record on"
+        )
+
+    def _has_other_history(self, file: JournalFile) -> bool:
+        offset = self._offset.of(file)
+        if not offset.time_us:
+            self._verified[file.id] = file.inode
+            return False
+        if file.last < offset.sequence:  # it may be only an old copy
+            self._verified.pop(file.id, None)
+            return file.last_us > offset.time_us
+        if file.last == offset.sequence:
+            return file.last_us != offset.time_us
+        if self._verified.get(file.id) == file.inode:
+            return False
+        with self._opened(file) as descriptor:
+            entry = self._look_up(descriptor, file.cursor_at(offset.sequence))
+        if entry is not None and _time_us(entry) == offset.time_us:
+            self._verified[file.id] = file.inode
+            return False
+        return entry is not None
 
     def _is_due(self, file: JournalFile) -> bool:
         offset = self._offset.of(file)
@@ -145,7 +186,8 @@ class JournalReader:
                 self._give_up(file, error)
                 return
         if file.is_archived:
-            offset.sequence, offset.is_complete = file.last, True
+            offset.move_to_end(file)
+            offset.is_complete = True
 
     def _give_up(self, file: JournalFile, error: Exception) -> None:
         """One damaged file must not stop the others."""
@@ -210,6 +252,12 @@ class JournalReader:
         finally:
             self._running.remove(child)
             child.close()
+
+
+def _time_us(fields: dict[str, Any]) -> int:
+    """An entry that is too large to be read has only its cursor."""
+    text = fields.get("__REALTIME_TIMESTAMP")
+    return int(text) if text else int(cursor_fields(fields["__CURSOR"]).get("t", "0"), 16)
 
 
 def _decoded(line: bytes) -> dict[str, Any]:

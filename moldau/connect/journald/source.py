@@ -17,7 +17,7 @@ from typing import Any
 from moldau.connect.connector import SourceConnector
 from moldau.connect.files import oversized
 from moldau.connect.journald.entries import entry_value, shorten
-from moldau.connect.journald.journal_files import JournalFile, JournalLocation
+from moldau.connect.journald.journal_files import REMOTE_FOLDER, JournalFile, JournalLocation
 from moldau.connect.journald.journalctl import JournalError
 from moldau.connect.journald.offsets import JournalOffset
 from moldau.connect.journald.reader import Entry, JournalReader
@@ -33,6 +33,7 @@ _MATCH = re.compile(r"\+|(?!__|\d)[A-Z0-9_]{1,64}=[^\0]*", re.DOTALL)
 _LINE_RECORDS = 16  # an entry's JSON is kept up to this many times the largest record
 _LEAST_LINE_BYTES = 1 << 20
 _SCAN_SHARE = 20  # the pause after a scan of many files is this many times its cost
+_VACUUMED = "If later entries were vacuumed too, they are lost"
 _RIGHTS = "add the worker's user to the group systemd-journal, or name the files that it may read in journal.files"
 
 
@@ -87,7 +88,7 @@ class JournaldSource(ParserSettings, SourceConnector):
         """Continue each file after its stored offset. Raises JournalError."""
         patterns, is_system = list(map(_absolute, self.files or ())), self.directory is None and not self.files
         # /run comes first: what it has is newer than everything that a later look at /var can miss.
-        system = [RUNTIME_FOLDER, PERSISTENT_FOLDER, os.path.join(PERSISTENT_FOLDER, "remote")]
+        system = [RUNTIME_FOLDER, PERSISTENT_FOLDER]
         self._location = JournalLocation(patterns, system if self.directory is None else [_absolute(self.directory)])
         self._partition = {"journal": "system" if is_system else ",".join(patterns or self._location.folders)}
         self._require_readable()
@@ -103,7 +104,9 @@ class JournaldSource(ParserSettings, SourceConnector):
         filters += [] if self.priority is None else [f"--priority={self.priority}"]
         filters += ["--", *(self.matches or ())]
         runtime_folder = os.path.join(RUNTIME_FOLDER, "") if is_system else None
-        self._reader = JournalReader(self._offset, filters, self._line_bytes, runtime_folder, self._report)
+        self._reader = JournalReader(
+            self._offset, filters, self._line_bytes, runtime_folder, self._report, self._report_loss
+        )
         self._find_beginning(self._reader, stored)
 
     def poll(self, wait_s: float) -> SourceBatch | None:
@@ -144,24 +147,31 @@ class JournaldSource(ParserSettings, SourceConnector):
         if self.directory is not None and not os.path.isdir(folders[0]):
             raise JournalError(f"journal.directory: {folders[0]} is not a folder, or may not be entered")
         paths = self._location.paths()
-        remote = os.path.join(PERSISTENT_FOLDER, "remote")  # it often belongs to the receiver alone, so it only warns
+        # This folder often belongs to the receiver alone, so it only warns.
+        remote = tuple(os.path.join(folder, REMOTE_FOLDER, "") for folder in folders)
         for path in paths:
-            is_optional = self.directory is None and not patterns and path.startswith(remote)
+            is_optional = not patterns and os.path.join(path, "").startswith(remote)
             if not is_optional and not os.access(path, os.R_OK) and os.path.lexists(path):
                 raise JournalError(f"no permission to read {path}; {_RIGHTS}")
         if not paths and self.directory is None:
             where = f"{PERSISTENT_FOLDER} or {RUNTIME_FOLDER}"
             raise JournalError(f"there is no journal in {where}; in a container, mount the host's folder there")
+        if not paths:
+            logger.warning("%s: there is no journal file in %s yet", self.name, folders[0])
+        if unread := self._location.unread_folders():
+            logger.warning(
+                "%s does not read the journals in %.500s; journal.files can name them", self.name, ", ".join(unread)
+            )
         if shutil.which("journalctl") is None:
             raise JournalError("journalctl cannot be started; install systemd or add it to PATH")
 
     def _find_beginning(self, reader: JournalReader, stored: Position | None) -> None:
         if stored is None and self.read_from == "end":
             for file in self._scan():
-                self._offset.of(file).sequence = file.last
+                self._offset.of(file).move_to_end(file)
         cursor = self._offset.cursor
         if stored is not None and "files" not in stored and cursor and not reader.skip_to(cursor, self._scan()):
-            self._report_loss(1, f"the last entry that was read is no longer in the journal ({cursor})")
+            self._report_loss(1, f"the last entry that was read is no longer in the journal ({cursor}). {_VACUUMED}")
 
     def _scan(self) -> list[JournalFile]:
         files, problems = self._location.scan()
@@ -170,7 +180,9 @@ class JournaldSource(ParserSettings, SourceConnector):
         for path, problem in problems.items():
             self._report(path, problem)
         if lost := self._offset.note_present(files, time.time_ns() // 1_000_000):
-            self._report_loss(lost, f"{lost} of the files that were being read are no longer in the journal")
+            self._report_loss(
+                lost, f"{lost} of the files that were being read are no longer in the journal. {_VACUUMED}"
+            )
         return list(files.values())
 
     def _begin_round(self) -> None:
@@ -200,7 +212,7 @@ class JournaldSource(ParserSettings, SourceConnector):
 
     def _report_loss(self, count: int, what: str) -> None:
         self.counts["lost_cursors"] += count
-        logger.warning("%s: %s. If later entries were vacuumed too, they are lost. Reading continues.", self.name, what)
+        logger.warning("%s: %s. Reading continues.", self.name, what)
 
     def _record(self, entry: dict[str, Any], now_ms: int) -> SourceRecord:
         value = entry_value(entry, self.node, self._parser, now_ms)

@@ -28,6 +28,13 @@ def test_both_stored_forms_are_read() -> None:
     assert offset.was_read_from_runtime(file("a"), CURSOR)
 
 
+def test_the_time_of_a_files_last_entry_is_stored() -> None:
+    stored = {"cursor": CURSOR, "files": f"{'a' * 16}:2::ff,{'b' * 16}:70:complete:100"}
+    offset = JournalOffset(stored)
+    assert [offset.of(file(digit)) for digit in "ab"] == [FileOffset(2, time_us=255), FileOffset(70, True, None, 256)]
+    assert offset.position() == stored
+
+
 def test_a_missing_file_is_forgotten_after_a_day_unless_all_are_missing() -> None:
     offset, now_ms = JournalOffset(WITH_FILES), 1795000000000 + DAY_MS
     assert offset.note_present([], now_ms) == 1

@@ -349,3 +349,30 @@ sys.stdin.read()
             return True
 
     wait_until("journalctl has ended", has_ended, 60)
+
+
+@pytest.mark.parametrize("count", [0, 1, 3, 4])
+def test_a_restored_file_gives_its_new_entries(tmp_path: Path, count: int, caplog: pytest.LogCaptureFixture) -> None:
+    journal, path = Journal(tmp_path), tmp_path / "system.journal"
+    journal.say(1, 2)
+    snapshot = path.read_bytes()
+    journal.say(3, 4, 5)
+    assert len(journal.read()) == 5
+    path.write_bytes(snapshot)
+    new = [f"new {number}" for number in range(count)]
+    journal.say(*new)
+    assert [[value["message"] for value in journal.read()] for _ in range(2)] == [new, []]
+    assert caplog.text.count("went back to an earlier state") == min(count, 1)
+
+
+def test_the_folder_remote_is_read_and_other_folders_are_named(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    journal = Journal(tmp_path)
+    assert journal.read() == []
+    assert "there is no journal file" in caplog.text
+    for folder in ("remote", "web1"):
+        (tmp_path / folder).mkdir()
+        journal.say(folder, name=f"{folder}/system")
+    assert [value["message"] for value in journal.read()] == ["remote"]
+    assert f"does not read the journals in {tmp_path}/web1;" in caplog.text
