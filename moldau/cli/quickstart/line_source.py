@@ -59,7 +59,7 @@ class QuickstartSource(FileSource):
             for line, start, end in piece.lines()
         ]
 
-    def _warn_of_left_out(self) -> None:
+    def _warn_of_files(self) -> None:
         """The summary lists these files; warnings would disturb the live view."""
 
 

@@ -14,9 +14,9 @@ descriptor.
     shorter, or other     a new generation, from its first byte
 
 A file's rotations share its key and are read oldest first. Among different files the newest goes first.
-A last line without its newline is returned once its file has been idle for a minute, with `once` as soon as nothing
-else is left to read. If it continues later, its rest is a line of its own, and so are the pieces of a line longer than
-LONGEST; a newline that follows such a piece ends it and is not an empty line.
+A last line without its newline is by default returned once its file has been idle for a minute, with `once` as soon as
+nothing else is left to read. If it continues later, its rest is a line of its own, and so are the pieces of a line
+longer than MAX_LINE_BYTES; a newline that follows such a piece ends it and is not an empty line.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ import os
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import nullcontext
 
+from moldau.connect.files.checksums import ContentChecksums
 from moldau.connect.files.discovery import FileFinder
 from moldau.connect.files.file_system import SAMPLE_BYTES, UTF_16, FileId, FileStat, LogFiles, OsLogFiles, why_not_text
 from moldau.connect.files.generations import HEAD_BYTES, FileGenerations
@@ -72,7 +73,8 @@ class FileFollower:
     `ran_ms`: when an earlier follower is known to have run; later rotations are read.
     `skips`: whether a new file is read only from its end on; its second argument says if this is the first scan.
     `headers`: whether blocks carry their file's first lines. `gone_ms`: how long a deleted file's positions are kept.
-    `watched`: the same files, if changes to them can be reported.
+    `watched`: the same files, if changes to them can be reported. `checksums`: for files that may be written again.
+    `last_line_ms`: how long a file must be unchanged before a last line without its newline is returned.
     """
 
     def __init__(
@@ -94,6 +96,8 @@ class FileFollower:
         headers: bool = False,
         gone_ms: int | None = None,
         watched: WatchedFiles | None = None,
+        checksums: ContentChecksums | None = None,
+        last_line_ms: int | None = None,
     ) -> None:
         self.has_scanned_all = False  # whether the last `read` looked at every file
         self._skips = skips
@@ -101,13 +105,16 @@ class FileFollower:
         self._gone_ms = _GONE_MS if gone_ms is None else gone_ms
         self._watched = watched
         self.left_out: dict[str, str] = {}  # what is not read, and why
+        self.split_lines: dict[str, bool] = {}  # files of which a line was returned too early, and whether that is sure
+        self._last_line_ms = (0 if once else _IDLE_MS) if last_line_ms is None else last_line_ms
+        self._checksums = checksums
         self._files = GzipFiles(files)
         self._plain_files = files
         self._finder = FileFinder(watched or files, named, folders, patterns, without, self.left_out, is_excluded)
         self._without = tuple(without)
         self._encoding = encoding
         self._once = once
-        self._generations = FileGenerations(self._files, MAX_GENERATIONS)
+        self._generations = FileGenerations(self._files, MAX_GENERATIONS, checksums)
         self._positions = self._generations.positions
         self.forgotten = self._generations.forgotten  # (key, generation) of obsolete positions
         self._trackers = TrackedFiles(self._files, most_files)
@@ -561,7 +568,7 @@ class FileFollower:
         start = max(tracker.offset, size - _EDGE_BYTES)
         data = self._files.pread(handle, max(0, size - start), start)
         end = last_line_end(data, feed) or last_line_end(data, "\r".encode(tracker.encoding))
-        if self._now_ms - tracker.stat.modified_ns // 1_000_000 >= _IDLE_MS or (not end and start > tracker.offset):
+        if self._age_ms(tracker) >= _IDLE_MS or (not end and start > tracker.offset):
             end = len(data)
         if not end:
             return None
@@ -613,7 +620,12 @@ class FileFollower:
             after = self._files.pread(handle, 2 * width, tracker.offset)
             if len(after) < width or after == both[:width]:
                 return b""
-            tracker.offset += 2 * width if after == both else width if after[:width] == both[width:] else 0
+            skipped = 2 * width if after == both else width if after[:width] == both[width:] else 0
+            is_short = tracker.position is not None and tracker.offset - tracker.position.start < _READ_BYTES
+            is_after_cr = self._files.pread(handle, width, max(0, tracker.offset - width)) == both[:width]
+            if is_short and not (skipped or is_after_cr):
+                self.split_lines[tracker.path] = True
+            tracker.offset += skipped
             tracker.line_ended = True
         room = most if tracker.limit is None else min(most, tracker.limit - tracker.offset)
         return self._files.pread(handle, room, tracker.offset) if room > 0 else b""
@@ -624,7 +636,7 @@ class FileFollower:
         for tracker in list(self._open.values()):
             if not tracker.matched:
                 self._close_if_deleted(tracker)
-            if not tracker.exhausted or (not self._once and self._now_ms - tracker.active_ms < _IDLE_MS):
+            if not tracker.exhausted or not self._is_idle(tracker):
                 continue
             may_be_replaced = not (self._once or tracker.was_copy_sought) and tracker.key in self._matched
             if may_be_replaced and self._sources.is_deleted(tracker):
@@ -645,6 +657,15 @@ class FileFollower:
                 self._trackers.remove(tracker)
         return blocks
 
+    def _is_idle(self, tracker: TrackedFile) -> bool:
+        has_last_line = tracker.stat.size > tracker.offset
+        if self._once:
+            return not (has_last_line and self._last_line_ms and self._age_ms(tracker) < self._last_line_ms)
+        return self._now_ms - tracker.active_ms >= (self._last_line_ms if has_last_line else _IDLE_MS)
+
+    def _age_ms(self, tracker: TrackedFile) -> int:
+        return self._now_ms - tracker.stat.modified_ns // 1_000_000
+
     def _close_if_deleted(self, tracker: TrackedFile) -> None:
         if tracker.generation is not None and tracker.id in self._trackers.handles:
             is_complete = tracker.stat.size == tracker.offset and self._sources.is_deleted(tracker)
@@ -663,7 +684,11 @@ class FileFollower:
         if not data or last_line_end(data, "\n".encode(tracker.encoding)):
             return None
         if self._once:
-            return self._block_of(tracker, handle, data) if self._files.fstat(handle).size == tracker.limit else None
+            if self._files.fstat(handle).size != tracker.limit:
+                return None
+            if not self._last_line_ms and self._age_ms(tracker) < _IDLE_MS:
+                self.split_lines[tracker.path] = False
+            return self._block_of(tracker, handle, data)
         # Its writer may have stopped within a character.
         return self._block_of(tracker, handle, data[: whole_characters(data, tracker.encoding)])
 
@@ -677,6 +702,8 @@ class FileFollower:
         block = LineBlock(
             tracker.key, tracker.generation, data, tracker.offset, tracker.encoding, newline, tracker.header
         )
+        if self._checksums is not None:
+            self._checksums.add(block, self._files, handle)
         tracker.position = block.position(self._now_ms)
         tracker.line_ended = data.endswith("\n".encode(tracker.encoding))
         tracker.offset, tracker.active_ms = tracker.position.end, self._now_ms

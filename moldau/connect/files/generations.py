@@ -7,17 +7,23 @@ A generation is one file's content from its first byte on: a rename does not end
 from __future__ import annotations
 
 import zlib
+from contextlib import suppress
 
+from moldau.connect.files.checksums import ContentChecksums
 from moldau.connect.files.file_system import FileId, LogFiles
 from moldau.connect.files.positions import CHECKSUM_BYTES, FilePosition
 
 HEAD_BYTES = 1024
+_CLOCK_ERROR_MS = 2000  # of a file's modification time
 
 
 class FileGenerations:
-    """Positions by generation. Only the `most` generations of a key that were read last are kept."""
+    """Positions by generation. Only the `most` generations of a key that were read last are kept.
 
-    def __init__(self, files: LogFiles, most: int) -> None:
+    With `checksums`, a file holds a generation only if all that was read from it is unchanged.
+    """
+
+    def __init__(self, files: LogFiles, most: int, checksums: ContentChecksums | None = None) -> None:
         self.positions: dict[str, FilePosition] = {}
         self.by_key: dict[str, dict[str, None]] = {}  # the one that was read last comes last
         self.forgotten: list[tuple[str, str]] = []  # (key, generation)
@@ -26,6 +32,7 @@ class FileGenerations:
         self._by_inode: dict[str, dict[str, None]] = {}
         self._files = files
         self._most = most
+        self._checksums = checksums
 
     def new_name(self, file_id: FileId, head: bytes) -> str:
         """The name of a generation that begins with `head`."""
@@ -50,7 +57,21 @@ class FileGenerations:
         if not has_head(generation, self._files.pread(handle, HEAD_BYTES, 0)):
             return False
         line = self._files.pread(handle, min(position.end - position.start, CHECKSUM_BYTES), position.start)
-        return zlib.crc32(line) == position.check and bool(self._files.pread(handle, 1, max(0, position.end - 1)))
+        if zlib.crc32(line) != position.check or not self._files.pread(handle, 1, max(0, position.end - 1)):
+            return False
+        return self._has_content(generation, position, handle)
+
+    def _has_content(self, generation: str, position: FilePosition, handle: int) -> bool:
+        if self._checksums is None:
+            return True
+        stat = self._files.fstat(handle)
+        if generation in self.closed and generation != next(reversed(self.by_key[position.key])):
+            with suppress(OSError):
+                if self._files.stat(position.key).id == stat.id:  # an export that undoes a change is news, too
+                    return False
+        if stat.id == inode_of(generation) and stat.modified_ns // 1_000_000 < position.seen_ms - _CLOCK_ERROR_MS:
+            return True
+        return self._checksums.matches(generation, self._files, handle, stat)
 
     def remember(self, generation: str, position: FilePosition) -> None:
         self.positions[generation] = position
@@ -73,6 +94,8 @@ class FileGenerations:
         self.closed_changes.discard(generation)
         key = self.positions.pop(generation).key
         self.forgotten.append((key, generation))
+        if self._checksums is not None:
+            self._checksums.forget(generation)
         for index, name in ((self.by_key, key), (self._by_inode, _inode_of(generation))):
             del index[name][generation]
             if not index[name]:

@@ -5,6 +5,7 @@
 
 `"closed": true` is added when the content is gone and needs no further warning. A record that spans a rotation moves
 two positions at once, but a batch has one: `"earlier"` then has the other, as JSON, until that is stored itself.
+A CSV file's offset also has its `"header"`. Plain data has `"checksum"`, the CRC of its first `"checked"` bytes.
 
 A connector that finds no line at its first start stores {"started": true} and {"seen": ...}, so that the next start
 reads the rotations made since then. With read.from=end it always does, and adds `"skipping": true` until the end of
@@ -20,6 +21,7 @@ from typing import Any
 
 import msgspec
 
+from moldau.connect.files.checksums import Checksum
 from moldau.connect.files.generations import HEAD_BYTES
 from moldau.connect.files.positions import CHECKSUM_BYTES, FilePosition, LineBlock
 from moldau.connect.records import Positions, SourceBatch, SourceRecord
@@ -34,6 +36,8 @@ class StoredOffsets:
     def __init__(self, positions: Positions, paths: Sequence[str], now_ms: int) -> None:
         self.known: dict[str, FilePosition] = {}
         self.closed: list[str] = []
+        self.headers: dict[str, str] = {}
+        self.checksums: dict[str, Checksum] = {}
         self.ran_ms = max((int(at["seen"] or 0) for _, at in positions if "seen" in at), default=None)
         started = positions.get(_STARTED) or {}
         self.skipping_since_ms = int(started["seen"] or 0) if started.get("skipping") else None
@@ -44,6 +48,10 @@ class StoredOffsets:
                 start, end, check, seen_ms = (int(at.get(name) or 0) for name in ("line", "position", "check", "seen"))
                 self.known[generation] = FilePosition(key, start, end, check, seen_ms)
                 self.closed += [generation] if at.get("closed") else []
+                if isinstance(header := at.get("header"), str):
+                    self.headers[generation] = header
+                if at.get("checked"):
+                    self.checksums[generation] = Checksum(int(at["checked"] or 0), int(at.get("checksum") or 0))
                 if isinstance(earlier := at.get("earlier"), str):
                     for name, numbers in msgspec.json.decode(earlier, type=_Earlier).items():
                         implied[name] = FilePosition(key, *numbers)
@@ -87,6 +95,18 @@ def batches_at(records: Sequence[SourceRecord], positions: Mapping[str, FilePosi
     yield SourceBatch(records, partition, {**position, "earlier": text})
     yield from (batch_at([], name, at) for name, at in earlier.items())
     yield SourceBatch([], partition, position)
+
+
+def with_content(batch: SourceBatch, headers: Mapping[str, str], checksums: Mapping[str, Checksum]) -> SourceBatch:
+    """The batch, with its generation's header and checksum in its offset."""
+    generation = str(batch.partition.get("generation"))
+    header, checksum = headers.get(generation), checksums.get(generation)
+    if batch.position is None or not (header or checksum):
+        return batch
+    position = {**batch.position, "header": header} if header else dict(batch.position)
+    if checksum:
+        position["checked"], position["checksum"] = checksum
+    return SourceBatch(batch.records, batch.partition, position)
 
 
 def started_batch(now_ms: int, *, skipping: bool = False) -> SourceBatch:

@@ -42,6 +42,13 @@ class FileSettings(ParserSettings):
         "multiline.rules", list[str], None, allowed=LANGUAGES, doc="The languages whose stack traces are kept together."
     )
     wait_ms = Setting("multiline.wait.ms", int, 1000, least=0, doc="How long a record waits for its next line.")
+    last_line_ms = Setting(
+        "last.line.wait.ms",
+        int,
+        None,
+        least=0,
+        doc="How long a last line without a line end must be unchanged. By default a minute; with --once, 0.",
+    )
     most_files = Setting("files.max", int, MAX_OPEN_FILES, least=1, doc="The maximum number of open files.")
     most_watches = Setting(
         "files.watches.max", int, MAX_WATCHES, least=0, doc="The maximum number of folders that inotify watches."

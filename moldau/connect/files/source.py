@@ -15,6 +15,7 @@ from typing import Any
 from moldau.connect.connector import SourceConnector
 from moldau.connect.encoded_records import encoded_same_key, writes_plain_json
 from moldau.connect.files import offsets, oversized
+from moldau.connect.files.checksums import ContentChecksums
 from moldau.connect.files.file_system import FileStat, OsLogFiles
 from moldau.connect.files.follower import FileFollower
 from moldau.connect.files.globs import exclusion, is_pattern, rejoin_braces
@@ -22,12 +23,14 @@ from moldau.connect.files.multiline import Assembler, MultilineAssembler, lines_
 from moldau.connect.files.offsets import printable
 from moldau.connect.files.positions import LineBlock
 from moldau.connect.files.records.containers import FORMATS
+from moldau.connect.files.records.csv_headers import CsvHeaders
 from moldau.connect.files.records.csv_rows import CsvRowAssembler
 from moldau.connect.files.records.joiner import JoinLimits, RecordJoiner, Released
 from moldau.connect.files.records.stack_traces import MultilineRule, StackTraces, StartPattern
 from moldau.connect.files.records.values import FileValues
 from moldau.connect.files.settings import FileSettings, file_encoding
 from moldau.connect.files.watched_files import WatchedFiles
+from moldau.connect.parsing.values import CsvValueParser
 from moldau.connect.patterns import PatternTimeout
 from moldau.connect.records import Positions, SameKeyRecords, SourceBatch, SourceRecord
 from moldau.connect.settings import BadSettings
@@ -42,6 +45,14 @@ _WATCHED_FACTOR = 10
 _LONGEST_WATCHED_PAUSE_S = 60.0
 _LONGEST_PARTIAL_PAUSE_S = 0.2
 _CONTAINER_GONE_MS = 600_000  # a pod's path never returns
+_OPEN_LINE = (
+    "%s: the last line of %s has no line end and was just written, so it may be incomplete. "
+    "To leave such a line for the next run, set last.line.wait.ms."
+)
+_SPLIT_LINE = (
+    "%s: a line of %s has continued after it was read, so it is split into two records. "
+    "To wait longer for a line end, raise last.line.wait.ms."
+)
 
 
 class FileSource(FileSettings, SourceConnector):
@@ -79,10 +90,12 @@ class FileSource(FileSettings, SourceConnector):
         self._skipping_since_ms = now_ms if self._skips_all else stored.skipping_since_ms
         self._left_out: set[str] = set()
         self._oversized: set[str] = set()  # files that were warned about
+        self._split: set[tuple[str, bool]] = set()  # likewise
         self._gap: str | None = None  # that was warned about
         self._look_s = self._scan_all_s = 0.0  # the earliest times for the next scan, and for the next full one
         self._scan_s = 0.0  # the CPU time of the last full scan
-        self._prepare_records()
+        self._checksums = ContentChecksums(stored.checksums)
+        self._prepare_records(stored)
         self._watched = WatchedFiles(0 if self.once else self.most_watches)
         self._is_excluded = (
             exclusion(list(map(_exclude_pattern, rejoin_braces(self.excludes)))) if self.excludes else None
@@ -105,9 +118,11 @@ class FileSource(FileSettings, SourceConnector):
             ran_ms=stored.ran_ms,
             is_excluded=self._is_excluded,
             skips=self._skips,
-            headers=self._values.needs_header,
+            headers=self._headers is not None and self._headers.are_in_files,
             gone_ms=_CONTAINER_GONE_MS if self.gone_ms is None and self.container_format else self.gone_ms,
             watched=self._watched,
+            checksums=None if self.has_log_fields else self._checksums,
+            last_line_ms=self.last_line_ms,
         )
 
     def poll(self, wait_s: float) -> SourceBatch | None:
@@ -120,7 +135,8 @@ class FileSource(FileSettings, SourceConnector):
                 if now >= deadline and not (self._events and self._events.waiting):
                     return None
                 time.sleep(max(0.0, min(max(_LOOK_S, self._look_s - now), max(deadline - now, _LOOK_S))))
-        return self._batches.popleft()
+        headers = {} if self._headers is None else self._headers.by_generation
+        return offsets.with_content(self._batches.popleft(), headers, self._checksums.by_generation)
 
     def stop(self) -> None:
         if self._follower is not None:
@@ -132,10 +148,11 @@ class FileSource(FileSettings, SourceConnector):
     def _excluded_folders(self) -> list[str]:
         return []
 
-    def _prepare_records(self) -> None:
+    def _prepare_records(self, stored: offsets.StoredOffsets) -> None:
         is_container = self.container_format is not None
         parser = self.value_parser(self.counts) if self.parser is not None or is_container else None
         node = self.node or (os.environ.get("NODE_NAME") if is_container else None) or None
+        self._headers = CsvHeaders(parser, stored.headers, stored.known) if isinstance(parser, CsvValueParser) else None
         self._values = FileValues(
             parser,
             node,
@@ -143,6 +160,7 @@ class FileSource(FileSettings, SourceConnector):
             self.counts,
             as_json=writes_plain_json(self.converters),
             as_data=not self.has_log_fields,
+            headers=self._headers,
         )
         self._begins = self.start_pattern()
         self._events: Assembler | None = None
@@ -157,8 +175,8 @@ class FileSource(FileSettings, SourceConnector):
             )
         elif self.begins is not None:
             self._events = MultilineAssembler(self._is_first_line, self.wait_ms)
-        elif self.parser == "csv":
-            self._events = CsvRowAssembler(self._values.table_of, self.wait_ms)
+        elif self._headers is not None:
+            self._events = CsvRowAssembler(self._headers.table_of, self.wait_ms)
 
     def _is_first_line(self, line: str) -> bool:
         try:
@@ -191,6 +209,8 @@ class FileSource(FileSettings, SourceConnector):
         for block in blocks:
             if block.is_skipped:
                 self.counts["skipped_files"] += 1
+                if self._headers is not None:
+                    self._headers.of(block)  # the next generation may need it
                 self._batches.append(offsets.batch_at([], block.generation, block.position(now_ms)))
         wanted = [block for block in blocks if not block.is_skipped]
         if self._joiner is None:
@@ -212,8 +232,12 @@ class FileSource(FileSettings, SourceConnector):
         if not self._has_run and not blocks and not held:
             self._batches.append(offsets.started_batch(now_ms))
         self._has_run = True
-        self._warn_of_left_out()
-        self._batches.extend(offsets.removal_batch(*each) for each in follower.forgotten if each[1] not in held)
+        self._warn_of_files()
+        for key, generation in follower.forgotten:
+            if generation not in held:
+                self._batches.append(offsets.removal_batch(key, generation))
+                if self._headers is not None:
+                    self._headers.forget(key, generation)
         follower.forgotten[:] = [each for each in follower.forgotten if each[1] in held]
         return bool(blocks)
 
@@ -266,8 +290,14 @@ class FileSource(FileSettings, SourceConnector):
             return encoded_same_key(self.converters, self.topic, key, values)
         return SameKeyRecords(self.topic, key, values)
 
-    def _warn_of_left_out(self) -> None:
+    def _warn_of_files(self) -> None:
         assert self._follower is not None
+        while self._follower.split_lines:
+            path, is_sure = self._follower.split_lines.popitem()
+            self.counts.update(["split_lines"] if is_sure else [])
+            if (path, is_sure) not in self._split:
+                self._split.add((path, is_sure))
+                logger.warning(_SPLIT_LINE if is_sure else _OPEN_LINE, self.name, printable(path))
         self._left_out &= self._follower.left_out.keys()
         for path in self._follower.left_out.keys() - self._left_out:
             self._left_out.add(path)

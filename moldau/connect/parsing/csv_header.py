@@ -71,6 +71,11 @@ def find_header(lines: Sequence[str], delimiter: str, quote: str) -> CsvHeader:
     )
 
 
+def are_names(cells: Sequence[str]) -> bool:
+    """Return whether no cell is a number or a time."""
+    return not any(map(_NUMBER_OR_TIME.fullmatch, cells))
+
+
 def _directive_header(lines: Sequence[str], first: int, delimiters: str, quote: str) -> CsvHeader | None:
     directives = list(takewhile(lambda line: line.startswith("#"), lines[first:]))
     for line in reversed(directives):
@@ -140,7 +145,7 @@ def _groups_columns(row: _Row, later: Sequence[_Row]) -> bool:
 
 
 def _has_names(row: _Row) -> bool:
-    return not any(map(_NUMBER_OR_TIME.fullmatch, row.cells))
+    return are_names(row.cells)
 
 
 def _fits(header: _Row, row: _Row) -> bool:

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import csv
 import io
+import os
 import random
+import time
+import zlib
 from collections import Counter
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from moldau.connect import BadSettings
+from moldau.connect import BadSettings, Positions
 from moldau.connect.converters.json_converter import JsonConverter
 from moldau.connect.files.positions import LineBlock
 from moldau.connect.files.records.csv_rows import CsvRowAssembler
@@ -163,3 +166,136 @@ def test_plain_data_that_is_too_large_is_sent_in_pieces(tmp_path: Path) -> None:
 def test_plain_data_rejects_the_settings_of_logs(settings: dict[str, str]) -> None:
     with pytest.raises(BadSettings, match=r"parser\.log\.fields"):
         FileSource("c", {"file": "a", "topic": "t", **JSON, **settings})
+
+
+def run(topics: MemoryTopics, path: Path, settings: dict[str, str] = CSV, *, once: bool = False) -> list[Any]:
+    """The values that a new start finds."""
+    before, source = len(topics.records), FileSource("c", {"file": str(path), "topic": "t", **settings})
+    source.once = once
+    topics.run(source)
+    return [record.value for record in topics.records[before:]]
+
+
+@pytest.mark.parametrize(
+    ("first", "delimiter", "settings"),
+    [
+        ("id,user\n0,eve\n", ",", {}),
+        ("sep=:\nid:user\n0:eve\n", ":", {}),
+        ("#Fields: id user\n0 eve\n", " ", {}),
+        ("id,user\n0,eve\n", ",", {"read.from": "end"}),
+        ("a,b\n0,eve\n", ",", {"parser.csv.columns": "id,user", "parser.csv.header": "true"}),
+    ],
+)
+def test_a_truncated_file_without_a_header_keeps_its_columns(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, first: str, delimiter: str, settings: dict[str, str]
+) -> None:
+    topics, path = MemoryTopics(), tmp_path / "a.csv"
+    path.write_text(first)
+    run(topics, path, CSV | settings)
+    values = []
+    for content in ("1,ann\n", "1,ann\n2,bob\n", "2,bob\n"):
+        path.write_text(content.replace(",", delimiter))
+        values += run(topics, path, CSV | settings)
+    assert values == [*ROWS, ROWS[1]]
+    assert caplog.text.count("keeps the columns") == 2
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "row", "warning"),
+    [
+        ("id,user\n", "user,id\nann,1\n", ROWS[0], None),
+        ("id,user\n", "id,2026\n1,5\n", {"id": "1", "2026": "5"}, None),
+        ("id,user\n", "x,ann\ny,bob\n", {"x": "y", "ann": "bob"}, "has no earlier column"),
+        ("id,user\n", "a,b,2026\n1,2,3\n", {"a": "1", "b": "2", "2026": "3"}, "has no earlier column"),
+        ("2024,2025\n", "2026,2027\n1,2\n", {"2026": "1", "2027": "2"}, "has a number or a time"),
+    ],
+)
+def test_a_new_header_replaces_the_earlier_one(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, first: str, second: str, row: Any, warning: str | None
+) -> None:
+    topics, path = MemoryTopics(), tmp_path / "a.csv"
+    path.write_text(first)
+    run(topics, path)
+    caplog.clear()
+    path.write_text(second)
+    assert run(topics, path) == [row]
+    assert warning in caplog.text if warning else "its header" not in caplog.text
+
+
+def export(path: Path, price: int, count: int = 1000, *, in_place: bool = True) -> None:
+    written = path if in_place else path.with_name("new")
+    written.write_text("id,price\n" + "".join(f"{row},{price if row == 500 else 100}\n" for row in range(count)))
+    os.utime(written, ns=(0, time.time_ns()))  # the file system's own clock may not have moved
+    written.replace(path)
+
+
+@pytest.mark.parametrize("in_place", [True, False])
+@pytest.mark.parametrize("restarts", [True, False])
+def test_an_export_is_read_again_if_any_row_has_changed(tmp_path: Path, in_place: bool, restarts: bool) -> None:
+    topics, path = MemoryTopics(), tmp_path / "a.csv"
+    source, counts = FileSource("c", {"file": str(path), "topic": "t", **CSV}), []
+    source.start(Positions())
+    for price, count in ((100, 1000), (100, 1000), (999, 1000), (100, 1000), (100, 1002), (555, 1003)):
+        export(path, price, count, in_place=in_place)
+        if restarts:
+            counts.append(len(run(topics, path)))
+        else:
+            counts.append(sum(len(batch.records) for batch in iter(lambda: source.poll(0), None)))
+    source.stop()
+    assert counts == [1000, 0, 1000, 1000, 2, 1003]
+
+
+def test_a_crash_within_an_export_repeats_no_row(tmp_path: Path) -> None:
+    topics, path = MemoryTopics(), tmp_path / "a.csv"
+    export(path, 100)
+    topics.run(FileSource("c", {"file": str(path), "topic": "t", "batch.size": "100", **CSV}), batches=3)
+    run(topics, path)
+    assert [record.value["id"] for record in topics.records] == list(map(str, range(1000)))
+    assert run(topics, path) == []
+
+
+@pytest.mark.parametrize(
+    "added", [{}, {"header": "sep=,\nid,user", "checked": 14, "checksum": zlib.crc32(b"id,user\n1,ann\n")}]
+)
+def test_offsets_with_and_without_header_and_checksum_are_resumed(tmp_path: Path, added: dict[str, Any]) -> None:
+    topics, path = MemoryTopics(), tmp_path / "a.csv"
+    path.write_text("id,user\n1,ann\n2,bob\n")
+    generation = f"{path.stat().st_dev:x}-{path.stat().st_ino:x}-14-{zlib.crc32(path.read_bytes()[:14]):08x}"
+    offset = {"position": 14, "line": 8, "check": zlib.crc32(b"1,ann\n"), "seen": 1}
+    topics.positions.set({"filename": str(path), "generation": generation}, offset | added)
+    assert (run(topics, path), run(topics, path)) == (ROWS[1:], [])
+
+
+def test_a_line_that_once_reads_too_early_is_reported(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    topics, path = MemoryTopics(), tmp_path / "a.csv"
+    path.write_text("id,user\n1,a")
+    assert run(topics, path, once=True) == [{"id": "1", "user": "a"}]
+    assert "may be incomplete" in caplog.text
+    path.write_text("id,user\n1,ann\n")
+    run(topics, path, once=True)
+    assert "split into two records" in caplog.text
+
+
+@pytest.mark.parametrize("content", ["id,user\n1,ann", "id,user\r1,ann\r"])
+def test_an_old_line_that_only_gets_its_end_is_not_reported(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, content: str
+) -> None:
+    topics, path = MemoryTopics(), tmp_path / "a.csv"
+    path.write_bytes(content.encode())
+    os.utime(path, (1000, 1000))
+    run(topics, path, once=True)
+    path.write_bytes(content.encode() + (b"2,bob\r" if "\r" in content else b"\n2,bob\n"))
+    assert (run(topics, path, once=True), caplog.text) == (ROWS[1:], "")
+
+
+def test_a_recent_last_line_can_be_left_for_the_next_run(tmp_path: Path) -> None:
+    topics, path, settings = MemoryTopics(), tmp_path / "a.csv", CSV | {"last.line.wait.ms": "3600000"}
+    path.write_text("id,user\n1,ann\n2,b")
+    assert run(topics, path, settings, once=True) == ROWS[:1]
+    path.write_text("id,user\n1,ann\n2,bob")
+    os.utime(path, (1000, 1000))
+    assert run(topics, path, settings, once=True) == ROWS[1:]
+
+
+def test_a_running_source_reads_a_last_line_after_the_wait(tmp_path: Path) -> None:
+    assert read(tmp_path / "a.csv", "id,user\n1,ann\n2,bob", CSV | {"last.line.wait.ms": "0"})[0] == ROWS

@@ -13,16 +13,15 @@ import msgspec
 from moldau.connect.files import oversized
 from moldau.connect.files.positions import LineBlock
 from moldau.connect.files.records.containers import container_fields
+from moldau.connect.files.records.csv_headers import CsvHeaders
 from moldau.connect.files.records.joiner import Joined
 from moldau.connect.log_records import UNPARSED
-from moldau.connect.parsing.csv_lines import CsvTable
 from moldau.connect.parsing.parsed_line import COMMON
-from moldau.connect.parsing.values import CsvValueParser, DataParser, ValueParser
+from moldau.connect.parsing.values import DataParser, ValueParser
 
 logger = logging.getLogger("moldau.connect")
 
 _CACHED_FILES = 16_384
-_CACHED_HEADERS = 256
 _GROWTH = 1024  # no value is this many times its line's length, even if nested JSON is flattened
 _encode = msgspec.json.Encoder().encode
 
@@ -42,8 +41,9 @@ class FileValues:
         *,
         as_json: bool = False,
         as_data: bool = False,
+        headers: CsvHeaders | None = None,
     ) -> None:
-        self.needs_header = parser is not None and parser.needs_header
+        self._headers = headers
         self._parser = parser
         self._node = {} if node is None else {"node": node}
         self._too_large = too_large
@@ -51,18 +51,13 @@ class FileValues:
         self._as_data = as_data
         self._has_warned = False
         self.are_encoded = as_json and parser is not None and not as_data
-        self._with_header = lru_cache(_CACHED_HEADERS)(self._parser_for)
         self._container_fields = lru_cache(_CACHED_FILES)(container_fields)
-
-    def table_of(self, block: LineBlock) -> CsvTable:
-        """The table of a block's file, for parser=csv."""
-        return self._with_header(block.header, block.encoding, block.newline)[0].table
 
     def of_block(self, file: str, block: LineBlock, texts: Sequence[str], most: int, now_ms: int) -> Sequence[Any]:
         """The values of `texts`, which are the block's lines or multiline records. A header has none."""
-        if block.header is None:
+        if block.header is None or self._headers is None:
             return self.of_lines(file, texts, len(block.data), most, now_ms)
-        parser, header_starts = self._with_header(block.header, block.encoding, block.newline)
+        parser, header_starts = self._headers.of(block)
         if header_lines := sum(start >= block.start for start in header_starts):
             texts = _without_lines(texts, header_lines)
             titles = parser.table.header.title_count
@@ -111,15 +106,6 @@ class FileValues:
             return self._fitting_json(file, texts, list(map(_encode, values)), fields, most)
         has_attributes = any(record.attributes for record in records)
         return self._fitting(file, texts, values, fields, most, measure_all=has_attributes)
-
-    def _parser_for(self, head: bytes | None, encoding: str, newline: str) -> tuple[CsvValueParser, list[int]]:
-        """The parser for a file that begins with `head`, and the position of each line up to its header's last."""
-        assert isinstance(self._parser, CsvValueParser)
-        if not head:
-            return self._parser, []
-        block = LineBlock("", "", head, 0, encoding, newline)
-        parser = self._parser.with_header(*block.texts())
-        return parser, [start for _, start, _ in block.lines()[: parser.table.header.line_count]]
 
     def _data(self, fields: dict[str, Any] | None, file: str, text: str, most: int) -> list[dict[str, Any]]:
         if fields is not None and oversized.size_of(fields) <= most:

@@ -1,0 +1,100 @@
+"""Finds the header that applies to each generation of a CSV file.
+
+A writer that does not notice a rotation, as with copytruncate, does not repeat its header. The new generation keeps the
+columns of the previous one if its first row fits them, has a number or a time, and has none of their names. Headers are
+stored with the offsets, because the file that had one may be gone at the next start.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping, Sequence
+from functools import lru_cache
+from typing import NamedTuple
+
+from moldau.connect.files.offsets import printable
+from moldau.connect.files.positions import FilePosition, LineBlock
+from moldau.connect.parsing.csv_header import CsvHeader, are_names
+from moldau.connect.parsing.csv_lines import CsvTable
+from moldau.connect.parsing.values import CsvValueParser
+
+logger = logging.getLogger("moldau.connect")
+
+_CACHED_HEADERS = 256
+_STORED_CHARACTERS_MAX = 8192  # a header is written with each offset
+_ADVICE = "If the file has no header, set parser.csv.columns and no parser.csv.header"
+
+
+class FileHeader(NamedTuple):
+    """A generation's parser, and the position of each line up to its header's last: none if it has no such line."""
+
+    parser: CsvValueParser
+    line_starts: Sequence[int]
+
+
+class CsvHeaders:
+    """The headers of all followed files. `stored` and `positions` are those of earlier runs, by generation."""
+
+    def __init__(
+        self, parser: CsvValueParser, stored: Mapping[str, str], positions: Mapping[str, FilePosition]
+    ) -> None:
+        # Each is the text of a CSV file without rows, or "" if no later generation can use it.
+        self.by_generation = {generation: stored.get(generation, "") for generation in positions}
+        oldest_first = sorted(positions, key=lambda generation: positions[generation].seen_ms)
+        self._newest = {positions[generation].key: generation for generation in oldest_first}
+        self.are_in_files = parser.needs_header
+        self._parser = parser
+        self._choose = lru_cache(_CACHED_HEADERS)(self._chosen)
+
+    def of(self, block: LineBlock) -> FileHeader:
+        """Return the header of a block's generation."""
+        if not block.header:
+            return FileHeader(self._parser, [])
+        is_new = block.generation not in self.by_generation
+        known = self.by_generation.get(self._newest.get(block.key, "") if is_new else block.generation, "")
+        header = self._choose(block.header, block.encoding, block.newline, known)
+        if header.parser.table.header.cells:
+            self.by_generation[block.generation] = _stored(header.parser.table.header)
+            if is_new:
+                self._newest[block.key] = block.generation
+                self._report(printable(block.key), header, known)
+        return header
+
+    def table_of(self, block: LineBlock) -> CsvTable:
+        """Return the table of a block's generation."""
+        return self.of(block).parser.table
+
+    def forget(self, key: str, generation: str) -> None:
+        self.by_generation.pop(generation, None)
+        if self._newest.get(key) == generation:
+            del self._newest[key]
+
+    def _chosen(self, head: bytes, encoding: str, newline: str, known: str) -> FileHeader:
+        block = LineBlock("", "", head, 0, encoding, newline)
+        parser = self._parser.with_header(*block.texts())
+        own = parser.table.header
+        if known and known != _stored(own):
+            earlier = self._parser.with_header(*known.split("\n"))
+            cells = earlier.table.dialect.cells(own.text) or []
+            is_row = not are_names(cells) and earlier.table.fields(own.text) is not None
+            if is_row and not _share_names(cells, earlier.table.header.cells):
+                return FileHeader(earlier, [])
+        return FileHeader(parser, [start for _, start, _ in block.lines()[: own.line_count]])
+
+    def _report(self, file: str, header: FileHeader, known: str) -> None:
+        cells = header.parser.table.header.cells
+        if not header.line_starts:
+            logger.warning("%s begins again without a header, so it keeps the columns that it had", file)
+        elif not known and not are_names(cells):
+            logger.warning("The first row of %s is taken as its header, but has a number or a time. %s", file, _ADVICE)
+        elif known and not _share_names(cells, self._parser.with_header(*known.split("\n")).table.header.cells):
+            logger.warning("The first row of %s is taken as its header, but has no earlier column. %s", file, _ADVICE)
+
+
+def _stored(header: CsvHeader) -> str:
+    text = f"sep={header.dialect.delimiter}\n{header.text}"
+    return text if are_names(header.cells) and len(text) <= _STORED_CHARACTERS_MAX else ""
+
+
+def _share_names(cells: Sequence[str], others: Sequence[str]) -> bool:
+    return not {cell.strip() for cell in cells if cell.strip()}.isdisjoint(map(str.strip, others))
