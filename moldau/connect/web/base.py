@@ -93,6 +93,7 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
     retryable: ClassVar[frozenset[int]] = frozenset({408, 423, 425, 429, 444, 460, 499, *range(500, 600)})
     mixes_routes: ClassVar[bool] = True  # whether one request may have items of several routes
     endpoint: Endpoint
+    _fatal: ConnectorTaskFailed | None
     _is_started = False
 
     @abstractmethod
@@ -224,7 +225,7 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         self._why = ""  # of the last failure, until a request succeeds
         self._retry_s = 0.0
         self._not_before_s = 0.0  # the server's Retry-After, which also holds at a stop
-        self._fatal: ConnectorTaskFailed | None = None
+        self._fatal = None
         self._is_committed = False  # all before the failure
 
     def _items(self, records: Sequence[SinkRecord]) -> Iterator[Item]:
