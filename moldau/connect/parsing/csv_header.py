@@ -117,13 +117,22 @@ def _header_index(rows: Sequence[_Row], *, is_guess: bool) -> int | None:
         if _is_title(row, is_fitted=is_fitted or not later) or _groups_columns(row, later):
             continue
         if not index:
-            return 0
-        # The cells of a file with one column may contain any delimiter, so its name must not pass for a title.
-        is_one_name = len(rows[0].cells) == 1 and not rows[0].is_before_blank and " " not in rows[0].text
-        may_be_values = is_one_name and (is_guess or all(map(_has_names, later)))
-        is_sure = (is_fitted or not later) and not may_be_values
+            return None if is_guess and later and all(len(other.cells) == 1 for other in later) else 0
+        is_sure = (is_fitted or not later) and not _may_be_one_column(rows, index, is_guess=is_guess)
         return index if is_sure and _has_names(row) else None
     return None
+
+
+def _may_be_one_column(rows: Sequence[_Row], index: int, *, is_guess: bool) -> bool:
+    """Whether the first line may name the only column, whose cells can contain any delimiter, and not be a title."""
+    first, row, later = rows[0], rows[index], _rows_after(rows, index)
+    if len(first.cells) > 1 or first.text.startswith("#") or any(title.is_before_blank for title in rows[:index]):
+        return False
+    is_word = " " not in first.text
+    has_numbers = any(_fits(row, other) and not _has_names(other) for other in later)
+    if is_guess:
+        return is_word or not has_numbers
+    return not has_numbers and (is_word or ", " in row.text)
 
 
 def _is_title(row: _Row, *, is_fitted: bool) -> bool:

@@ -158,6 +158,10 @@ class CsvValueParser(DataParser):
         if len(header.cells) < 2 or forms.isdisjoint(texts):  # a single name may also be a value
             return texts
         kept = [text for text in texts if text not in forms]
+        if not self._counts["repeated_headers"]:
+            logger.info(
+                "A line that repeats its file's header is skipped. The counter repeated_headers has further ones."
+            )
         self._counts["repeated_headers"] += len(texts) - len(kept)
         return kept
 

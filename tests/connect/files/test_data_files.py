@@ -44,6 +44,7 @@ def read(path: Path, content: str | bytes, settings: dict[str, str]) -> tuple[li
         "id\tuser\r\n1\tann\r\n2\tbob\r\n".encode("utf-16"),
         'id, "user"\n1, "ann"\n2, bob\n',
         "id | user\n1  | ann\n2  | bob\n",
+        "Users of March\nid;user\n1;ann\n2;bob\n",
         "Users\nid,user\n1,ann\n2,bob\n",
         "Users of March;\n;\nid;user\n1;ann\n2;bob\n",
         "# users, by id, of March\n# version 2\nid,user\n1,ann\n2,bob\n",
@@ -71,6 +72,10 @@ def test_the_header_is_found(tmp_path: Path, content: str | bytes, batch_size: s
         ("a;net (EUR,CZK)\nx;1,5\n", [{"a": "x", "net (EUR,CZK)": "1,5"}]),
         ("a;net, EUR\nx;1,5\n", [{"a": "x", "net, EUR": "1,5"}]),
         ("#Fields: a,b\n#Fields: a,b\n1,2\n#Fields: b,a\n", [{"a": "1", "b": "2"}, {"unparsed_line": "#Fields: b,a"}]),
+        ("my tags\na;b\nc;d\n", [{"my tags": "a;b"}, {"my tags": "c;d"}]),
+        ("my tags\na|b\n", [{"my tags": "a|b"}]),
+        ("name|alias\nann\n", [{"name|alias": "ann"}]),
+        ("Full name\nLee, Ann\nRay, Bob\n", [{"unparsed_line": "Lee, Ann"}, {"unparsed_line": "Ray, Bob"}]),
         ("tags\na;b\nc;d\n", [{"tags": "a;b"}, {"tags": "c;d"}]),
         ("id,my tags\nx,a;b;c\ny,d;e;f\n", [{"id": "x", "my tags": "a;b;c"}, {"id": "y", "my tags": "d;e;f"}]),
         (",user\nx,ann\ny,bob\n", [{"column_1": "x", "user": "ann"}, {"column_1": "y", "user": "bob"}]),
@@ -101,6 +106,12 @@ def test_a_file_that_grows_line_by_line_with_restarts(tmp_path: Path) -> None:
 def test_skipped_lines_are_counted(tmp_path: Path) -> None:
     counts = read(tmp_path / "a.csv", "Users of March\n\nid,user\n1,ann\n\n2,bob\nid,user\n", CSV)[1]
     assert counts == {"title_lines": 1, "blank_lines": 1, "repeated_headers": 1}
+
+
+def test_guesses_are_logged(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("INFO")
+    read(tmp_path / "a.csv", "Users of March\nid;user\n1;ann\nid;user\nid;user\n", CSV | {"batch.size": "1"})
+    assert [caplog.text.count(text) for text in ("is in line 2", "delimiter is ';'", "repeats its")] == [1, 1, 1]
 
 
 def test_a_repeated_column_name_causes_a_warning(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

@@ -82,7 +82,9 @@ class CsvHeaders:
         return FileHeader(parser, [start for _, start, _ in block.lines()[: own.line_count]])
 
     def _report(self, file: str, header: FileHeader, known: str) -> None:
-        cells = header.parser.table.header.cells
+        cells, delimiter = header.parser.table.header.cells, header.parser.table.dialect.delimiter
+        if delimiter != self._parser.table.dialect.delimiter:
+            logger.info("The header of %s shows that its delimiter is %r", file, delimiter)
         if not header.line_starts:
             logger.warning("%s begins again without a header, so it keeps the columns that it had", file)
         elif not known and not are_names(cells):
