@@ -112,9 +112,9 @@ class BaseSqlSink(SinkConnector):
         self._database.statement_rows = options.statement_rows
         is_changed = options.is_written or options.field_types or "${source." in options.table_format
         self.takes_rows = options.pk_mode == "none" and not is_changed  # the values are the rows
-        self._writer = BatchWriter(self._database, options, self.name)
         self._offsets = SinkOffsetsTable(self._database, self.name)
-        self._writer.rows.may_round = self.rounding == "allow" or (self.rounding == "auto" and self._offsets.rounds())
+        may_round = self.rounding == "allow" or (self.rounding == "auto" and self._offsets.rounds())
+        self._writer = BatchWriter(self._database, options, self.name, may_round=may_round)
         self._warnings = dict(_WARNINGS)
         self._omissions = OmissionWarnings(f"add the column, or set {options.names.evolves}")
         self._misfits = OmissionWarnings("rename the field, or change the column", "cannot store some values of")
@@ -221,7 +221,7 @@ class BaseSqlSink(SinkConnector):
     def _report_changed_values(self) -> None:
         for warnings, omitted in (
             (self._omissions, self._writer.rows.omitted),
-            (self._misfits, self._writer.rows.misfits),
+            (self._misfits, self._writer.rows.logs.misfits),
         ):
             for (table, field), count in (+omitted).items():
                 self.counts["omitted_log_fields"] += count

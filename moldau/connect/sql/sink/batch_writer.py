@@ -22,17 +22,17 @@ _Events = Sequence[tuple[SinkRecord, EventKind | None]]
 
 
 class BatchWriter:
-    def __init__(self, database: Database, options: SinkOptions, connector: str) -> None:
+    def __init__(self, database: Database, options: SinkOptions, connector: str, *, may_round: bool) -> None:
         self.tables = TargetTables(database, options)
         self.counts: Counter[str] = Counter()  # of the last `write`
         self._options = options
         self._placeholder = Placeholder(options.placeholder)
-        self.rows = RowWriter(database, options, self.tables)
+        self.rows = RowWriter(database, options, self.tables, may_round=may_round)
         self._key_changes = KeyChanges(database, self.tables, self.rows, connector)
 
     def write(self, records: Sequence[SinkRecord]) -> None:
         """Call it in a transaction. Raises the database's `data_errors` for a bad record, and NeedsDdl."""
-        for counts in (self.counts, self.rows.omitted, self.rows.misfits, self.rows.rounded):
+        for counts in (self.counts, self.rows.omitted, self.rows.logs.misfits, self.rows.rounded):
             counts.clear()
         if isinstance(records, RowRecords) and not may_be_events(records.rows.fields):
             self.rows.write_rows(records)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC
 from functools import partial
 from operator import itemgetter
@@ -11,14 +11,13 @@ from typing import Any
 
 import sqlalchemy as sa
 
-from moldau.connect.log_records import has_log_fields, is_log_record
-from moldau.connect.parsing.common_fields import REPEATED_FIELDS
 from moldau.connect.records import RowRecords, Schema, SinkRecord
 from moldau.connect.settings import BadSettings
 from moldau.connect.sql.database import Database, SqlTable, TableName
 from moldau.connect.sql.sink import debezium_types, statement_groups
 from moldau.connect.sql.sink.added_columns import AddedColumns
 from moldau.connect.sql.sink.debezium_types import Reader
+from moldau.connect.sql.sink.log_columns import LogColumns
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.row_changes import change_of, field_schemas
 from moldau.connect.sql.sink.statement_groups import RowChange
@@ -31,11 +30,11 @@ _Rows = Sequence[tuple[Any, ...]]
 class RowWriter:
     """Its methods run in the sink's transaction, and raise the database's `data_errors` for a bad record."""
 
-    def __init__(self, database: Database, options: SinkOptions, tables: TargetTables) -> None:
+    def __init__(self, database: Database, options: SinkOptions, tables: TargetTables, *, may_round: bool) -> None:
         self.omitted: Counter[tuple[TableName, str]] = Counter()  # the values of log records without a column
-        self.misfits: Counter[tuple[TableName, str]] = Counter()  # those that their column cannot store
         self.rounded: Counter[tuple[TableName, str]] = Counter()  # by table and column
-        self.may_round = False
+        self._may_round = may_round
+        self.logs = LogColumns(database, options, tables, may_round=may_round)
         self._db = database
         self._options = options
         self._tables = tables
@@ -52,10 +51,10 @@ class RowWriter:
         def types_of(missing: Sequence[str]) -> Types:
             return self._types([], list(values()), False, missing)
 
-        if self._misfitting(name, fields, lambda field: list(map(itemgetter(fields.index(field)), rows))):
+        if self.logs.needs_adapting(name, fields, lambda field: list(map(itemgetter(fields.index(field)), rows))):
             self.write(name, list(records))
             return
-        required = self._required(name, fields, (), values(), records)
+        required = self.logs.required(name, fields, (), values(), records)
         self._write_alike(self._tables.fitted(name, required, (), types_of), fields, rows)
 
     def write(self, name: TableName, records: Sequence[SinkRecord], *, captured: bool = False) -> None:
@@ -73,88 +72,16 @@ class RowWriter:
         schemas = {each: field_schemas(options, record, changes[0].key) for each, record in samples.items()}
         known = list(schemas.values())
         written, fields = _written(changes)
-        if not captured and self._misfitting(name, fields, lambda field: [row.get(field) for row in written]):
-            changes = [self._without_misfits(name, *pair) for pair in zip(changes, records, strict=True)]
+        if not captured and self.logs.needs_adapting(name, fields, lambda field: [row.get(field) for row in written]):
+            changes = [self.logs.adapted(name, *pair) for pair in zip(changes, records, strict=True)]
             written, fields = _written(changes)
         fill = partial(self._fill, known) if captured else None
-        required = fields if captured else self._required(name, fields, keys, written, records)
+        required = fields if captured else self.logs.required(name, fields, keys, written, records)
         table = self._tables.fitted(name, required, keys, partial(self._types, known, written, captured), fill)
         readers = {each: self._readers(table, fields, found, captured) for each, found in schemas.items()}
         if any(readers.values()):
             changes = [_read_change(readers[each], change) for each, change in zip(ids, changes, strict=True)]
         self._apply(table, keys, changes)
-
-    def _required(
-        self,
-        name: TableName,
-        fields: Collection[str],
-        keys: Sequence[str],
-        rows: Iterable[Mapping[str, Any]],
-        records: Sequence[SinkRecord],
-    ) -> Collection[str]:
-        """The fields that need a column: all but those of log records, which get one if the settings allow it."""
-        table = None if self._options.evolves else self._tables.get(name)
-        if table is None or None not in map(table.column, fields):
-            return fields
-        table = self._tables.current(table)
-        of_logs: dict[str, list[Any]] = {
-            field: [] for field in fields if table.column(field) is None and field not in keys
-        }
-        for index, row in enumerate(rows):
-            present = of_logs.keys() & row.keys()
-            # The row comes first, because RowRecords must decode a record to return it.
-            if present and not has_log_fields(row) and not is_log_record(records[index]):
-                of_logs = {field: values for field, values in of_logs.items() if field not in present}
-                continue
-            for field in present:
-                if row[field] is not None:
-                    of_logs[field].append(row[field])
-        if self._options.adds_log_columns:
-            # Text takes every value. A type inferred from this batch could make a later line stop the sink.
-            types = {
-                field: sa.Boolean() if field == "timestamp_missing" else sa.Text()
-                for field, values in of_logs.items()
-                if values
-            }
-            self._tables.add_if_possible(table, types)
-        return [field for field in fields if field not in of_logs or self._options.requires_log_columns]
-
-    def _misfitting(
-        self, name: TableName, fields: Collection[str], values_of: Callable[[str], Sequence[Any]]
-    ) -> list[str]:
-        """Those of REPEATED_FIELDS whose column may be meant for other data, so that not all of these values fit."""
-        if self._options.requires_log_columns or not (repeated := REPEATED_FIELDS.intersection(fields)):
-            return []
-        table = self._tables.get(name)
-        other_cases = {field.casefold() for field in fields if field not in repeated}
-        return [
-            field
-            for field in repeated
-            if (field in other_cases and (table is None or not _has_own_column(table, field, fields)))
-            or (table is not None and not self._fit(table, field, values_of(field)))
-        ]
-
-    def _fit(self, table: SqlTable, field: str, values: Sequence[Any]) -> bool:
-        column = table.column(field)
-        if column is None or field in self._options.field_types:
-            return True
-        try:
-            self._db.fitted(table, column, in_zone(table.kinds[column], values, self._options.zone))
-        except ValueError as error:
-            if not (self.may_round and isinstance(error, ValueChanged)):
-                return False
-            return len(values) == 1 or all(self._fit(table, field, [value]) for value in values)
-        return True
-
-    def _without_misfits(self, name: TableName, change: RowChange, record: SinkRecord) -> RowChange:
-        row = change.fields
-        if row is None or not is_log_record(record):
-            return change
-        misfits = [
-            field for field in self._misfitting(name, row, lambda field: [row[field]]) if field not in change.key
-        ]
-        self.misfits.update((name, field) for field in misfits if row[field] is not None)
-        return RowChange({field: value for field, value in row.items() if field not in misfits}, change.key)
 
     def _apply(self, table: SqlTable, keys: Sequence[str], changes: Sequence[RowChange]) -> None:
         is_keyed = self._options.insert_mode != "insert" or self._options.deletes
@@ -263,7 +190,7 @@ class RowWriter:
         try:
             return self._db.fitted(table, column, values)
         except ValueChanged:
-            if not self.may_round:
+            if not self._may_round:
                 raise
         if len(values) > 1:
             return [self._fitted(table, column, [value])[0] for value in values]
@@ -275,10 +202,6 @@ def _written(changes: Sequence[RowChange]) -> tuple[list[Mapping[str, Any]], dic
     """The fields of each change, and the names of all."""
     written = [change.key if change.fields is None else change.fields for change in changes]
     return written, dict.fromkeys(field for shape in dict.fromkeys(map(tuple, written)) for field in shape)
-
-
-def _has_own_column(table: SqlTable, field: str, fields: Iterable[str]) -> bool:
-    return list(map(table.column, fields)).count(table.column(field)) == 1
 
 
 def _first(schemas: Sequence[Mapping[str, Schema]], field: str) -> Schema | None:

@@ -19,6 +19,7 @@ _PLACEHOLDER = re.compile(r"\$\{(?:topic|source\.(\w+))\}")
 _SEPARATOR = re.compile(r"\.(?![^{]*\})")  # a dot outside of placeholders
 _QUOTED = re.compile(r'"(.+)"|`(.+)`')
 _UNADDABLE_MAX = 10_000
+_SYSTEM_COLUMNS = {"postgresql": ("tableoid", "xmin", "cmin", "xmax", "cmax", "ctid")}
 
 Types = Mapping[str, TypeEngine[Any]]
 
@@ -82,6 +83,19 @@ class TargetTables:
         quoted = _QUOTED.fullmatch(name)
         return quoted[1] or quoted[2] if quoted else self._db.folded(name)
 
+    def comparable_name(self, field: str) -> str:
+        """A text that is the same for two fields exactly if the database cannot have a column for each."""
+        return field.casefold() if self._db.family in ("sqlite", "mysql") else self.identifier(field)
+
+    def column_name_problem(self, field: str) -> str | None:
+        """Why no column can have the field's name, or None."""
+        try:
+            self._db.quote(name := self.identifier(field))
+        except ValueError as error:
+            return str(error)
+        is_reserved = not name or name in _SYSTEM_COLUMNS.get(self._db.family, ())
+        return f"no column can have the name {name!r}: rename the field" if is_reserved else None
+
     def forget(self) -> None:
         """Call it after a rollback, which may have undone DDL."""
         self._known.clear()
@@ -138,9 +152,11 @@ class TargetTables:
             raise ValueError(
                 f"the table {name} has no column {next(iter(types))}: add it, or set {options.names.evolves}"
             )
-        columns = {self.identifier(field): each for field, each in types.items()}
-        if len(columns) < len(types):
-            raise ValueError("the names of two of its fields differ only in case")
+        if problem := next(filter(None, map(self.column_name_problem, types)), None):
+            raise ValueError(problem)
+        # Names that differ only in case may share a column. A record that has both is rejected later.
+        firsts = set({self.comparable_name(field): field for field in reversed(list(types))}.values())
+        columns = {self.identifier(field): each for field, each in types.items() if field in firsts}
 
         def widen() -> None:
             self._db.add_columns(name, columns)

@@ -98,11 +98,29 @@ def test_a_level_or_time_that_its_column_cannot_store_is_left_out(
 
 
 @batches
-def test_a_level_gives_way_to_a_field_that_differs_only_in_case(sqlite: Target, batch: Any) -> None:
+def test_fields_of_a_log_record_that_differ_only_in_case_get_a_column_each(sqlite: Target, batch: Any) -> None:
     with started(sqlite.url, CREATES) as sink:
         for _ in range(2):  # with and without the table
-            sink.put(batch(LINE | {"level": "info", "Level": "x"}))
-    assert sqlite.sql("SELECT level FROM t") == [("x",)] * 2
+            sink.put(batch({"Message": "m", **LINE, "level": "info", "Level": "x"}))
+    assert sqlite.sql("SELECT message, message_, level, level_ FROM t") == [("a", "m", "x", "info")] * 2
+
+
+def test_records_with_a_name_in_different_cases_share_a_new_column(sqlite: Target) -> None:
+    with started(sqlite.url, CREATES) as sink:
+        sink.put(records({"Host": "a"}, {"host": "b"}))
+    assert sqlite.sql("SELECT * FROM t") == [("a",), ("b",)]
+
+
+@pytest.mark.parametrize(("kind", "name"), [("sqlite", ""), ("postgresql", "xmin"), ("postgresql", "n" * 64)])
+def test_a_name_that_no_column_can_have_costs_a_log_record_only_that_field(
+    request: pytest.FixtureRequest, kind: str, name: str
+) -> None:
+    target: Target = request.getfixturevalue(kind)
+    with started(target.url, CREATES) as sink:
+        with pytest.raises(BadRecords, match="name"):
+            sink.put(records({"id": 1, name: 1}))
+        sink.put(records(LINE | {name: 1}))
+    assert (target.sql("SELECT * FROM t"), sink.counts["omitted_log_fields"]) == ([tuple(LINE.values())], 1)
 
 
 @pytest.mark.parametrize("value", [{"level": "info"}, LINE | {"pid": "none"}], ids=["of a row", "of another field"])

@@ -1,0 +1,135 @@
+"""Fits log records to their table, so that no field that a parser writes can stop the sink.
+
+Any other record is rejected for what is tolerated here. What is left out is counted, by table and field.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from typing import Any
+
+import sqlalchemy as sa
+
+from moldau.connect.log_records import has_log_fields, is_log_record
+from moldau.connect.parsing.common_fields import REPEATED_FIELDS
+from moldau.connect.parsing.parsed_line import COMMON
+from moldau.connect.records import SinkRecord
+from moldau.connect.sql.database import Database, SqlTable, TableName
+from moldau.connect.sql.sink.options import SinkOptions
+from moldau.connect.sql.sink.statement_groups import RowChange
+from moldau.connect.sql.sink.tables import TargetTables
+from moldau.connect.sql.values import ValueChanged, in_zone
+
+_ValuesOf = Callable[[str], Sequence[Any]]  # a field's value in each row
+
+
+class LogColumns:
+    """Its methods run in the sink's transaction."""
+
+    def __init__(self, database: Database, options: SinkOptions, tables: TargetTables, *, may_round: bool) -> None:
+        self.misfits: Counter[tuple[TableName, str]] = Counter()  # the values that the table cannot store
+        self._may_round = may_round
+        self._db = database
+        self._options = options
+        self._tables = tables
+
+    def required(
+        self,
+        name: TableName,
+        fields: Collection[str],
+        keys: Sequence[str],
+        rows: Iterable[Mapping[str, Any]],
+        records: Sequence[SinkRecord],
+    ) -> Collection[str]:
+        """Return the fields that need a column: all but those of log records, which get one if the settings allow."""
+        table = None if self._options.evolves else self._tables.get(name)
+        if table is None or None not in map(table.column, fields):
+            return fields
+        table = self._tables.current(table)
+        of_logs: dict[str, list[Any]] = {
+            field: [] for field in fields if table.column(field) is None and field not in keys
+        }
+        for index, row in enumerate(rows):
+            present = of_logs.keys() & row.keys()
+            # The row comes first, because RowRecords must decode a record to return it.
+            if present and not has_log_fields(row) and not is_log_record(records[index]):
+                of_logs = {field: values for field, values in of_logs.items() if field not in present}
+                continue
+            for field in present:
+                if row[field] is not None:
+                    of_logs[field].append(row[field])
+        if self._options.adds_log_columns:
+            # Text takes every value. A type inferred from this batch could make a later line stop the sink.
+            types = {
+                field: sa.Boolean() if field == "timestamp_missing" else sa.Text()
+                for field, values in of_logs.items()
+                if values
+            }
+            self._tables.add_if_possible(table, types)
+        return [field for field in fields if field not in of_logs or self._options.requires_log_columns]
+
+    def needs_adapting(self, name: TableName, fields: Collection[str], values_of: _ValuesOf) -> bool:
+        """Return whether `adapted` may change a row of this batch."""
+        if self._options.requires_log_columns:
+            return False
+        table = self._tables.get(name)
+        return bool(self._misfitting(table, fields, values_of)) or self._share_a_column(table, fields)
+
+    def adapted(self, name: TableName, change: RowChange, record: SinkRecord) -> RowChange:
+        """Return a log record's row without what its table cannot store, and with a column for each field."""
+        row = change.fields
+        if row is None or not is_log_record(record):
+            return change
+        table = self._tables.get(name)
+        misfits = self._misfitting(table, row, lambda field: [row[field]]).difference(change.key)
+        self.misfits.update((name, field) for field in misfits if row[field] is not None)
+        fields = [field for field in row if field not in misfits]
+        names = self._distinct_names(table, fields, change.key) if self._share_a_column(table, fields) else {}
+        return RowChange({names.get(field, field): row[field] for field in fields}, change.key)
+
+    def _misfitting(self, table: SqlTable | None, fields: Collection[str], values_of: _ValuesOf) -> set[str]:
+        """The fields that can have no column, and the repeated ones whose column is meant for other data."""
+        new_fields = (field for field in fields if table is None or table.column(field) is None)
+        misfits = set(filter(self._tables.column_name_problem, new_fields))
+        if table is not None:
+            repeated = REPEATED_FIELDS.intersection(fields)
+            misfits.update(field for field in repeated if not self._all_fit(table, field, values_of(field)))
+        return misfits
+
+    def _all_fit(self, table: SqlTable, field: str, values: Sequence[Any]) -> bool:
+        column = table.column(field)
+        if column is None or field in self._options.field_types:
+            return True
+        try:
+            self._db.fitted(table, column, in_zone(table.kinds[column], values, self._options.zone))
+        except ValueError as error:
+            if not (self._may_round and isinstance(error, ValueChanged)):
+                return False
+            return len(values) == 1 or all(self._all_fit(table, field, [value]) for value in values)
+        return True
+
+    def _column(self, table: SqlTable | None, field: str) -> str:
+        return self._tables.comparable_name((table and table.column(field)) or field)
+
+    def _share_a_column(self, table: SqlTable | None, fields: Collection[str]) -> bool:
+        if len(set(map(str.casefold, fields))) == len(fields):
+            return False
+        return len({self._column(table, field) for field in fields}) < len(fields)
+
+    def _distinct_names(self, table: SqlTable | None, fields: Sequence[str], keys: Collection[str]) -> dict[str, str]:
+        """Of names such as `Message` and `message`, all but one get underscores."""
+
+        def rank(field: str) -> tuple[bool, ...]:
+            is_exact = table is not None and table.column(field) == field
+            return field not in keys, field in REPEATED_FIELDS, field not in COMMON, not is_exact
+
+        names: dict[str, str] = {}
+        taken: set[str] = set()
+        for field in sorted(fields, key=rank):
+            free = field
+            while self._column(table, free) in taken or (free != field and free in fields):
+                free += "_"
+            names[field] = free
+            taken.add(self._column(table, free))
+        return names
