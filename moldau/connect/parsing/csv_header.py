@@ -49,8 +49,8 @@ def find_header(lines: Sequence[str], delimiter: str, quote: str) -> CsvHeader:
     delimiters = delimiter + _OTHER_DELIMITERS if delimiter == DEFAULT_DELIMITER else delimiter
     if first < len(lines) and (named := _SEPARATOR_LINE.fullmatch(lines[first])) and named[1] != quote:
         first, delimiters = first + 1, named[1] if delimiter == DEFAULT_DELIMITER else delimiter
-    if header := _directive_header(lines, first, delimiters, quote):
-        return header
+    if directive := _directive_header(lines, first, delimiters, quote):
+        return directive
     choices = []
     for candidate in delimiters.replace(quote, ""):
         rows = _rows(lines, first, CsvDialect(candidate, quote, is_padded=candidate != " "))

@@ -233,6 +233,15 @@ def test_a_new_header_replaces_the_earlier_one(
     assert warning in caplog.text if warning else "its header" not in caplog.text
 
 
+def test_a_header_that_only_later_rows_reveal_is_reported(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    topics, path = MemoryTopics(), tmp_path / "a.csv"
+    path.write_text("Users of March\nid;user\n")
+    run(topics, path)
+    path.write_text("Users of March\nid;user\n1;ann\n2;bob\n")
+    assert run(topics, path) == ROWS
+    assert "earlier records have other columns" in caplog.text
+
+
 def export(path: Path, price: int, count: int = 1000, *, in_place: bool = True) -> None:
     written = path if in_place else path.with_name("new")
     written.write_text("id,price\n" + "".join(f"{row},{price if row == 500 else 100}\n" for row in range(count)))

@@ -54,10 +54,15 @@ class CsvHeaders:
         known = self.by_generation.get(self._newest.get(block.key, "") if is_new else block.generation, "")
         header = self._choose(block.header, block.encoding, block.newline, known)
         if header.parser.table.header.cells:
-            self.by_generation[block.generation] = _stored(header.parser.table.header)
+            self.by_generation[block.generation] = stored = _stored(header.parser.table.header)
             if is_new:
                 self._newest[block.key] = block.generation
                 self._report(printable(block.key), header, known)
+            elif known and known != stored and header.line_starts and header.line_starts[-1] < block.start:
+                logger.warning(
+                    "Further rows of %s show that its header is in line %d, so earlier records have other columns",
+                    *(printable(block.key), len(header.line_starts)),
+                )
         return header
 
     def table_of(self, block: LineBlock) -> CsvTable:
