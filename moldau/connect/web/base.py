@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 import random
+import re
 import threading
 import time
 from abc import ABC, abstractmethod
@@ -38,12 +39,18 @@ _LOGIN = "check the credentials and their rights"
 _URL = "check the URL"
 # These statuses are about the request and not about its records, so skipping would lose them all.
 _ADVICE = {
-    **dict.fromkeys((401, 402, 403, 407), _LOGIN),
+    **dict.fromkeys((401, 402, 403, 407, 440, 498), _LOGIN),
     **dict.fromkeys((404, 410, 414, 421, 426), _URL),
     **dict.fromkeys((405, 406, 411, 415, 417, 428, 431), "check the method, the format and the headers"),
     **dict.fromkeys((494, 495, 496, 497), "check the headers, the client certificate and the scheme"),  # nginx's
     **dict.fromkeys(range(300, 400), "redirects are not followed, so configure the final URL"),
 }
+# Web servers and proxies give these causes with the status 400, before an application has seen the request.
+_PROXY_ERROR = re.compile(
+    rb"plain HTTP request was sent|speaking plain HTTP|sent an HTTP request to an HTTPS server"
+    rb"|required SSL certificate|SSL certificate error|Invalid Hostname|Cookie Too Large|header field exceeds"
+)
+_SUSPICIOUS_REJECTIONS = 10  # in a row
 
 
 class Invalid(Exception):
@@ -73,6 +80,10 @@ def json_line(value: Any, schema: Schema | None) -> bytes:
     return to_json(value, True, schema).replace(b"\n", b" ")  # only JSON that came encoded has line breaks
 
 
+def is_web_page(response: HttpResponse) -> bool:
+    return bool(response.body) and response.headers.get("Content-Type", "").lower().startswith("text/html")
+
+
 def _is_deferral(response: HttpResponse) -> bool:
     """A 4xx with Retry-After, as gateways send for an exhausted quota: the server will take the same request later."""
     status = response.status
@@ -89,9 +100,10 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
     flush_ms = Setting("flush.timeout.ms", int, 10_000, least=0, doc="How long to send what is left at a stop.")
 
     exact_numbers = True
-    # With 444, 460 and 499, a proxy reports a connection that was closed.
-    retryable: ClassVar[frozenset[int]] = frozenset({408, 423, 425, 429, 444, 460, 499, *range(500, 600)})
+    # 420 is a rate limit. With 444, 460 and 499, a proxy reports a connection that was closed.
+    retryable: ClassVar[frozenset[int]] = frozenset({408, 420, 423, 425, 429, 444, 460, 499, *range(500, 600)})
     mixes_routes: ClassVar[bool] = True  # whether one request may have items of several routes
+    sends_web_pages: ClassVar[bool] = False  # whether the target itself may reject a record with one
     endpoint: Endpoint
     _fatal: ConnectorTaskFailed | None
     _is_started = False
@@ -126,6 +138,8 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
     def blames_records(self, response: HttpResponse) -> bool:
         """Whether a response rejects some record of the request, and not the request as such."""
         status = response.status
+        if self._is_from_proxy(response):
+            return False
         return status // 100 == 4 and not (status in WebSink.retryable or status in _ADVICE or _is_deferral(response))
 
     def start(self) -> None:
@@ -207,7 +221,15 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         if response.status in self.retryable or _is_deferral(response):
             self.endpoint.rotate()
             raise TargetUnavailable(why, retry_after_s(response))
-        raise ConnectorTaskFailed(f"{why}; {_ADVICE.get(response.status, 'check the server')}. No record was skipped")
+        advice = "check the URL, its scheme and any proxy" if self._is_from_proxy(response) else "check the server"
+        raise ConnectorTaskFailed(f"{why}; {_ADVICE.get(response.status, advice)}. No record was skipped")
+
+    def _is_from_proxy(self, response: HttpResponse) -> bool:
+        if response.status != HTTPStatus.BAD_REQUEST or "json" in response.headers.get("Content-Type", ""):
+            return False
+        return _PROXY_ERROR.search(response.body, 0, 512) is not None or (
+            is_web_page(response) and not self.sends_web_pages
+        )
 
     def _disconnect(self) -> None:
         self.endpoint.close()
@@ -222,6 +244,7 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         self._sent: list[Item] = []
         self._response: Future[HttpResponse] | None = None
         self._failures = 0  # in a row
+        self._rejections = 0  # of single records, since a request succeeded
         self._why = ""  # of the last failure, until a request succeeds
         self._retry_s = 0.0
         self._not_before_s = 0.0  # the server's Retry-After, which also holds at a stop
@@ -335,9 +358,14 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
     def _read(self, items: list[Item], response: HttpResponse) -> tuple[list[Item], str | None]:
         if not self.blames_records(response):
             self.require_success(response)
+            self._rejections = 0
             return self.accepted(items, response)
         if len(items) == 1:
-            return self.leftover(items[0], self.endpoint.describe(response)), None
+            why, self._rejections = self.endpoint.describe(response), self._rejections + 1
+            if self._rejections >= _SUSPICIOUS_REJECTIONS:
+                message = "%s: the last %d records were all rejected, so the cause may not be in them: %s"
+                self.reminders.warn(message, self.name, self._rejections, why)
+            return self.leftover(items[0], why), None
         if response.status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE:  # keep below the server's limit from now on
             half = math.ceil(sum(len(item.payload) + 1 for item in items) / 2)
             self._limits = Limits(self._limits.records, min(self._limits.bytes, half))

@@ -95,6 +95,7 @@ class HttpSink(UrlSink):
     auth = Setting("auth.type", str, None, allowed=["NONE", "BASIC", "BEARER"], doc="The credentials must match it.")
 
     mixes_routes = False
+    sends_web_pages = True
     unsupported = {
         "http.proxy.": "connect to the server directly",
         "oauth2.": "use bearer.token",

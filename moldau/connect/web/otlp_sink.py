@@ -8,7 +8,7 @@ from moldau.client.net.http_client import HttpResponse
 from moldau.connect.records import Offsets, SinkRecord, TopicPartition
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.settings import BadSettings, Setting
-from moldau.connect.web.base import Item
+from moldau.connect.web.base import Item, is_web_page
 from moldau.connect.web.http_sink import UrlSink
 from moldau.connect.web.otlp_logs import Group, JsonLogs, LogEncoding, ProtobufLogs
 from moldau.core.base.extras import install_command
@@ -57,7 +57,7 @@ class OtlpSink(UrlSink):
 
     def accepted(self, items: list[Item], response: HttpResponse) -> tuple[list[Item], str | None]:
         """A partial success does not say which records it rejects, and the receiver keeps the others."""
-        if response.body and response.headers.get("Content-Type", "").lower().startswith("text/html"):
+        if is_web_page(response):
             why = self.endpoint.describe(response)  # such as a proxy's login page, or the receiver's user interface
             raise ConnectorTaskFailed(f"{why}; that is a web page: check otlp.endpoint. No record was skipped")
         rejected, message = self._encoding.rejection(response.body)

@@ -217,6 +217,12 @@ def test_a_forbidden_item_or_a_strange_response_skips_nothing(fake: FakeSearch) 
             Delivery(sink(fake)).run(records_of({"n": 1}))
 
 
+def test_a_web_page_with_the_status_400_skips_nothing(fake: FakeSearch) -> None:
+    fake.script = [Reply(400, b"<h1>Bad Request</h1>", {"Content-Type": "text/html"})]
+    with pytest.raises(ConnectorTaskFailed, match="any proxy"):
+        Delivery(sink(fake)).run(records_of({"n": 1}))
+
+
 def bulk_reply(*results: dict[str, Any]) -> Reply:
     return Reply(200, json.dumps({"items": [{"index": result} for result in results]}).encode())
 
@@ -233,6 +239,7 @@ OUTAGES = [
     failure(403, "cluster_block_exception", "blocked by: [FORBIDDEN/6/cluster read-only (api)]"),
     failure(400, "script_exception", "runtime error", caused_by={"type": "circuit_breaking_exception"}),
     failure(500, "translog_exception", "failed to write", caused_by={"type": "null_pointer_exception"}),
+    failure(500, "node_not_connected_exception", "Node not connected", header={"processor_type": "enrich"}),
 ]
 
 
@@ -273,6 +280,7 @@ def test_a_document_that_a_pipeline_rejects_is_a_bad_record(fake: FakeSearch, er
     ("error", "advice"),
     [
         (failure(400, "mapper_parsing_exception", "Failed to parse mapping [_doc]: no analyzer"), "index template"),
+        (failure(400, "illegal_argument_exception", "Number of documents in the shard cannot exceed [9]"), "roll over"),
         (failure(400, "routing_missing_exception", "routing is required for [logs]/[1]"), "sets no routing"),
         (failure(500, "illegal_state_exception", "Cycle detected for pipeline: a"), "ingest pipeline"),
     ],

@@ -131,7 +131,7 @@ def test_a_lingering_batch_is_not_committed_until_it_drains(server: WebServer) -
     made.stop()
 
 
-@pytest.mark.parametrize("status", [301, 401, 403, 404, 415])
+@pytest.mark.parametrize("status", [301, 401, 403, 404, 415, 440, 498])
 def test_a_wrong_setup_skips_nothing_and_shows_no_secret(server: WebServer, status: int) -> None:
     server.script = [Reply()]
     server.respond = lambda request: Reply(status, f"{request.path} {request.headers}".encode())
@@ -261,3 +261,23 @@ def test_a_silent_server_stops_the_reading_but_not_a_pause(
         task.resume()
         until(lambda: task.records == 100 and len(values(server)) == 100)
     assert (values(server), task.restarts) == (list(range(100)), 0)
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["<title>400 The plain HTTP request was sent to HTTPS port", "Client sent an HTTP request to an HTTPS server."],
+)
+def test_a_proxys_own_400_skips_nothing(server: WebServer, text: str) -> None:
+    server.respond = lambda _: Reply(400, text.encode())
+    with pytest.raises(ConnectorTaskFailed, match=r"its scheme and any proxy\. No record was skipped"):
+        Delivery(sink(server)).run(records_of(1, 2))
+
+
+def test_an_applications_error_page_means_a_bad_record_and_many_in_a_row_warn(
+    server: WebServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    server.respond = lambda _: Reply(400, b"<p>no customer", {"Content-Type": "text/html"})
+    assert (len(Delivery(sink(server)).run(records_of(*range(9))).rejected), caplog.text) == (9, "")
+    Delivery(sink(server)).run(records_of(*range(10)))
+    assert "the last 10 records were all rejected" in caplog.text
+    assert "no customer" in caplog.text

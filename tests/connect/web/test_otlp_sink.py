@@ -17,6 +17,7 @@ from opentelemetry.proto.logs.v1 import logs_pb2
 from moldau.connect import BadSettings
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.web.otlp_sink import OtlpSink
+from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.web_server import Delivery, Reply, Request, WebServer, records_of
 
 PROTOCOLS = pytest.mark.parametrize("protocol", ["http/protobuf", "http/json"])
@@ -121,6 +122,18 @@ def test_without_tolerance_a_partial_success_fails_the_task_and_repeats_nothing(
         delivery.run(records_of("a", "b", "old", "c", "d"))
     assert (stored, list(delivery.committed.values())) == (["a", "b", "c", "d"], [5])
     assert delivery.sink.counts["rejected_log_records"] == 1
+
+
+@pytest.mark.slow
+def test_a_single_run_fails_after_it_has_committed_a_partial_success(rig: ConnectRig, server: WebServer) -> None:
+    stored: list[str] = []
+    server.respond = rejecting_old(stored)
+    for value in (b'"a"', b'"old"', b'"b"'):
+        rig.produce(value)
+    config = {"name": "out", "connector.class": "OtlpSink", "topics": "lines", "otlp.endpoint": server.url}
+    config |= {"linger.ms": "600000"}  # one request, at the end of the run
+    assert "lines-0 offsets 0 to 2" in rig.once(config).trace
+    assert (rig.once(config).failure, stored) == (None, ["a", "b"])
 
 
 def test_without_tolerance_restarts_stay_at_a_record_that_is_known_to_be_rejected(server: WebServer) -> None:

@@ -21,6 +21,8 @@ _OUTAGE_TYPES = frozenset(
     {
         *("cluster_block_exception", "index_create_block_exception", "index_closed_exception"),
         *("circuit_breaking_exception", "es_rejected_execution_exception", "rejected_execution_exception"),
+        *("node_not_connected_exception", "node_disconnected_exception", "node_closed_exception"),
+        *("connect_transport_exception", "receive_timeout_transport_exception", "no_shard_available_action_exception"),
     }
 )
 _NO_SHARDS_LEFT = re.compile(r"Validation Failed: \d+: this action would add \[\d+\] [\w ]*shards")
@@ -41,6 +43,8 @@ _SETUP = {
         r"\w+: (Pipeline processor configured for non-existent|pipeline with id)": "create the ingest pipeline",
         r"\w+: Cycle detected for pipeline": "correct the ingest pipeline",
         r"\w+: Failed to parse mapping": "correct the index template",
+        r"\w+: Number of documents in the (shard|index) cannot exceed": "roll over to a new index",
+        r"\w+: Action/metadata line \[\d+\] contains an unknown parameter": "check the cluster's version",
         r"validation_exception: ": "correct the index template or the cluster's settings",
         r"routing_missing_exception: ": "the sink sets no routing, so use an index that requires none",
     }.items()
