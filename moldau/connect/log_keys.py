@@ -11,6 +11,8 @@ from collections.abc import Sequence
 from functools import lru_cache
 from typing import Any
 
+import msgspec
+
 from moldau.connect.log_records import has_log_fields
 
 HEADER = "moldau.log"
@@ -30,4 +32,23 @@ def has_origin_key(key: Any, value: Any) -> bool:
 
 def is_log_line(key: Any, value: Any, headers: Sequence[tuple[str, bytes | None]]) -> bool:
     """Return whether the key names only where the record was read, so that it must not serve as an id."""
-    return (bool(headers) and type(key) is str and log_header(key) in headers) or has_origin_key(key, value)
+    if not headers and not has_log_fields(value):
+        return False
+    names = (name for name in (key, wrapped_name(key)) if type(name) is str)
+    return any((bool(headers) and log_header(name) in headers) or has_origin_key(name, value) for name in names)
+
+
+def wrapped_name(key: Any) -> str | None:
+    """Return the string that is all of a key's content: in JSON text, in an envelope, or as an object's only field.
+
+    A sink gets such a key if its converter is not the source's, or after `HoistField$Key`.
+    """
+    if type(key) in (str, bytes, msgspec.Raw):
+        text = key if type(key) is str else bytes(key).decode(errors="replace")
+        try:
+            key = msgspec.json.decode(text) if text.startswith(('"', "{")) else text
+        except (ValueError, RecursionError):
+            return None
+    while type(key) is dict and (len(key) == 1 or key.keys() == {"schema", "payload"}):
+        key = key["payload"] if len(key) > 1 else next(iter(key.values()))
+    return key if type(key) is str else None

@@ -57,6 +57,7 @@ def test_each_line_of_a_file_becomes_a_document(
     [
         ({}, False),
         (RENAME, True),
+        ({"transforms": "t", "transforms.t.type": "HoistField$Key", "transforms.t.field": "name"}, True),
         ({"transforms": "t", "transforms.t.type": "ValueToKey", "transforms.t.fields": "message"}, False),
     ],
 )
@@ -76,6 +77,10 @@ def test_a_source_marks_its_own_keys_only_where_fields_may_be_missing(
     [
         ("web1", {"n": 1}, "web1", 2),
         ("web1", {"@timestamp": 1, "severity": "info", "message": "hello", "host": "web1"}, None, 2),
+        pytest.param('"web1"', {"n": 1}, "web1", 2, id="written by JsonConverter"),
+        pytest.param('{"schema": {"type": "string"}, "payload": "web1"}', {"n": 1}, "web1", 2, id="with a schema"),
+        pytest.param('{"name": "web1"}', {"n": 1}, "web1", 2, id="hoisted"),
+        pytest.param('{"name": "web1", "id": 7}', {"n": 1}, "web1", 1, id="a part of a new key"),
         pytest.param("ann", {"n": 1}, "web1", 1, id="a line with a new key"),
         pytest.param("/index.html", {"views": 1}, None, 1, id="a count by path"),
         pytest.param("10.0.0.1", {"sender": "10.0.0.1", "message": "up"}, None, 1, id="a row by address"),

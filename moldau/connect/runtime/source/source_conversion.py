@@ -13,7 +13,7 @@ import msgspec
 from moldau.connect.converters import ConversionFailed, Converter
 from moldau.connect.encoded_records import EncodedSameKeyRecords, JsonValues
 from moldau.connect.files.oversized import SplitValues
-from moldau.connect.log_keys import has_origin_key, log_header
+from moldau.connect.log_keys import has_origin_key, log_header, wrapped_name
 from moldau.connect.log_records import PARSED_HEADER, has_log_fields
 from moldau.connect.records import TOPIC_NAME, EncodedRecords, SameKeyRecords, SourceRecord
 from moldau.connect.runtime.config import ConnectorConfig
@@ -31,7 +31,8 @@ class _LogHeaders(NamedTuple):
     origin_keys: Set[str] = frozenset()
 
     def for_key(self, key: Any) -> tuple[tuple[str, bytes], ...]:
-        headers = (log_header(key),) if type(key) is str and key in self.origin_keys else ()
+        name = key if type(key) is str else wrapped_name(key) if type(key) is dict else None
+        headers = (log_header(name),) if name in self.origin_keys else ()
         return (*headers, PARSED_HEADER) if self.is_parsed else headers
 
 
