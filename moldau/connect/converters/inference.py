@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from datetime import date, datetime, time
 from decimal import Decimal
 from typing import Any
@@ -18,10 +19,7 @@ def infer_schema(value: Any) -> Schema:
     if isinstance(value, dict):
         return Schema("struct", optional=True, fields={name: infer_schema(each) for name, each in value.items()})
     if isinstance(value, list | tuple):
-        items = [each for each in value if each is not None]
-        if items and all(isinstance(each, Decimal) for each in items):
-            items = [max(items, key=scale_of)]
-        return Schema("array", optional=True, items=infer_schema(items[0] if items else None))
+        return Schema("array", optional=True, items=_common_schema(value))
     if isinstance(value, Decimal):
         return Schema("decimal", optional=True, scale=scale_of(value))
     for kind, name in _TYPES:
@@ -30,6 +28,25 @@ def infer_schema(value: Any) -> Schema:
     if isinstance(value, msgspec.Raw):
         return infer_schema(msgspec.json.decode(value))
     raise ConversionFailed(f"a {type(value).__name__} has no type in Kafka Connect")
+
+
+def _common_schema(values: Iterable[Any]) -> Schema:
+    """The schema that holds all items of an array, or else that of the first."""
+    items = [item for item in values if item is not None]
+    classes = set(map(type, items))
+    if classes == {dict}:
+        columns: dict[Any, list[Any]] = {}
+        for item in items:
+            for name, value in item.items():
+                columns.setdefault(name, []).append(value)
+        return Schema("struct", optional=True, fields={name: _common_schema(own) for name, own in columns.items()})
+    if classes and classes <= {list, tuple}:
+        return infer_schema([inner for item in items for inner in item])
+    if classes == {Decimal}:
+        return infer_schema(max(items, key=scale_of))
+    if classes == {int, float}:
+        return Schema("double", optional=True)
+    return infer_schema(items[0] if items else None)
 
 
 # bool is an int, and datetime a date: the narrower first.

@@ -231,3 +231,21 @@ def test_duckdb_finds_each_value_in_one_column(tmp_path: Path, values: list[Any]
         (tmp_path / key.rpartition("/")[2]).write_bytes(content)
     query = "SELECT list(id ORDER BY n) FROM read_parquet(?, union_by_name = true)"
     assert duckdb.connect().execute(query, [f"{tmp_path}/*.parquet"]).fetchone() == (expected,)
+
+
+@pytest.mark.parametrize(
+    ("items", "expected"),
+    [
+        ([1, 2.5], [1, 2.5]),
+        ([[], [1]], [[], [1]]),
+        ([{"a": None}, {"a": 1, "b": "x"}], [{"a": None, "b": None}, {"a": 1, "b": "x"}]),
+    ],
+)
+def test_avro_gives_an_array_the_type_of_all_its_items(items: list[Any], expected: list[Any]) -> None:
+    (content,) = written(records_of([{"items": items}]), {"format.class": "AvroFormat"}).values()
+    assert list(fastavro.reader(io.BytesIO(content))) == [{"items": expected}]
+
+
+def test_avro_does_not_round_an_integer_among_fractions() -> None:
+    with pytest.raises(BadRecords):
+        written(records_of([{"items": [(1 << 60) + 1, 2.5]}]), {"format.class": "AvroFormat"})
