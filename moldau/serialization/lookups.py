@@ -88,6 +88,12 @@ class RegistryLookups:
             result: _T = self._result(lookup)
         return result
 
+    def forget(self, is_outdated: Callable[[Hashable], bool]) -> None:
+        """Drop the results of these keys, so that not even an outage brings them back."""
+        with self._lock:
+            for key in list(filter(is_outdated, self._lookups)):
+                del self._lookups[key]
+
     def close(self) -> None:
         self._is_closed = True
         for client in self._clients:

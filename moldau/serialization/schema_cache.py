@@ -7,7 +7,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from functools import cached_property, lru_cache
-from typing import Self, TypeVar
+from typing import NamedTuple, Self, TypeVar
 
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import INT_MAX
@@ -27,8 +27,14 @@ from moldau.serialization.schema_decoder import fetch_references
 from moldau.serialization.schemas import ParsedSchema, ReferencedText, parse
 from moldau.serialization.schemas.errors import SchemaError, excerpt
 from moldau.serialization.settings import SerializerSettings
+from moldau.serialization.wire_format import TOPIC_SEPARATOR
 
 _T = TypeVar("_T")
+
+
+class _IdInTopic(NamedTuple):
+    schema_id: int | str
+    topics: str
 
 
 class CachedSchema:
@@ -77,7 +83,8 @@ class SchemaCache:
     def schema(self, schema_id: int | str, topic: str = "") -> CachedSchema:
         """The schema of an id or GUID. Raises InvalidData if the registry still does not know it after a delay.
 
-        Pass the record's `topic`: the same id may mean another schema in another tenant's topic.
+        Pass the record's `topic`: the same id may mean another schema in another tenant's topic. If the
+        record may be a dead letter, pass `wire_format.schema_topics(topic, headers)`.
         """
 
         def fetch(client: RegistryClient) -> CachedSchema:
@@ -92,13 +99,17 @@ class SchemaCache:
         if isinstance(schema_id, int) and schema_id > INT_MAX:
             raise InvalidData(f"{schema_id} is not a schema id: the data was written in another format")
         try:
-            return self._lookups.get((schema_id, topic), fetch)
+            return self._lookups.get(_IdInTopic(schema_id, topic), fetch)
         except SchemaNotFound as error:
             if not error.is_id:
                 raise ConfigError(f"schema {schema_id} references one that the registry lacks: {error}") from None
             raise InvalidData(f"the registry does not have schema {schema_id}") from None
         except (RegistryRejected, SchemaError) as error:
             raise ConfigError(f"cannot use schema {schema_id}: {error}") from None
+
+    def forget(self, topic: str) -> None:
+        """Drop the schemas of a topic whose name now means another topic, which may be another tenant's."""
+        self._lookups.forget(lambda key: isinstance(key, _IdInTopic) and topic in key.topics.split(TOPIC_SEPARATOR))
 
     def latest(self, subject: str, topic: str = "") -> CachedSchema:
         """The latest version, cached for `latest.cache.ttl.sec`. Raises SchemaRejected if there is none."""

@@ -22,7 +22,7 @@ from moldau.serialization.registry_client import (
 )
 from moldau.serialization.schemas import ParsedSchema, ReferencedText, parse
 from moldau.serialization.schemas.errors import SchemaError
-from moldau.serialization.wire_format import Headers, frame
+from moldau.serialization.wire_format import TOPIC_SEPARATOR, Headers, frame, schema_topics
 
 logger = logging.getLogger("moldau.registry")
 
@@ -58,6 +58,12 @@ class SchemaDecoder:
         self._lock = threading.Lock()
         self._outage: _FailedLookup | None = None
 
+    def forget(self, topic: str) -> None:
+        """Drop the schemas of a topic whose name now means another topic, which may be another tenant's."""
+        with self._lock:
+            for key in [key for key in self._schemas if topic in key[1].split(TOPIC_SEPARATOR)]:
+                del self._schemas[key]
+
     def decode(
         self, data: bytes | None, headers: Headers | None = None, *, is_key: bool = False, topic: str = ""
     ) -> DecodedValue | None:
@@ -68,7 +74,7 @@ class SchemaDecoder:
         found = None if data is None else frame(data, headers, is_key=is_key)
         if found is None:
             return None
-        schema = self._schema(found.schema, topic)
+        schema = self._schema(found.schema, schema_topics(topic, headers))
         if isinstance(schema, _FailedLookup):
             return DecodedValue(None, found.schema, "", schema.problem)
         try:

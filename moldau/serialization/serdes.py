@@ -14,7 +14,7 @@ from moldau.serialization.registry_client import SchemaReference
 from moldau.serialization.schema_cache import CachedSchema, SchemaCache
 from moldau.serialization.schemas.errors import SchemaError
 from moldau.serialization.schemas.values import ReadOptions, TypedReader
-from moldau.serialization.wire_format import ID_BYTES, Headers, frame, prefix
+from moldau.serialization.wire_format import ID_BYTES, TOPIC_SEPARATOR, Headers, frame, prefix
 
 
 class TypedValue(NamedTuple):
@@ -83,7 +83,8 @@ class RegistryDeserializer:
 
     @property
     def _what(self) -> str:
-        return ("the key" if self._is_key else "the value") + (f" in {self._topic}" if self._topic else "")
+        topic = self._topic.partition(TOPIC_SEPARATOR)[0]
+        return ("the key" if self._is_key else "the value") + (f" in {topic}" if topic else "")
 
     def _load(self, schema_id: int | str) -> tuple[TypedReader, CachedSchema]:
         schema, options = self._cache.schema(schema_id, self._topic), self._options

@@ -7,6 +7,7 @@ The part before the payload may be in a record header instead. A Protobuf payloa
 
 from __future__ import annotations
 
+import re
 import uuid
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
@@ -20,6 +21,10 @@ from moldau.serialization.schemas.errors import SchemaError
 BY_ID, BY_GUID = 0, 1  # the first byte
 ID_BYTES, GUID_BYTES = 5, 17  # including the first byte
 KEY_HEADER, VALUE_HEADER = "__key_schema_id", "__value_schema_id"
+ORIGIN_HEADERS = ("__connect.errors.topic", "__streams.errors.topic")  # where a dead letter was copied from
+ORIGINS_MAX = 4
+TOPIC_SEPARATOR = ","  # no topic has it in its name
+_TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}")
 
 Headers = Mapping[str, bytes | str | None] | Iterable[tuple[str, bytes | str | None]]
 
@@ -52,6 +57,22 @@ def frame(data: bytes, headers: Headers | None = None, *, is_key: bool = False) 
         if found is not None:
             return SchemaFrame(found.schema, found.payload + data)
     return _split_schema_id(data)
+
+
+def schema_topics(topic: str, headers: Headers | None) -> str:
+    """What to name as `topic` when a record's schema is looked up: its topic, then its origins, the latest first.
+
+    A dead letter keeps its bytes, so its id may be one of the tenant whose shared topic it came from.
+    """
+    if not headers or not topic:
+        return topic
+    pairs = headers.items() if isinstance(headers, Mapping) else headers
+    values = [value for name, value in pairs if name in ORIGIN_HEADERS and value]
+    if not values:
+        return topic
+    names = (value.decode("latin-1") if isinstance(value, bytes) else value for value in reversed(values))
+    origins = list(dict.fromkeys(filter(_TOPIC.fullmatch, names)))
+    return TOPIC_SEPARATOR.join([topic, *origins[:ORIGINS_MAX]])
 
 
 def _split_schema_id(data: bytes) -> SchemaFrame | None:

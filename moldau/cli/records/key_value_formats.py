@@ -91,6 +91,12 @@ class OutputDecoder:
                 self._report(record, "key" if is_key else "value", str(error))
                 put(UndecodedBytes(data) if form else data)
 
+    def forget(self, topic: str) -> None:
+        """Drop the schemas of a topic that was replaced."""
+        for schemas in (self._detector, self._cache):
+            if schemas is not None:
+                schemas.forget(topic)
+
     def _shown(self, form: DataFormat | None, data: bytes, record: Any, is_key: bool) -> bytes:
         if form is None:
             found = self._detector and self._detector.decode(
@@ -112,15 +118,17 @@ class OutputDecoder:
 
     def _with_schema(self, form: DataFormat, data: bytes, record: Any, is_key: bool) -> Any:
         assert self._cache is not None
-        found = wire_format.frame(data, headers_of(record), is_key=is_key)
+        headers = headers_of(record)
+        found = wire_format.frame(data, headers, is_key=is_key)
         if found is None:
             raise InvalidData(f"not valid as {form.name}: it has no schema id")
+        topics = wire_format.schema_topics(record.topic(), headers)
         try:
-            schema = self._cache.schema(found.schema, record.topic())
+            schema = self._cache.schema(found.schema, topics)
         except RegistryUnavailable as first:
             # The re-check of an unknown id must not be mistaken for an outage, however short the timeout is.
             timeout_s = self._timeout_s + first.retry_after_s
-            lookup = partial(self._cache.schema, found.schema, record.topic())
+            lookup = partial(self._cache.schema, found.schema, topics)
             try:
                 schema = wait_for_registry(lookup, timeout_s=timeout_s, on_wait=lambda _: self._check())
             except RegistryUnavailable as error:

@@ -211,6 +211,7 @@ def consume(
             detect=decode,
             timeout_s=connection.timeout_s,
         )
+        reader.on_replaced = decoding.forget
     with ending, decoding, reader:
 
         def between() -> None:

@@ -2,6 +2,8 @@
 
 Without a group, partitions are assigned manually and nothing is committed. With a group, a batch's offsets are stored
 only after it was processed, and are committed every few seconds and on close.
+
+The consumer is replaced between batches when its certificate files change, or when a topic was recreated.
 """
 
 from __future__ import annotations
@@ -11,22 +13,27 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Self
 
-from confluent_kafka import Consumer, KafkaError, KafkaException, Message, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, TopicPartition
 
 from moldau.cli.common.consumer_errors import affects_groupless_consumer
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.offset_ranges import warn_if_not_milliseconds
-from moldau.cli.common.output import ClientErrorPrinter
+from moldau.cli.common.output import ClientErrorPrinter, message
 from moldau.cli.records.last_records import Key, last_offsets
 from moldau.cli.records.record_filters import RecordFilter
+from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.start_offset import StartKind, StartOffset, parse_start
+from moldau.client.consumer.topic_ids import TopicIdWatch
 from moldau.client.diagnostics.connectivity import FailureWatch
 from moldau.client.errors import LogDirUnwritable, NotFound
+from moldau.client.net.tls_renewal import TlsWatch
+from moldau.core.base.errors import MoldauError
 
 # The most records per batch, and how long one poll blocks (which also delays Ctrl-C).
 _BATCH = 10_000
 _POLL_S = 0.2
+_TOPIC_IDS_S = 0.2  # less than librdkafka needs to go on fetching after a topic's id has changed
 _UNKNOWN_TOPIC = frozenset({3, 100})
 # Errors that the client recovers from: COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR, and an
 # exceeded max.poll.interval.ms (when a pager blocks the output).
@@ -57,6 +64,9 @@ class CliConsumer:
         self._left = count
         self.prepare: Callable[[Message], None] | None = None  # called with each record before `keep` sees it
         self.keep: RecordFilter | None = None  # the record filter; offsets of dropped records are committed too
+        self.on_replaced: Callable[[str], None] = lambda _: None  # called with a topic that was recreated
+        self._topic_ids: TopicIdWatch | None = None
+        self._nexts: dict[Key, int] = {}  # where a new consumer continues; with a group, only in its first assignment
         self._warnings = ClientErrorPrinter()
         self._trouble = FailureWatch(connection)
         self._stop = stop
@@ -69,9 +79,11 @@ class CliConsumer:
         self._revoked: set[Key] = set()  # partitions revoked while the last batch was collected
 
     def __enter__(self) -> Self:
+        self._certificates = TlsWatch(self._connection.settings)
         self._consumer = self._make_consumer()
         try:
             self._begin()
+            self._watch_topic_ids()
         except BaseException:
             self._consumer.close()
             raise
@@ -88,6 +100,8 @@ class CliConsumer:
         heard_s = time.monotonic()
         while self._left != 0 and (not self._stop or self._open is None or self._open):
             between()
+            if self._certificates.is_outdated():
+                self._renew_certificates()
             first = self._consumer.poll(_POLL_S)
             if first is None:
                 self._check_cluster(time.monotonic() - heard_s)
@@ -95,6 +109,10 @@ class CliConsumer:
             self._revoked.clear()
             room = _BATCH if self._left is None else min(_BATCH, self._left)
             messages = [first, *self._consumer.consume(room - 1, 0)] if room > 1 else [first]
+            if self._topic_ids is not None and (replaced := self._topic_ids.replaced()):
+                self._read_anew(replaced, messages)
+                self._topic_ids.assign(self._topics)
+                continue
             batch = self._read = self._records(messages)
             if self.prepare is not None:
                 for record in batch:
@@ -127,6 +145,49 @@ class CliConsumer:
             if error.args[0].code() != KafkaError._STATE:
                 raise
 
+    def _watch_topic_ids(self) -> None:
+        """A plain read to the end is short, and is spared the second client."""
+        if not self._stop or self.prepare is not None:
+            with suppress(MoldauError, KafkaException):  # such as a limit of connections, which need not stop us
+                topic_ids = TopicIdWatch(Admin(self._connection), interval_s=_TOPIC_IDS_S)
+                topic_ids.assign(self._topics)
+                self._topic_ids = topic_ids
+
+    def _note_positions(self, unprocessed: Sequence[Message] = ()) -> None:
+        if self._group is None:
+            positions = self._consumer.position([TopicPartition(*key) for key in self._nexts])
+            self._nexts |= {(at.topic, at.partition): at.offset for at in positions if at.offset >= 0}
+            self._nexts |= {_key(record): record.offset() or 0 for record in unprocessed[::-1] if not record.error()}
+
+    def _renew_certificates(self) -> None:
+        certificates = TlsWatch(self._connection.settings)
+        try:
+            consumer = self._make_consumer()
+        except (MoldauError, KafkaException):
+            return  # an outage, which the present consumer reports; the next turn tries again
+        self._certificates = certificates
+        self._note_positions()
+        self._continue_with(consumer)
+
+    def _read_anew(self, replaced: Sequence[str], unprocessed: Sequence[Message]) -> None:
+        """The offsets and schemas of the former topics mean nothing in these, which may be another tenant's."""
+        names = ", ".join(replaced)
+        if self._stop:
+            raise CliError(f"topic {names} was replaced by another one while it was read", hint="run the command again")
+        message(f"warning: topic {names} was replaced by another one; reading that from its start")
+        consumer = self._make_consumer()
+        self._note_positions(unprocessed)
+        self._nexts = {key: offset for key, offset in self._nexts.items() if key[0] not in replaced}
+        for topic in replaced:
+            self._nexts |= dict.fromkeys(self._keys(consumer, topic), OFFSET_BEGINNING)
+            self.on_replaced(topic)
+        self._continue_with(consumer)
+
+    def _continue_with(self, consumer: Consumer) -> None:
+        self._consumer.close()  # commits the stored offsets
+        self._consumer = consumer
+        self._assign()
+
     def _check_cluster(self, silent_s: float) -> None:
         """Raise if the cluster has a permanent problem, or if expected records have not arrived in time."""
         with suppress(LogDirUnwritable):  # a full disk can be read
@@ -156,21 +217,25 @@ class CliConsumer:
         return self._connection.consumer(settings)
 
     def _begin(self) -> None:
-        keys = [key for topic in self._topics for key in self._keys(topic)]
+        keys = [key for topic in self._topics for key in self._keys(self._consumer, topic)]
         bounds = {key: self._bounds(key) for key in keys} if self._stop or self._group is None else {}
         if self._stop:
             self._ends = {key: end for key, (_, end) in bounds.items()}
-        if self._group is not None:
-            self._consumer.subscribe(list(self._topics), on_assign=self._on_assign, on_revoke=self._on_revoke)
-            return
-        starts = self._starts(bounds)
-        self._open = {key for key in keys if starts[key] < self._ends.get(key, starts[key] + 1)}
-        self._consumer.assign(
-            [TopicPartition(topic, partition, starts[topic, partition]) for topic, partition in self._open]
-        )
+        if self._group is None:
+            starts = self._nexts = self._starts(bounds)
+            self._open = {key for key in keys if starts[key] < self._ends.get(key, starts[key] + 1)}
+        self._assign()
 
-    def _keys(self, topic: str) -> list[Key]:
-        known = self._consumer.list_topics(topic, timeout=self._connection.timeout_s).topics[topic]
+    def _assign(self) -> None:
+        if self._group is None:
+            keys = (self._open or ()) if self._stop else self._nexts
+            self._consumer.assign([TopicPartition(*key, self._nexts[key]) for key in keys])
+        else:
+            self._open = None
+            self._consumer.subscribe(list(self._topics), on_assign=self._on_assign, on_revoke=self._on_revoke)
+
+    def _keys(self, consumer: Consumer, topic: str) -> list[Key]:
+        known = consumer.list_topics(topic, timeout=self._connection.timeout_s).topics[topic]
         if known.error is not None:
             if known.error.code() in _UNKNOWN_TOPIC:
                 raise NotFound(f"topic {topic} does not exist")
@@ -212,7 +277,13 @@ class CliConsumer:
         ats = {(at.topic, at.partition): at.offset for at in found}
         return {key: ats[key] if ats[key] >= 0 else bounds[key][1] for key in bounds}
 
-    def _on_assign(self, _consumer: Consumer, partitions: list[TopicPartition]) -> None:
+    def _on_assign(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
+        if self._nexts and partitions:
+            # The former consumer may have committed offsets of a replaced topic under the new one's name.
+            for at in partitions:
+                at.offset = self._nexts.get((at.topic, at.partition), at.offset)
+            self._nexts = {}
+            (consumer.incremental_assign if self._keeps_partitions else consumer.assign)(partitions)
         assigned = {(at.topic, at.partition) for at in partitions}
         self._revoked -= assigned
         self._open = (self._open or set()) | {key for key in assigned if self._ends.get(key, 1) > 0}
@@ -270,8 +341,8 @@ class CliConsumer:
             self._open.discard(key)
 
 
-def _key(message: Message) -> Key:
-    return message.topic() or "", message.partition() or 0
+def _key(record: Message) -> Key:
+    return record.topic() or "", record.partition() or 0
 
 
 def _parsed(start: str) -> StartOffset:

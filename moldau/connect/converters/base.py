@@ -63,7 +63,10 @@ class Converter(Protocol):
     def decode(self, content: bytes | None) -> Converted: ...
 
     def decode_from(self, topic: str, content: bytes | None) -> Converted:
-        """Decode a record of `topic`. It replaces `decode` and `decode_all` if `reads_by_topic` is set."""
+        """Decode a record of `topic`. It replaces `decode` and `decode_all` if `reads_by_topic` is set.
+
+        For a dead letter, the topics that it came from follow `topic`, separated by commas.
+        """
         del topic
         return self.decode(content)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from datetime import datetime
+from functools import cache
 from typing import Any
 
 from moldau.client.consumer.bulk_reader import BulkReader
@@ -93,18 +94,15 @@ def bulk_reader(context: PageContext, *, live: bool = False, read_committed: boo
     )
 
 
-def record_reader(context: PageContext, topic: str) -> DisplayDecoder:
-    """A decoder that uses the registry, if there is one, the topic's masking rules and the request's formats."""
-    view = parse_view(context.lists)
-    mask = context.options.masking.of(topic)
-    return DisplayDecoder(topic, mask, _decode(context, topic), view.key_format, view.value_format)
-
-
 def search(context: PageContext, asked: SearchRequest, reader: BulkReader) -> RecordSearch:
-    return RecordSearch(asked, reader, record_reader(context, asked.topic), context.login.ended)
+    """It decodes with the registry, if there is one, the topic's masking rules and the request's formats."""
+    topic, view = asked.topic, parse_view(context.lists)
+    mask = context.options.masking.of(topic)
+    records = DisplayDecoder(topic, mask, _decode(context, topic, reader), view.key_format, view.value_format)
+    return RecordSearch(asked, reader, records, context.login.ended)
 
 
-def _decode(context: PageContext, topic: str) -> Decode | None:
+def _decode(context: PageContext, topic: str, reader: BulkReader) -> Decode | None:
     if not context.registry:
         return None
     if "decoder" not in context.login.store:
@@ -112,8 +110,17 @@ def _decode(context: PageContext, topic: str) -> Decode | None:
         context.login.on_close.append(client.close)
         context.login.store["decoder"] = SchemaDecoder(client)
     decoder: SchemaDecoder = context.login.store["decoder"]
+    topic_ids: dict[str, bytes] = context.login.store.setdefault("decoded topic ids", {})
+
+    @cache  # at the first record: only then does the reader know the id
+    def forget_replaced_topic() -> None:
+        """A login's schemas outlast its pages, but a share's name may have moved to another tenant's topic since."""
+        if topic_ids.get(topic) != (topic_id := reader.topic_id(topic)):
+            decoder.forget(topic)
+            topic_ids[topic] = topic_id
 
     def decode(data: bytes, headers: Headers, is_key: bool) -> tuple[Any, str, str, str] | None:
+        forget_replaced_topic()
         found = decoder.decode(data, headers, is_key=is_key, topic=topic)
         return None if found is None else (found.value, found.kind, str(found.schema_id), found.problem)
 

@@ -24,9 +24,11 @@ from moldau.registry.tenants.directory import TenantDirectory
 from moldau.registry.tenants.shared_topics import SchemaContent, content_of, shared_state, topic_named_by
 from moldau.security.acl import AclOperation
 from moldau.security.tenants.tenant import NAME_SEPARATOR, Tenant, some_of, tenant_name_problem
+from moldau.serialization.wire_format import ORIGINS_MAX, TOPIC_SEPARATOR
 
 ID_DIGITS_MAX = 10
 FORBIDDEN, NOT_FOUND = 403, 404
+_NAME_THE_TOPIC = "Add /topics/TOPIC to the registry's URL, or use a login that may read only one"
 _NO_SCHEMAS = RegistryState.of([])
 
 
@@ -77,7 +79,9 @@ class _Reader:
         path = own.request.path
         subject = own.qualified(path.get("subject") or own.text("subject") or "")
         if "id" in path or "guid" in path:
-            return self._by_id(own.text("topic") or topic_named_by(subject) or path.get("topic", ""))
+            topics = own.text("topic") or topic_named_by(subject) or path.get("topic", "")
+            topic, *origins = topics.split(TOPIC_SEPARATOR)
+            return self._of_dead_letter(topic, origins[:ORIGINS_MAX]) if origins else self._by_id(topic)
         named = None if own.state.versions(subject, deleted=True) else self._shared(topic_named_by(subject) or "")
         return named or own._replace(shared_subjects=self._subjects)
 
@@ -92,6 +96,42 @@ class _Reader:
         if topic and not self._is_unique():
             return own
         return self._only_meaning()
+
+    def _of_dead_letter(self, topic: str, origins: list[str]) -> RegistryRequest:
+        """The origin decides, unless the record was serialized again on its way, which keeps its headers too."""
+        own, source = self._own, topic
+        for origin in origins:
+            if self._has_subject_with_id(source):
+                break
+            source = self._callers_name(origin, topic)
+        chosen = self._by_id(source)
+        # A subject that is named after a record may be in use in any of the caller's topics.
+        may_be_own = self._owner(topic) is None and any(not topic_named_by(mine.subject) for mine in _resolved(own))
+        if may_be_own and source != topic and _content(chosen) != _content(own):
+            raise self._ambiguous([topic, source], "Its record is a dead letter: decode the original instead")
+        return chosen
+
+    def _has_subject_with_id(self, topic: str) -> bool:
+        if (shared := self._shared(topic)) is not None:
+            return bool(self._wanted(shared.state))
+        return any(topic_named_by(version.subject) == topic for version in self._wanted(self._own.state))
+
+    def _callers_name(self, origin: str, topic: str) -> str:
+        """`origin` is a name in the tenant that owns `topic`. Raises RegistryError if the caller has none for it."""
+        name, local_name = self._stored(topic)
+        writer = self._directory.named(name) if local_name and not tenant_name_problem(name) else None
+        if writer is None:
+            return topic if self._tenant is not None and local_name else origin
+        stored = writer.shares.get(origin) or writer.stored_name(origin)
+        if self._tenant is None:
+            return stored
+        owner, _, owners_name = stored.partition(NAME_SEPARATOR)
+        if owner == self._tenant.name:
+            return owners_name
+        alias = next((alias for alias, shared in self._tenant.shares.items() if shared == stored), None)
+        if alias is None and owner != name and not self._is_unique():
+            raise RegistryError(40403, f"Schema {self._id()} not found: {origin} is not shared with your tenant")
+        return alias or topic
 
     def _in_foreign_topic(self, topic: str, owner: RegistryState) -> RegistryRequest:
         """A request with the owner's schema, or one that does not find it."""
@@ -145,12 +185,12 @@ class _Reader:
                 if owner is not None and owner.version(*version.place) is version:  # not a deleted tenant's
                     yield topic, content_of(owner, version)
 
-    def _ambiguous(self, places: list[str]) -> RegistryError:
+    def _ambiguous(self, places: list[str], hint: str = _NAME_THE_TOPIC) -> RegistryError:
         path = self._own.request.path
         return RegistryError(
             AMBIGUOUS_ID,
             f"Schema {path.get('id') or path['guid']} is ambiguous: tenants have different schemas with this id, for "
-            f"{some_of(places)}. Add /topics/TOPIC to the registry's URL, or use a login that may read only one",
+            f"{some_of(places)}. {hint}",
         )
 
     def _id(self) -> int:

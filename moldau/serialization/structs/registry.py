@@ -26,7 +26,7 @@ from moldau.serialization.structs.avro_derivation import avro_schema
 from moldau.serialization.structs.json_derivation import json_schema
 from moldau.serialization.structs.readers import check_readable, struct_reader
 from moldau.serialization.structs.writers import struct_writer
-from moldau.serialization.wire_format import BY_ID, ID_BYTES, prefix
+from moldau.serialization.wire_format import BY_ID, ID_BYTES, TOPIC_SEPARATOR, prefix
 
 _FORMAT_NAMES = {each.schema_type: each.name for each in FORMATS.values() if each.schema_type}
 _FETCH_S = 1.0  # no request is started after this time, so that `fetch` returns soon
@@ -55,6 +55,25 @@ class StructRegistry:
         if topic not in self._by_topic:
             self._by_topic[topic] = StructRegistry(self.cache, self._now_s, topic)
         return self._by_topic[topic]
+
+    def forget(self, topic: str) -> None:
+        """Drop the schemas of a topic whose name now means another topic. Readers must be created again."""
+        self._by_topic.pop(topic, None)
+        self.cache.forget(topic)
+
+    def check_dead_letters(self, topics: str, ids: Set[int]) -> None:
+        """After `fetch`: raise ConfigError if readers would use other schemas than these `schema_topics` have."""
+        for schema_id in ids & self._schemas.keys():
+            try:
+                original = _content(self.cache.schema(schema_id, topics))
+            except InvalidData:
+                original = None
+            if original != _content(self._schemas[schema_id]):
+                raise ConfigError(
+                    f"topic {self._topic} has dead letters from {topics.partition(TOPIC_SEPARATOR)[2]}, where schema "
+                    f"id {schema_id} is another tenant's. A stream program reads a topic with one tenant's schemas: "
+                    f"convert them with `moldau consume {self._topic} --decode`"
+                )
 
     def fetch(self, ids: Set[int]) -> None:
         """Make these schemas available to readers until the next call. Repeat it after RegistryUnavailable."""
@@ -166,6 +185,10 @@ class StructRegistry:
                 raise InvalidData(f"the value for {topic} does not match schema {schema.id}: {error}") from None
 
         return checked
+
+
+def _content(schema: CachedSchema) -> list[str]:
+    return [schema.registered.text, *(reference.text for reference in schema.referenced)]
 
 
 def _derived(schema_type: str, kind: Any, latest: CachedSchema | None) -> str:

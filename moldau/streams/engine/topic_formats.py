@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import polars as pl
 
+from moldau.serialization.wire_format import BY_ID, ID_BYTES, ORIGIN_HEADERS, TOPIC_SEPARATOR, schema_topics
+from moldau.streams.columnar.headers import unpack_headers
 from moldau.streams.columnar.model_hooks import read_typed, write_typed
 from moldau.streams.columnar.projection import needed_fields, projection_of
 from moldau.streams.columnar.records import RecordColumns
@@ -59,12 +61,19 @@ class TopicFormats:
 
     def schema_ids(self, topic: str, records: RecordColumns) -> SchemaIds:
         """The schemas that the streams of a topic need for its records."""
-        return in_topic(topic, schema_ids(records)) if topic in self._with_schemas else set()
+        if topic not in self._with_schemas:
+            return set()
+        return in_topic(topic, schema_ids(records)) | _of_dead_letters(topic, records)
 
     def fetch(self, ids: SchemaIds) -> None:
         """Make these schemas available to the decoders of their topics. Raises what `StructRegistry.fetch` does."""
-        for topic in sorted({topic for topic, _ in ids}):
-            self.registry.of_topic(topic).fetch({schema_id for name, schema_id in ids if name == topic})
+        for topics in sorted({topics for topics, _ in ids}):  # a topic comes before its dead letters
+            wanted = {schema_id for name, schema_id in ids if name == topics}
+            topic, _, origins = topics.partition(TOPIC_SEPARATOR)
+            if origins:
+                self.registry.of_topic(topic).check_dead_letters(topics, wanted)
+            else:
+                self.registry.of_topic(topic).fetch(wanted)
 
     def encoder(self, sink: SinkNode) -> ValueEncoder:
         if sink not in self._encoders:
@@ -112,6 +121,17 @@ class TopicFormats:
 
 def in_topic(topic: str, ids: set[int]) -> SchemaIds:
     return {(topic, schema_id) for schema_id in ids}
+
+
+def _of_dead_letters(topic: str, records: RecordColumns) -> SchemaIds:
+    headers = records.headers
+    if headers is None or not any(headers.bin.contains(name.encode()).any() for name in ORIGIN_HEADERS):
+        return set()
+    return {
+        (schema_topics(topic, unpack_headers(cell)), int.from_bytes(value[1:ID_BYTES]))
+        for cell, value in zip(headers.to_list(), records.values, strict=True)
+        if value is not None and len(value) >= ID_BYTES and value[0] == BY_ID
+    }
 
 
 def _from_msgpack(decode: Callable[[bytes], Any], value: bytes) -> Any:

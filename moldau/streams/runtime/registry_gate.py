@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 import math
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from moldau.client.config import Connection
 from moldau.serialization.errors import RegistryUnavailable
@@ -35,6 +35,7 @@ class RegistryGate:
         self._since_s: float | None = None
         self._has_warned = False
         self.problem = ""  # why the program is waiting, for other threads
+        self._topic_ids: Mapping[str, str] = {}
         self._cache = registry = None
         if plan.uses_registry:
             from moldau.serialization.schema_cache import SchemaCache
@@ -49,6 +50,14 @@ class RegistryGate:
         """Wait until the schemas of the outputs are registered, or a stop is requested."""
         while not self._stopping.is_requested and not self._attempt(self.formats.register):
             pass
+
+    def begin_session(self, topic_ids: Mapping[str, str]) -> None:
+        """Forget the schemas of the topics that were replaced: a share's name may have moved to another tenant's."""
+        if self._cache is not None:
+            for topic, topic_id in self._topic_ids.items():
+                if topic_ids.get(topic) != topic_id:
+                    self.formats.registry.forget(topic)
+        self._topic_ids = topic_ids
 
     def admits(self, schema_ids: SchemaIds) -> bool:
         """Whether these schemas are fetched. If not, ask again later."""

@@ -143,6 +143,7 @@ class StreamWorker:
                 partitions = prepare_topics(cluster, self._plan)
                 self._snapshots.tombstones_ms = partial(delete_retention_ms, cluster)
                 ids = topic_ids(cluster, self._plan)
+                self._registry.begin_session(ids)
                 session = WorkerSession(
                     self._plan.app,
                     self.connection,

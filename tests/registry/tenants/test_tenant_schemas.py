@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from functools import partial
@@ -16,12 +17,16 @@ from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 
+from moldau.cli.records.key_value_formats import OutputDecoder
+from moldau.cli.records.record_reader import CliConsumer
 from moldau.client.admin import tenants
 from moldau.client.admin.acls import create_acls
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.tenant_deletion import delete_tenant
 from moldau.client.config import Connection
 from moldau.console.forms import produce_form
+from moldau.console.site import ConsoleOptions
+from moldau.core.base.errors import ConfigError
 from moldau.registry.rest.request_context import ACCEPT_UNKNOWN_HEADER
 from moldau.registry.server import RegistryServer, RegistrySettings
 from moldau.registry.tenants.decisions import TenantSchemaLimits
@@ -33,13 +38,16 @@ from moldau.serialization.schema_decoder import SchemaDecoder
 from moldau.serialization.serdes import RegistryDeserializer, RegistrySerializer
 from moldau.serialization.settings import SerializerSettings
 from moldau.streams import App
+from moldau.streams.runtime.internal_topics import prepare_topics
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.authentication import BrokerAuthenticator
 from moldau.worker.rest import RestError
 from moldau.worker.shutdown import ShutdownFlag
+from tests.console.test_app import log_in
 from tests.registry.rest.test_auth import basic
 from tests.support.apps.connect_cluster import committed_values
 from tests.support.clients.group_members import wait_until
+from tests.support.console.asgi_client import Web
 from tests.support.tenants import PASSWORD, Site, tenant_broker
 from tests.tenants.test_layers import worker_of
 
@@ -405,12 +413,143 @@ def test_a_stream_program_reads_and_joins_each_topic_with_its_owners_schema(serv
 
 def test_a_sink_reads_each_topic_with_its_owners_schema(served: Served, tmp_path: Path) -> None:
     colliding_payments(served)
+    dead_letter(served, "red-pay")
     out = tmp_path / "out"
-    sink = {"name": "out", "connector.class": "FileStreamSink", "topics": "pay,red-pay", "file": str(out)}
+    sink = {"name": "out", "connector.class": "FileStreamSink", "topics": "pay,red-pay,dlq", "file": str(out)}
     sink |= {"value.converter": "AvroConverter", "value.converter.schema.registry.url": served.url}
     sink["value.converter.basic.auth.credentials.source"] = "SASL_INHERIT"
     with worker_of(served.site, "blue", tmp_path, {"key.converter": "StringConverter"}) as worker:
         worker.await_ready()
         assert worker.put(sink) == 201
-        wait_until("both are written", lambda: out.exists() and out.read_text().count("\n") == 2)
-    assert sorted(re.findall(r"cents=(\d+)", out.read_text())) == ["7", "999"]
+        wait_until("all are written", lambda: out.exists() and out.read_text().count("\n") == 3)
+    assert sorted(re.findall(r"cents=(\d+)", out.read_text())) == ["7", "999", "999"]
+
+
+def dead_letter(served: Served, origin: str) -> None:
+    served.topic("blue", "dlq")
+    produce_form.send(served.site.connection("blue/admin"), "dlq", b"key", PAYMENT, came_from(origin))
+
+
+def came_from(*origins: str) -> list[tuple[str, bytes]]:
+    return [("__streams.errors.topic", origin.encode()) for origin in origins]
+
+
+def decoded(served: Served, user: str, topic: str, *origins: str) -> Any:
+    """The value, or why there is none."""
+    result = SchemaDecoder(served.client(user)).decode(PAYMENT, came_from(*origins), topic=topic)
+    assert result is not None
+    return result.problem or result.value
+
+
+def test_a_dead_letter_is_read_with_the_schema_of_its_origin(served: Served) -> None:
+    colliding_payments(served)
+    assert decoded(served, "blue/admin", "dlq", "red-pay") == OF_RED
+    assert decoded(served, "blue/admin", "dlq", "pay") == OF_BLUE
+    assert decoded(served, "blue/admin", "second-dlq", "red-pay", "dlq") == OF_RED
+    assert decoded(served, "root", "blue.dlq", "red-pay") == OF_RED
+
+
+def test_a_repaired_dead_letter_is_read_with_the_schema_of_its_new_topic(served: Served) -> None:
+    colliding_payments(served)
+    assert decoded(served, "blue/admin", "pay", "red-pay") == OF_BLUE
+    assert decoded(served, "blue/admin", "dlq", "red-pay", "pay") == OF_BLUE
+    import_payment(served.client("blue/admin"), "Pay", OF_BLUE)  # any topic may use a subject that is named so
+    assert "is ambiguous" in decoded(served, "blue/admin", "repaired", "red-pay")
+
+
+def test_the_origin_of_a_shared_dead_letter_is_a_name_in_its_owners_tenant(served: Served) -> None:
+    colliding_payments(served)
+    import_payment(served.tenant("green"), "red-pay-value", {"own": 0, "other": 0})
+    served.topic("blue", "dlq")
+    tenants.share_topic(served.site.root, "blue", "dlq", "green", "blue-dlq")
+    assert "not shared with your tenant" in decoded(served, "green/admin", "blue-dlq", "red-pay")
+    tenants.share_topic(served.site.root, "red", "pay", "green", "theirs")
+    assert decoded(served, "green/admin", "blue-dlq", "red-pay") == OF_RED
+    tenants.share_topic(served.site.root, "blue", "dlq", "red", "blue-dlq")
+    assert decoded(served, "red/admin", "blue-dlq", "red-pay") == OF_RED
+
+
+def copying_worker(served: Served, topic: str, stopping: ShutdownFlag, *, once: bool) -> StreamWorker:
+    app = App("copy")
+    app.stream(topic, value=Payment, format="avro").to("out")
+    settings = {"schema.registry.url": served.url, "basic.auth.credentials.source": "SASL_INHERIT"}
+    return StreamWorker(app.plan(), served.site.connection("blue/admin").with_settings(settings), stopping, once=once)
+
+
+def test_a_stream_program_stops_at_a_dead_letter_with_another_tenants_schema(served: Served) -> None:
+    colliding_payments(served)
+    dead_letter(served, "red-pay")
+    with pytest.raises(ConfigError, match="dlq has dead letters from red-pay"):
+        copying_worker(served, "dlq", ShutdownFlag(), once=True).run()
+
+
+def test_a_stream_program_reads_the_dead_letters_of_its_own_topics(served: Served) -> None:
+    blue = colliding_payments(served)
+    dead_letter(served, "pay")
+    copying_worker(served, "dlq", ShutdownFlag(), once=True).run()
+    assert list(map(json.loads, committed_values(blue, "out"))) == [OF_BLUE]
+
+
+def move_share_to_green(served: Served) -> None:
+    """`red-pay` becomes a topic with two records, whose id 1 has the fields in blue's order."""
+    import_payment(served.tenant("green"), "pay-value", OF_BLUE)
+    served.topic("green", "pay")
+    for _ in range(2):
+        produce_form.send(served.site.connection("green/admin"), "pay", b"key", PAYMENT, [])
+    tenants.unshare_topic(served.site.root, "red", "pay", "blue")
+    tenants.share_topic(served.site.root, "green", "pay", "blue", "red-pay")
+
+
+def test_a_stream_program_follows_a_moved_share_with_the_new_owners_schema(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    blue, stopping, moving = colliding_payments(served), ShutdownFlag(), threading.Lock()
+
+    def prepare_after_the_move(*arguments: Any) -> Any:
+        with moving:  # a program that finds its topic missing stops
+            return prepare_topics(*arguments)
+
+    monkeypatch.setattr("moldau.streams.runtime.worker.prepare_topics", prepare_after_the_move)
+    served.topic("blue", "out")
+    running = threading.Thread(target=copying_worker(served, "red-pay", stopping, once=False).run)
+    running.start()
+    try:
+        wait_until("red's is copied", lambda: committed_values(blue, "out"))
+        with moving:
+            move_share_to_green(served)
+        wait_until("green's are copied", lambda: len(committed_values(blue, "out")) == 3)
+    finally:
+        stopping.request()
+        running.join()
+    assert list(map(json.loads, committed_values(blue, "out"))) == [OF_BLUE, OF_BLUE, OF_RED]
+
+
+@pytest.mark.parametrize(("group", "value_format"), [(None, "avro"), ("readers", None)])
+def test_consume_reads_a_moved_share_from_its_start(
+    served: Served, group: str | None, value_format: str | None
+) -> None:
+    blue, registry = colliding_payments(served), partial(served.client, "blue/admin")
+    reader = CliConsumer(blue, ["red-pay"], start="start", stop=False, count=3, group=group, partitions=())
+    records: list[tuple[int | None, Any]] = []
+    with OutputDecoder(None, value_format, registry, detect=True, timeout_s=60) as decoder:
+        reader.prepare, reader.on_replaced = decoder, decoder.forget
+        with reader:
+            for batch in reader.batches():
+                records += [(each.offset(), json.loads(each.value() or b"")) for each in batch]
+                reader.store_offsets()
+                if len(records) == 1:
+                    move_share_to_green(served)
+    assert records == [(0, OF_RED), (0, OF_BLUE), (1, OF_BLUE)]
+
+
+def test_the_console_reads_a_moved_share_with_the_new_owners_schema(served: Served) -> None:
+    blue = colliding_payments(served)
+
+    def first_cents() -> list[str]:
+        return re.findall(r'"cents": ?(\d+)', web.get("/topics/red-pay/record?partition=0&offset=0").text)[:1]
+
+    with Web({"here": blue}, ConsoleOptions(registry=served.url)) as web:
+        log_in(web, "blue/admin", PASSWORD)
+        assert first_cents() == [str(OF_RED["cents"])]
+        move_share_to_green(served)
+        assert first_cents() == [str(OF_BLUE["cents"])]

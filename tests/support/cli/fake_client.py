@@ -11,6 +11,7 @@ from typing import Any
 from confluent_kafka import KafkaError, KafkaException, TopicPartition
 
 from moldau.client.config import Connection
+from moldau.client.errors import NotListening
 
 
 @dataclass
@@ -127,6 +128,9 @@ class FakeConsumer:
     def assign(self, partitions: Sequence[TopicPartition]) -> None:
         self._at = {at.partition: max(at.offset, self._topic.bounds(at.partition)[0]) for at in partitions}
         self._eof.clear()
+
+    def position(self, partitions: Sequence[TopicPartition]) -> list[TopicPartition]:
+        return [TopicPartition(at.topic, at.partition, self._at.get(at.partition, -1001)) for at in partitions]
 
     def incremental_unassign(self, partitions: Sequence[TopicPartition]) -> None:
         for at in partitions:
@@ -259,6 +263,9 @@ class FakeConnection(Connection):
     absent: int | None
     consumers: list[FakeConsumer]
     producers: list[FakeProducer]
+
+    def admin(self, extra: Any = None) -> Any:
+        raise NotListening("a fake connection has no admin client")
 
     def consumer(self, extra: Any) -> Any:
         self.consumers.append(FakeConsumer(self.topic, dict(extra), self.grow))

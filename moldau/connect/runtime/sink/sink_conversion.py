@@ -17,6 +17,7 @@ from moldau.connect.runtime.config import ConnectorConfig
 from moldau.connect.runtime.sink.dead_letter_queue import Failure, FailureStage
 from moldau.connect.transforms.base import Record
 from moldau.connect.transforms.chain import Chain
+from moldau.serialization.wire_format import schema_topics
 
 
 class SinkBatch(NamedTuple):
@@ -165,10 +166,11 @@ class SinkConversion:
     def decoded_alone(self, message: Message) -> SinkRecord | Failure:
         """One message after the converters. Raises RegistryUnavailable."""
         stage, topic = FailureStage.KEY_CONVERTER, message.topic() or ""
+        topics = schema_topics(topic, headers_of(message))
         try:
-            key, key_schema = self._config.key_converter.decode_from(topic, *self._keys([message]))
+            key, key_schema = self._config.key_converter.decode_from(topics, *self._keys([message]))
             stage = FailureStage.VALUE_CONVERTER
-            value, value_schema = self._config.value_converter.decode_from(topic, *self._values([message]))
+            value, value_schema = self._config.value_converter.decode_from(topics, *self._values([message]))
         except ConversionFailed as error:
             return Failure(stage, error, f"its {stage.value} cannot be read: {error}")
         return SinkRecord(
@@ -189,7 +191,10 @@ def _decode_all(
 ) -> tuple[Sequence[Any], Iterable[Schema | None]]:
     if not converter.reads_by_topic:
         return converter.decode_all(contents)
-    decoded = list(map(converter.decode_from, [message.topic() or "" for message in messages], contents))
+    topics, headers = [message.topic() or "" for message in messages], all_headers(messages)
+    if any(headers):
+        topics = list(map(schema_topics, topics, headers))
+    decoded = list(map(converter.decode_from, topics, contents))
     return list(map(itemgetter(0), decoded)), map(itemgetter(1), decoded)
 
 
