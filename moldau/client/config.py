@@ -203,13 +203,24 @@ class Connection:
         return settings
 
 
-def follow_settings_file(path: str) -> None:
+def follow_settings_file(path: str, earlier: Mapping[str, str] | None = None) -> None:
     """Use the inline certificates of a client's properties file anew when it is replaced.
 
-    A file that cannot be used is ignored: whoever reads its settings reports that.
+    A file that cannot be used is ignored: whoever reads its settings reports that. `earlier`: see
+    `follow_inline_pem`.
     """
+
+    def read() -> dict[str, str]:
+        return from_java(parse_properties(decode_properties(Path(path).read_bytes(), path)))
+
     with suppress(ConfigError, OSError, ValueError):
-        follow_inline_pem(path, lambda: from_java(parse_properties(decode_properties(Path(path).read_bytes(), path))))
+        follow_inline_pem(path, read, earlier)
+
+
+def follow_inherited_settings(settings: Mapping[str, str], pem_files: Mapping[str, str]) -> None:
+    """In a child process: follow the files that its parent follows. `pem_files` is from `inline_pem_files`."""
+    for path in set(pem_files.values()):
+        follow_settings_file(path, {name: settings[name] for name in pem_files if pem_files[name] == path})
 
 
 def invalid_client_settings(settings: Mapping[str, str]) -> dict[str, str]:

@@ -14,6 +14,7 @@ from moldau.cli.platform.platform_file import InvalidPlatform, PartSection, Plat
 from moldau.cli.platform.ports import LOOPBACK, PortReservations, PortUnavailable, join_address, reachable_host
 from moldau.cli.platform.state_dir import STATUS
 from moldau.client.config import Connection, follow_settings_file, from_java
+from moldau.client.net.tls_files import inline_pem_files
 from moldau.core.base.errors import ConfigError
 
 _BROKERS_RESERVED_MAX = 100
@@ -65,6 +66,7 @@ class _Wiring:
         self._notes: list[str] = []
 
     def build(self) -> WiredPlatform:
+        follow_settings_file(self._file.client_file)
         sections = [each for each in self._file.sections if self._once or each.values.get("once") != "last"]
         specs = {section.name: self._spec(section) for section in sections}  # the broker is the first
         registry = specs[PartKind.REGISTRY].url if PartKind.REGISTRY in specs else self._file.registry_url
@@ -76,7 +78,6 @@ class _Wiring:
         if PartKind.CONSOLE in specs:
             specs[PartKind.CONSOLE] = replace(specs[PartKind.CONSOLE], wiring=_console_flags(specs))
         connection = Connection.build(self._bootstrap, "", overrides=self._client)
-        follow_settings_file(self._file.client_file)
         return WiredPlatform(self._file, specs, connection, tuple(self._notes))
 
     def _spec(self, section: PartSection) -> PartSpec:
@@ -102,7 +103,7 @@ class _Wiring:
             url=url,
             bootstrap=self._bootstrap,
             client=client,
-            client_file=self._file.client_file,
+            pem_files=inline_pem_files(client),
             connectors={name: dict(settings) for name, settings in connectors.items()},
         )
 

@@ -18,6 +18,8 @@ from moldau.cli.records.restore_target import ANY_PARTITION, RecordOrigin, Resto
 from moldau.client.config import Connection
 from moldau.client.diagnostics.connectivity import FailureWatch
 from moldau.client.errors import NotFound
+from moldau.client.net.tls_renewal import TlsWatch
+from moldau.core.base.errors import MoldauError
 from moldau.serialization.schemas import exact_json
 from moldau.serialization.wire_format import header_name
 
@@ -168,19 +170,19 @@ class CliProducer:
         self._is_new_topic = False
         self._restore: RestoreTarget | None = None
         self._partition = shape.partition if shape.partition is not None else ANY_PARTITION
-        self._producer = connection.producer(
-            {
-                "acks": shape.acks,
-                "enable.idempotence": shape.acks == "all",
-                "compression.type": shape.compression or "none",
-                "linger.ms": 20,
-                "partitioner": "murmur2_random",
-                "queue.buffering.max.messages": 500_000,
-                "delivery.report.only.error": True,
-                "on_delivery": self._on_delivery,
-                "error_cb": self._on_error,
-            }
-        )
+        self._settings = {
+            "acks": shape.acks,
+            "enable.idempotence": shape.acks == "all",
+            "compression.type": shape.compression or "none",
+            "linger.ms": 20,
+            "partitioner": "murmur2_random",
+            "queue.buffering.max.messages": 500_000,
+            "delivery.report.only.error": True,
+            "on_delivery": self._on_delivery,
+            "error_cb": self._on_error,
+        }
+        self._certificates = TlsWatch(connection.settings)
+        self._producer = connection.producer(self._settings)
         self._check_topic(connection.timeout_s, shape.partition)
 
     def write(self, lines: Sequence[bytes]) -> None:
@@ -189,6 +191,7 @@ class CliProducer:
         Raises CliError for an invalid line, and KafkaException if the cluster rejected a record.
         """
         records = self._parser.records(lines, self.records)
+        self._renew_certificates()
         produce = self._producer.produce
         for key, value, headers, origin in records:
             while True:
@@ -211,6 +214,7 @@ class CliProducer:
         """Call this a few times a second while there is no input. Raises if queued records cannot be delivered."""
         self._producer.poll(0)
         self._check(waiting=False)
+        self._renew_certificates()
 
     def flush(self) -> None:
         """Wait until every record is acknowledged or rejected. Raises KafkaException."""
@@ -228,6 +232,18 @@ class CliProducer:
         """A warning about unacknowledged records; empty if there are none."""
         left = len(self._producer)
         return f"warning: {left} records were not acknowledged; they may or may not be written" if left else ""
+
+    def _renew_certificates(self) -> None:
+        """Replace the producer if its files have changed. It is flushed first, which keeps the order of records."""
+        if not self._certificates.is_outdated():
+            return
+        certificates = TlsWatch(self._connection.settings)
+        try:
+            producer = self._connection.producer(self._settings)
+        except (MoldauError, KafkaException):
+            return  # an outage, which the present producer reports; the next call tries again
+        self.flush()
+        self._certificates, self._producer = certificates, producer
 
     def _place(self, origin: RecordOrigin) -> tuple[int, int]:
         """The partition and timestamp of a restored record. `--partition` takes precedence."""

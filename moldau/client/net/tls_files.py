@@ -29,14 +29,17 @@ class _Origin(NamedTuple):
 _origins: dict[tuple[str, str], _Origin] = {}
 
 
-def follow_inline_pem(path: str, read: Callable[[], Mapping[str, str]]) -> None:
+def follow_inline_pem(
+    path: str, read: Callable[[], Mapping[str, str]], earlier: Mapping[str, str] | None = None
+) -> None:
     """Renew the PEM texts of a settings file, such as a tenant's saved login, when that file is replaced.
 
     `read` returns the file's settings in librdkafka's names. Its other settings are read only at startup.
+    `earlier` has texts that another process read from it, perhaps before it was replaced.
     """
     if not os.path.isfile(path):  # a pipe can be read only once
         return
-    first = {name: text for name, text in read().items() if name in _PEM_SETTINGS}
+    first = {name: text for name, text in (earlier or read()).items() if name in _PEM_SETTINGS}
 
     def texts() -> Mapping[str, str]:
         settings = read()
@@ -53,6 +56,11 @@ def tls_files(settings: Mapping[str, str]) -> list[str]:
     paths = [settings.get(name, "") for name in _PATH_SETTINGS]
     paths += (origin.path for origin in _origins_of(settings).values())
     return [path for path in dict.fromkeys(paths) if path not in ("", SYSTEM_CAS)]
+
+
+def inline_pem_files(settings: Mapping[str, str]) -> dict[str, str]:
+    """The file that each inline PEM text follows, by setting. A child process needs them beside the settings."""
+    return {name: origin.path for name, origin in _origins_of(settings).items()}
 
 
 def with_current_pem(settings: Mapping[str, str]) -> dict[str, str]:

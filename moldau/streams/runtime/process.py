@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from moldau.client.config import Connection, split_address
 from moldau.client.groups.group_admin import CLASSIC, describe_group
 from moldau.client.net.http_client import cluster_cas
+from moldau.client.net.tls_files import inline_pem_files
 from moldau.client.pipeline.reports import ProgramReport
 from moldau.core.base.memory import keep_freed_memory, reduce_gc_frequency
 from moldau.streams.dsl.plan import ExecutionPlan
@@ -88,9 +89,8 @@ def run(
             if pool is None:
                 worker.run()
             else:
-                spec = ChildSpec(
-                    connection, "" if listener is None else _with_port(listener.address, 0), security, once
-                )
+                http = "" if listener is None else _with_port(listener.address, 0)
+                spec = ChildSpec(connection, http, security, once, inline_pem_files(connection.settings))
                 pool.start(spec, stopping, lambda: once and _has_finished(plan, worker, pool))
                 with closing(pool):
                     worker.run()

@@ -14,12 +14,12 @@ import socket
 import subprocess
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from multiprocessing.connection import Connection as Channel
 
-from moldau.client.config import Connection
+from moldau.client.config import Connection, follow_inherited_settings
 from moldau.client.pipeline.model import NodeState, PipelineError
 from moldau.client.pipeline.reports import ProgramReport
 from moldau.streams.errors import ProcessFailed
@@ -46,6 +46,7 @@ class ChildSpec:
     http: str
     security: ListenerSecurity
     once: bool
+    pem_files: Mapping[str, str]  # by setting: where the connection's inline certificates are renewed
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,6 +181,7 @@ class ParentLink:
         self._has_failed = False
         self._report: Callable[[], ChildReport] = lambda: ChildReport(ProgramReport())
         self.spec: ChildSpec = self._channel.recv()
+        follow_inherited_settings(self.spec.connection.settings, self.spec.pem_files)
 
     def start(self, report: Callable[[], ChildReport], stopping: ShutdownFlag) -> None:
         self._report = report

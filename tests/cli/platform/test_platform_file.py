@@ -3,14 +3,19 @@
 import socket
 import tomllib
 from contextlib import closing
+from unittest.mock import patch
 
 import pytest
 
+from moldau.cli.platform.parts.part_commands import prepare
 from moldau.cli.platform.platform_file import parse_platform, read_document
 from moldau.cli.platform.ports import PortReservations, PortUnavailable
 from moldau.cli.platform.wiring import wire
+from moldau.client.config import Connection
+from moldau.client.net import tls_files
 from moldau.core.base.errors import ConfigError
 from tests.support.brokers.ports import free_port
+from tests.support.security.certificates import authority
 from tests.support.text_encodings import saved
 
 BROKER = "[broker]\nlistener = 0\n"
@@ -159,6 +164,22 @@ def test_a_part_may_have_a_login_of_its_own(ports):
         "ssl.ca.location": "ca.pem",
         "sasl.username": "team",
     }
+
+
+def test_a_part_that_starts_after_the_login_was_replaced_gets_its_new_ca(ports, tmp_path):
+    login = tmp_path / "login.properties"
+
+    def save(ca: str) -> None:
+        pem = " ".join(authority(ca).certificate.decode().splitlines())
+        login.write_text(f"security.protocol=SSL\nssl.truststore.certificates={pem}\n")
+
+    save("the first")
+    spec = wire(parsed(f'bootstrap = "127.0.0.1:1"\n[client]\nconfig = "{login}"\n[registry]'), ports).specs["registry"]
+    save("the second")
+    current = Connection.build("127.0.0.1:1", "", login.read_text()).settings["ssl.ca.pem"]
+    with patch.dict(tls_files._origins, clear=True):  # as in a new process
+        assert prepare(spec)[0].problems == []
+        assert tls_files.with_current_pem(spec.client)["ssl.ca.pem"] == current
 
 
 def test_a_port_in_use_is_an_error_unless_it_is_only_the_default(ports):

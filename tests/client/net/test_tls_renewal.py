@@ -5,7 +5,9 @@ from __future__ import annotations
 import itertools
 import os
 from collections.abc import Iterator
+from multiprocessing import Pipe
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from confluent_kafka import KafkaError
@@ -13,13 +15,16 @@ from confluent_kafka import KafkaError
 from moldau.client.config import Connection, follow_settings_file
 from moldau.client.connect_rest import ConnectClient
 from moldau.client.errors import LoginFailed, NotListening, TlsFailed
+from moldau.client.net import tls_files
 from moldau.client.net.http_client import basic_authorization
 from moldau.client.net.tls_renewal import RenewedClient, TlsErrorLog, TlsWatch
 from moldau.client.pipeline.parts import PartClient, PartUnreachable
 from moldau.eventstore.logs.outages import is_outage
 from moldau.serialization.settings import SerializerSettings
+from moldau.streams.runtime.process_pool import ChildSpec, ParentLink
 from moldau.worker.authentication import BrokerAuthenticator
 from moldau.worker.certificate import ReloadingCertificate
+from moldau.worker.listener import ListenerSecurity
 from moldau.worker.rest import RestError, route
 from moldau.worker.rest_server import RestServer
 from tests.support.brokers.in_process import InProcessBroker
@@ -29,6 +34,24 @@ from tests.support.security.certificates import Site, authority, issued
 def seconds() -> Iterator[float]:
     """A clock on which every check is due."""
     return itertools.count(0.0, 2.0)
+
+
+def test_a_further_process_of_a_stream_program_follows_its_parents_settings_file(tmp_path: Path) -> None:
+    login = tmp_path / "login.properties"
+
+    def save(ca: str) -> Connection:
+        login.write_text(f"ssl.truststore.certificates={' '.join(authority(ca).certificate.decode().splitlines())}")
+        return Connection.build("host:1", "", login.read_text())
+
+    connection = save("the first")
+    follow_settings_file(str(login))
+    spec = ChildSpec(connection, "", ListenerSecurity(), False, tls_files.inline_pem_files(connection.settings))
+    current = save("the second")
+    parent, child = Pipe()
+    with parent, child, patch.dict(tls_files._origins, clear=True):  # as in a new process
+        parent.send(spec)
+        inherited = ParentLink(os.dup(child.fileno())).spec.connection
+        assert tls_files.with_current_pem(inherited.settings) == current.settings
 
 
 def test_only_usable_new_content_outdates_a_client(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import os
+import sqlite3
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
+from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
@@ -20,6 +23,7 @@ from moldau.eventstore import Store
 from moldau.serialization.registry_client import RegistryClient
 from tests.support.apps.accounts import EVENTS, Opened
 from tests.support.apps.connect_rig import ConnectRig, until
+from tests.support.brokers.cluster import CLUSTER_ID
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
 from tests.support.security.certificates import Site, authority, issued
@@ -29,7 +33,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 PROGRAMS = """
 from pathlib import Path
 
-from moldau.eventstore import Store, Subscription
+from sqlalchemy import Column, MetaData, String, Table
+
+from moldau.eventstore import Projection, Store, Subscription
 from moldau.streams import App
 from tests.support.apps.accounts import EVENTS, Opened
 
@@ -43,6 +49,15 @@ store, owners = Store("accounts", EVENTS, partitions=1), Subscription("owners")
 async def note(recorded):
     with Path("owners.txt").open("a") as file:
         file.write(recorded.event.owner + "\\n")
+
+
+names = Table("names", MetaData(), Column("name", String(50), primary_key=True))
+view = Projection("names", tables=[names])
+
+
+@view.on(Opened)
+def insert(database, recorded):
+    database.execute(names.insert().values(name=recorded.event.owner))
 """
 TEXT = "value.converter=org.apache.kafka.connect.storage.StringConverter\n"
 FILES = {
@@ -75,11 +90,31 @@ def issue(directory: Path, *, by: str, trusted: list[str]) -> None:
     put(directory / "client.properties", settings.encode())
 
 
+def broker_tls(directory: Path) -> dict[str, str]:
+    return {
+        "ssl.keystore.type": "PEM",
+        "ssl.keystore.location": str(directory / "broker.pem"),
+        "ssl.truststore.type": "PEM",
+        "ssl.truststore.location": str(directory / "ca.pem"),
+        "ssl.client.auth": "required",
+        "moldau.tls.look.interval.ms": "100",
+    }
+
+
+def client_connection(directory: Path, port: int) -> Connection:
+    settings = {"security.protocol": "ssl", "ssl.ca.location": str(directory / "ca.pem")}
+    settings |= dict.fromkeys(("ssl.certificate.location", "ssl.key.location"), str(directory / "client.pem"))
+    return Connection.build(f"127.0.0.1:{port}", "", overrides=settings)
+
+
 @contextmanager
 def program(directory: Path, port: int, *words: str) -> Iterator[subprocess.Popen[bytes]]:
     command = [sys.executable, "-m", "moldau", *words, "-b", f"127.0.0.1:{port}", "--command-config=client.properties"]
     environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[3]), "XDG_STATE_HOME": str(directory)}
-    with subprocess.Popen(command, cwd=directory, env=environment) as process:
+    with (
+        (directory / f"{words[0]}.out").open("ab") as output,
+        subprocess.Popen(command, cwd=directory, env=environment, stdin=subprocess.PIPE, stdout=output) as process,
+    ):
         try:
             yield process
         finally:
@@ -93,40 +128,47 @@ def eventually(processes: list[subprocess.Popen[bytes]], condition: Callable[[],
         try:
             if condition():
                 return
-        except (MoldauError, FileNotFoundError):
+        except (MoldauError, KafkaException, OSError, sqlite3.OperationalError):
             pass
         assert time.monotonic() < deadline
         time.sleep(0.2)
 
 
 def test_programs_outlive_a_new_ca_and_new_client_certificates(tmp_path: Path) -> None:
-    port, registry_port = free_port(), free_port()
+    port, registry_port, console_port = free_port(), free_port(), free_port()
     issue(tmp_path, by="old", trusted=["old"])
     for name, text in FILES.items():
         (tmp_path / name).write_text(text)
-    broker = {
-        "listeners": f"SSL://127.0.0.1:{port}",
-        "ssl.keystore.type": "PEM",
-        "ssl.keystore.location": str(tmp_path / "broker.pem"),
-        "ssl.truststore.type": "PEM",
-        "ssl.truststore.location": str(tmp_path / "ca.pem"),
-        "ssl.client.auth": "required",
-        "moldau.tls.look.interval.ms": "100",
-    }
-    settings = {"security.protocol": "ssl", "ssl.ca.location": str(tmp_path / "ca.pem")}
-    settings |= dict.fromkeys(("ssl.certificate.location", "ssl.key.location"), str(tmp_path / "client.pem"))
-    connection = Connection.build(f"127.0.0.1:{port}", "", overrides=settings)
+    broker = {"listeners": f"SSL://127.0.0.1:{port}", **broker_tls(tmp_path)}
+    connection = client_connection(tmp_path, port)
     words: list[str] = []
 
     async def append(owner: str) -> None:
-        async with Store("accounts", EVENTS, bootstrap_servers=connection.bootstrap, settings=settings) as store:
+        async with Store(
+            "accounts", EVENTS, bootstrap_servers=connection.bootstrap, settings=connection.settings
+        ) as store:
             await store.append(owner, [Opened(owner)], expected=0)
+
+    def view() -> list[str]:
+        with closing(sqlite3.connect(tmp_path / "view.db")) as database:
+            return [name for (name,) in database.execute("SELECT name FROM names")]
+
+    def topics_page() -> str:
+        with closing(HTTPConnection("127.0.0.1", console_port, timeout=60)) as console:
+            console.request("GET", f"/c/127.0.0.1:{port}/topics")
+            return console.getresponse().read().decode()
 
     def all_programs_work(word: str) -> None:
         words.append(word)
         with (tmp_path / "in.txt").open("a") as file:
             file.write(f"{word}\n")
         asyncio.run(append(word))
+        assert processes[0].stdin is not None
+        os.write(processes[0].stdin.fileno(), f"{word}\n".encode())
+        admin.create_topic(f"topic-{word}", 1, 1, {})
+        eventually(processes, lambda: f"topic-{word}" in topics_page())
+        eventually(processes, lambda: word in view())
+        eventually(processes, lambda: word in (tmp_path / "consume.out").read_text())
         with RegistryClient(f"127.0.0.1:{registry_port}", timeout_s=30) as registry:
             eventually(processes, lambda: registry.register(word, '"int"'))
         eventually(processes, lambda: word in (tmp_path / "owners.txt").read_text())
@@ -135,14 +177,18 @@ def test_programs_outlive_a_new_ca_and_new_client_certificates(tmp_path: Path) -
     with ExitStack() as stack:
         running = stack.enter_context(InProcessBroker(tmp_path / "data", broker))
         admin = Admin(connection)
-        for topic in ("lines", "copied"):
+        for topic in ("lines", "copied", "typed"):
             admin.create_topic(topic, 1, 1, {})
         processes = [
             stack.enter_context(program(tmp_path, port, *command.split()))
             for command in (
+                "produce typed",
+                "consume typed",
+                f"console --listen 127.0.0.1:{console_port}",
+                "eventstore project programs:view programs:store --database sqlite:///view.db",
                 f"registry --listener 127.0.0.1:{registry_port}",
                 "connect run worker.properties source.properties sink.properties",
-                "streams run programs:app",
+                "streams run programs:app --processes 2",
                 "eventstore subscribe programs:owners programs:store",
             )
         ]
@@ -157,6 +203,51 @@ def test_programs_outlive_a_new_ca_and_new_client_certificates(tmp_path: Path) -
         all_programs_work("third")
         assert admin.has_topic("lines")
         assert list(dict.fromkeys((tmp_path / "out.txt").read_text().split())) == words
+        assert (tmp_path / "consume.out").read_text().split() == words
+
+
+def test_nodes_outlive_a_new_ca_and_new_certificates_of_each_other(tmp_path: Path) -> None:
+    ports, controller_port = {1: free_port(), 2: free_port()}, free_port()
+    issue(tmp_path, by="old", trusted=["old"])
+
+    def node(node_id: int) -> InProcessBroker:
+        controller = f",CONTROLLER://127.0.0.1:{controller_port}" if node_id == 1 else ""
+        settings = {
+            "node.id": str(node_id),
+            "process.roles": "broker,controller" if controller else "broker",
+            "listeners": f"SSL://127.0.0.1:{ports[node_id]}{controller}",
+            "listener.security.protocol.map": "SSL:SSL,CONTROLLER:SSL",
+            "inter.broker.listener.name": "SSL",
+            "controller.listener.names": "CONTROLLER",
+            "controller.quorum.voters": f"1@127.0.0.1:{controller_port}",
+            "moldau.cluster.id": CLUSTER_ID,
+        }
+        return InProcessBroker(tmp_path / f"node-{node_id}", settings | broker_tls(tmp_path))
+
+    def both_have_replicas(topic: str) -> bool:
+        """Node 2 must be registered for the creation, and fetch from node 1 for the acknowledgement."""
+        connection = client_connection(tmp_path, ports[1])
+        admin = Admin(connection)
+        if not admin.has_topic(topic):
+            admin.create_topic(topic, 2, 2, {"min.insync.replicas": "2"})
+        errors: list[object] = []
+        producer = connection.producer({"on_delivery": lambda error, _: errors.append(error)})
+        for partition in range(2):
+            producer.produce(topic, b"value", partition=partition)
+        producer.flush(10)
+        return errors == [None, None]
+
+    with ExitStack() as stack, node(1) as first:
+        second = stack.enter_context(node(2))
+        eventually([], lambda: both_have_replicas("before"))
+        for by, trusted in (("old", ["old", "new"]), ("new", ["old", "new"]), ("new", ["new"])):
+            issue(tmp_path, by=by, trusted=trusted)
+            for running in (first, second):
+                running.on_loop(running.broker.tls.reload)
+        first.stop()  # ends the connections from before
+        with node(1):
+            eventually([], lambda: both_have_replicas("after"))
+            second.stop()  # while its controller is there
 
 
 def test_a_sink_whose_ca_is_late_says_so_and_recovers(tmp_path: Path) -> None:

@@ -46,7 +46,7 @@ class PartSpec(msgspec.Struct, frozen=True):
     state: str = ""
     once: bool = False
     watch: bool = False
-    client_file: str = ""  # its inline certificates may be renewed
+    pem_files: dict[str, str] = {}  # by setting: where the inline certificates of `client` are renewed
 
     @property
     def own_name(self) -> str:

@@ -343,10 +343,10 @@ def _login_flag(spec: PartSpec) -> dict[str, list[str]]:
 
 def _runner(command: click.Command, flags: Sequence[str], spec: PartSpec, settings: Mapping[str, str]) -> PartRunner:
     overrides = [f"-X{key}={text}" for key, text in {**spec.client, **settings}.items()]
-    if spec.client_file:
-        from moldau.client.config import follow_settings_file
+    if spec.pem_files:
+        from moldau.client.config import follow_inherited_settings
 
-        follow_settings_file(spec.client_file)
+        follow_inherited_settings(spec.client, spec.pem_files)
     return lambda _: command_line.run([*overrides, *flags], command)
 
 
