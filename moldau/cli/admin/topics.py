@@ -14,8 +14,10 @@ from moldau.cli.common.options import KEY_VALUE, connection_options, connection_
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
+from moldau.client.consumer.record_counts import total_count
 from moldau.client.consumer.start_offset import StartKind, StartOffset, parse_start
 from moldau.client.errors import NotFound
+from moldau.client.groups.lag import unread_records
 from moldau.client.groups.offset_reset import parse_topics, partitions_of
 from moldau.client.model import ConfigDescription, PartitionKey, TopicDescription
 
@@ -206,23 +208,28 @@ def trim(connection: Connection, output: str, names: tuple[str, ...], **given: A
     starts, ends = offset_ranges_of(cluster, keys)
     new_starts = _offsets(cluster, where, starts, ends)
     trimmed = {key: new_start for key, new_start in new_starts.items() if new_start > starts[key]}
+    counts = unread_records(connection, starts, trimmed)
+    total, is_exact = total_count(counts.values())
     rows: list[dict[str, Any]] = [
         {
             "topic": key[0],
             "partition": key[1],
             "start": starts[key],
             "new_start": new_start,
-            "records": new_start - starts[key],
+            "records": counts[key].records,
+            "records_is_exact": counts[key].is_exact,
         }
         for key, new_start in sorted(trimmed.items())
     ]
     if given["dry_run"]:
         message("nothing was deleted")
     elif trimmed:
-        total = sum(row["records"] for row in rows)
-        confirm(f"Delete up to {total} records of {len(trimmed)} partitions?", yes=given["yes"])
+        bound = "" if is_exact else "up to "
+        confirm(f"Delete {bound}{total} records of {len(trimmed)} partitions?", yes=given["yes"])
         cluster.delete_records(trimmed)
     emit_rows(output, ("topic", "partition", "start", "new_start", "records"), rows)
+    if not is_exact:
+        message("the numbers of records are upper bounds: offsets that were not read count as records")
 
 
 @topic.command()

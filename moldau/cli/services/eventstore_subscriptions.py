@@ -148,8 +148,10 @@ def subscriptions(connection: Connection, topic: str, output: str) -> None:
     """List the subscriptions and process managers of a store, with their lag."""
     from moldau.eventstore.subscriptions.overview import subscriptions_of
 
-    rows = [each._asdict() for each in subscriptions_of(connection, topic)]
+    rows = [each._asdict() for each in subscriptions_of(connection, topic, count_records=True)]
     emit_rows(output, ("name", "kind", "members", "lag", "parked"), rows)
+    if bounded := [row["name"] for row in rows if row["lag"] and not row["lag_is_exact"]]:
+        message(f"the lag of {', '.join(bounded)} is an upper bound: offsets that were not read count as records")
 
 
 @click.command()

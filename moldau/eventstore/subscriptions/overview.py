@@ -11,8 +11,10 @@ from contextlib import suppress
 from typing import NamedTuple, TypeVar
 
 from moldau.client.config import Connection
+from moldau.client.consumer.record_counts import total_count
 from moldau.client.errors import NotFound
 from moldau.client.groups.group_admin import one_group
+from moldau.client.groups.lag import unread_records
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.eventstore.logs.log import EventLog
 from moldau.eventstore.logs.topic_log import TopicLog
@@ -26,6 +28,7 @@ class SubscriptionSummary(NamedTuple):
     """`kind`: "subscription" or "process manager". `members`: running processes.
 
     `lag`: offsets after the committed ones; None if it last ran on a topic that has since been recreated.
+    If `lag_is_exact`, it is the number of records, without transaction markers and aborted records.
     """
 
     name: str
@@ -34,10 +37,14 @@ class SubscriptionSummary(NamedTuple):
     members: int
     lag: int | None
     parked: int
+    lag_is_exact: bool = False
 
 
-def subscriptions_of(connection: Connection, topic: str) -> list[SubscriptionSummary]:
-    """The subscriptions and process managers that have run on a topic, by name. Raises NotFound for the topic."""
+def subscriptions_of(connection: Connection, topic: str, *, count_records: bool = False) -> list[SubscriptionSummary]:
+    """The subscriptions and process managers that have run on a topic, by name. Raises NotFound for the topic.
+
+    `count_records` fetches unread batches, within the limits of `record_counts`, to make the lag exact.
+    """
 
     async def read(log: EventLog) -> list[SubscriptionSummary]:
         found = []
@@ -49,14 +56,20 @@ def subscriptions_of(connection: Connection, topic: str) -> list[SubscriptionSum
                     group = parking.group_id(topic, name)
                     members, committed = await asyncio.to_thread(_describe, connection, group, topic)
                     ledgers = await parking.load_ledgers(parked, name, registration)
-                    lag, count = None, 0
+                    lag, count, is_exact = None, 0, False
                     if registration.topic_id == log.identity:
-                        lag, count = 0, sum(len(parking.parked_in(ledger)) for ledger in ledgers)
+                        count = sum(len(parking.parked_in(ledger)) for ledger in ledgers)
+                        starts, ends = {}, {}
                         for partition, ledger in enumerate(ledgers):
                             owner = ledger.get(OWNER_KEY)
                             backup = owner.offset if isinstance(owner, Owner) else registration.offsets[partition]
-                            lag += max(0, await log.end(partition) - committed.get(partition, backup))
-                    found.append(SubscriptionSummary(name, registration.kind, group, members, lag, count))
+                            starts[topic, partition] = committed.get(partition, backup)
+                            ends[topic, partition] = await log.end(partition)
+                        lag = sum(max(0, ends[key] - starts[key]) for key in ends)
+                        if count_records:
+                            unread = await asyncio.to_thread(unread_records, connection, starts, ends)
+                            lag, is_exact = total_count(unread.values())
+                    found.append(SubscriptionSummary(name, registration.kind, group, members, lag, count, is_exact))
         return found
 
     return _with_log(connection, topic, read)

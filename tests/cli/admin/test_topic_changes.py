@@ -9,6 +9,7 @@ import pytest
 from moldau.cli.admin import topics
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
+from tests.cli.admin.test_groups import every_offset_is_a_record
 from tests.support.cli.fake_cluster import FakeCluster, a_topic
 
 
@@ -16,6 +17,7 @@ from tests.support.cli.fake_cluster import FakeCluster, a_topic
 def cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     made = FakeCluster({"a": a_topic("a")}, {("a", 1): 12})
     monkeypatch.setattr(topics, "Admin", made)
+    monkeypatch.setattr(topics, "unread_records", every_offset_is_a_record)
     return made
 
 

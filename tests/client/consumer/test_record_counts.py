@@ -115,3 +115,16 @@ def test_the_command_line_counts_lag_in_records(
     topic.begin(2)
     assert run(describe) == 0
     assert "lag at most 3" in capsys.readouterr().out
+
+
+def test_trim_counts_the_records_that_it_deletes(
+    shared_connection: Connection, topic: TransactionalTopic, capsys: pytest.CaptureFixture[str]
+) -> None:
+    topic.commit(2)
+    topic.abort(3)
+    topic.commit(1)
+    assert (
+        run(["topic", "trim", topic.name, "--before=8", "-y", "--output=json", "-b", shared_connection.bootstrap]) == 0
+    )
+    (row,) = json.loads(capsys.readouterr().out)
+    assert (row["new_start"], row["records"], row["records_is_exact"]) == (8, 3, True)

@@ -64,6 +64,27 @@ def shop(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Mon
     sys.modules.pop(shop.topic, None)
 
 
+@pytest.mark.slow
+def test_the_lag_of_a_subscription_leaves_out_transaction_markers(shop: Shop, capsys: pytest.CaptureFixture[str]) -> None:
+    async def note_in_both_partitions(transaction: Any) -> None:
+        for stream in "abcd":
+            await transaction.append(stream, [Noted()])
+
+    async def commit() -> None:
+        async with shop.store() as store:
+            await store.atomically(note_in_both_partitions)
+
+    subscribe = ["subscribe", f"{shop.topic}:notes", f"{shop.topic}:store", "--once"]
+    assert run(["eventstore", *subscribe, "-b", shop.server]) == 0
+    asyncio.run(commit())
+    capsys.readouterr()
+    assert run(["consume", shop.topic, "--exit", "-f", "%o\\n", "-b", shop.server]) == 0
+    records = len(capsys.readouterr().out.split())
+    assert run(["eventstore", "subscriptions", shop.topic, "--output", "json", "-b", shop.server]) == 0
+    (row,) = json.loads(capsys.readouterr().out)
+    assert (row["lag"], row["lag_is_exact"]) == (records, True)
+
+
 def status_at(port: int) -> dict[str, Any]:
     try:
         with urllib.request.urlopen(f"http://127.0.0.1:{port}/status", timeout=30) as response:
