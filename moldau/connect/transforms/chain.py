@@ -5,6 +5,7 @@ The records that one input became share its fate: if a step rejects one of them,
 
 from __future__ import annotations
 
+import logging
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
@@ -22,6 +23,8 @@ from moldau.connect.transforms.data import parsed
 from moldau.connect.transforms.json_columns import Column, reshaped
 from moldau.connect.transforms.missing_fields import MissingFields
 from moldau.worker.user_code import describe_user_error
+
+logger = logging.getLogger(__name__)
 
 _QUIET_S = 10.0  # after its first record, a step waits this long for the fields that it names
 
@@ -81,6 +84,7 @@ class Chain:
         self.counts: Counter[str] = Counter() if counts is None else counts
         self.masked_keys: set[str] = set()  # what the last batch's steps made of the keys of a log source
         self._first_batch_s: float | None = None
+        self._warns_of_unparsed = bool(self.removed_by_name)
         self._masks_copies = any(step.transform.masks_copies for step in steps)
 
     def __bool__(self) -> bool:
@@ -193,6 +197,19 @@ class Chain:
             step.transform.counts.clear()
             self.masked_keys |= step.transform.masked_keys
             step.transform.masked_keys.clear()
+        if self._warns_of_unparsed:
+            self._warn_of_unparsed_lines()
+
+    def _warn_of_unparsed_lines(self) -> None:
+        """The source's parser and Parse count them. Such a line still has what was meant to be removed."""
+        counters = ["unparsed_lines", *(f"transforms.{step.name}.unparsed_lines" for step in self.steps)]
+        if any(map(self.counts.get, counters)):
+            self._warns_of_unparsed = False
+            logger.warning(
+                "A line was not parsed, so it may still have the values of %s, which transforms remove. "
+                "To discard such lines, put Keep with exists(FIELD) first. They count as unparsed_lines.",
+                ", ".join(sorted(self.removed_by_name)),
+            )
 
 
 def _enters_as_log(record: Record) -> bool:

@@ -23,6 +23,7 @@ _BEFORE_OPTION = re.compile(r"(?<![\w-])--?(?:\w[\w.-]*)?\Z", re.ASCII)
 _BEFORE_PAIR = re.compile(rf"\(b?{QUOTE}[\w.-]*\Z", re.ASCII)
 _BEFORE_ELEMENT = re.compile(r"<[\w:.-]*\Z", re.ASCII)
 _AT_LINE_START = re.compile(r"(?:\A|\n)[ \t]*[\w.-]*\Z", re.ASCII)
+_COLOUR = re.compile(r"\x1b\[[0-9;:]{0,64}m")
 _LONGEST_NAME = 96
 
 _SIGN = re.compile(
@@ -72,6 +73,12 @@ def is_secret_option(argument: object) -> bool:
 
 def find_secrets(text: str) -> Iterator[Span]:
     """Yield the start and end of each secret."""
+    yield from _secrets_in(text)
+    if "\x1b" in text:  # colour codes may surround a name and its sign; spaces keep the positions
+        yield from _secrets_in(_COLOUR.sub(lambda code: " " * len(code[0]), text))
+
+
+def _secrets_in(text: str) -> Iterator[Span]:
     position = 0
     while word := _WORD.search(text, position):
         position = word.end()

@@ -50,6 +50,7 @@ FOUND = {
         "Cookie: «theme=dark; session=abc» sent, Authorization: «ApiKey abc» ok map[Authorization:«[Basic abc]»]",
         "user%5Bpassword%5D=«x»&a=1 SECRET_KEY=«y» password_confirmation=«z» password2=«z» password_policy=long",
         "pg://ann:«a/b»@db/x http://db:80/@ann http://[::1]/a@b [('Authorization', '«Basic x»')] ['token', 'id']",
+        "\x1b[3mpassword\x1b[0m\x1b[2m=\x1b[0m«x» n=1",
         "password:\n  Enter it again",
         'Authorization: «Digest username="ann", response="6629"» ok',
         "Server=db;Pwd=«two words»;User=ann DB_PASS=«x» dbPass=«y» bypass=no PWD=/root OLDPWD=/ --- PASS: TestA",

@@ -235,3 +235,16 @@ def test_a_drop_that_changes_the_message_names_the_setting_against_it(
 ) -> None:
     one_by_one(chain_of("DropFields", {"fields": "path", "copies": copies}), [log("GET /cart", path="/cart")] * 2)
     assert caplog.text.count("copies=keep") == warnings
+
+
+def test_a_hoisted_log_record_loses_its_copies() -> None:
+    chain = chain_of_steps(("HoistField$Value", {"field": "event"}), ("DropFields", {"fields": "event.pin"}))
+    assert one_by_one(chain, [log('{"pin":"42"}', pin="42")]) == [{"event": log(f'{{"pin":"{X}"}}')}]
+
+
+def test_an_unparsed_line_that_may_keep_a_removed_value_causes_a_warning(caplog: pytest.LogCaptureFixture) -> None:
+    parse = {"parser": "csv", "parser.csv.columns": "pin,note"}
+    chain = chain_of_steps(("Parse", parse), ("DropFields", {"fields": "pin"}))
+    for line, warnings in (("42,a", 0), ("42,a,b", 1), ("43,a,b", 1)):
+        one_by_one(chain, [line])
+        assert caplog.text.count("may still have the values of pin") == warnings
