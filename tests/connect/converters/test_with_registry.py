@@ -398,6 +398,14 @@ def test_a_log_record_loses_only_the_fields_that_a_named_schema_lacks_and_says_s
         converter.encode(LOG_LINE | {"severity": "of no parser", "logger": "x"}, schema)
 
 
+@pytest.mark.parametrize("kind", ["AVRO", "PROTOBUF"])
+def test_a_level_in_words_is_left_out_of_a_named_field_of_numbers(new: New, kind: str) -> None:
+    new(kind).encode(LOG_LINE | {"level": 200}, _struct(**LOG_FIELDS, level=Schema("int64", True)))
+    converter = new(kind, auto_register_schemas="false", use_latest_version="true")
+    contents = [converter.encode(LOG_LINE | {"level": level}, None) for level in ("info", 200)]
+    assert [converter.decode(content).value["level"] for content in contents] == [None, 200]
+
+
 @pytest.mark.parametrize("has_same_key", [False, True])
 def test_a_source_counts_what_a_named_schema_lacks_of_reshaped_log_records(
     registry: str, new: New, has_same_key: bool
@@ -405,10 +413,16 @@ def test_a_source_counts_what_a_named_schema_lacks_of_reshaped_log_records(
     inner = Schema("struct", name="Inner", fields={"id": Schema("int64")})
     new("AVRO").encode({"text": "a", "user": {"id": 1}}, _struct(text=Schema("string"), user=inner))
     given = {
-        **{"name": "journal", "connector.class": "JournaldSource", "topic": "t", "transforms": "r"},
-        **{"transforms.r.type": "ReplaceField$Value", "transforms.r.renames": "message:text"},
-        **{"transforms.r.exclude": "timestamp,severity", "value.converter": CONVERTERS["AVRO"]},
-        **{"value.converter.schema.registry.url": registry, "value.converter.use.latest.version": "true"},
+        "name": "journal",
+        "connector.class": "JournaldSource",
+        "topic": "t",
+        "transforms": "r",
+        "transforms.r.type": "ReplaceField$Value",
+        "transforms.r.renames": "message:text",
+        "transforms.r.exclude": "timestamp,severity",
+        "value.converter": CONVERTERS["AVRO"],
+        "value.converter.schema.registry.url": registry,
+        "value.converter.use.latest.version": "true",
         "value.converter.auto.register.schemas": "false",
     }
     good = LOG_LINE | {"level": "notice", "pid": None, "user": {"id": 1, "name": "ann"}}

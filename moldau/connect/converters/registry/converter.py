@@ -22,6 +22,7 @@ from moldau.connect.converters.registry import inferred_struct
 from moldau.connect.converters.registry.readers import chained
 from moldau.connect.converters.registry.value_mapper import Mapper
 from moldau.connect.log_records import OmissionWarnings, has_log_fields
+from moldau.connect.parsing.common_fields import REPEATED_FIELDS
 from moldau.connect.records import Schema
 from moldau.connect.settings import BadSettings, Setting, declared, parse_settings
 from moldau.core.base.errors import ConfigError
@@ -35,6 +36,7 @@ logger = logging.getLogger("moldau.connect")
 
 _K = TypeVar("_K")
 _V = TypeVar("_V")
+_NUMBERS = ("int", "float", "double", "timestamp")
 _NO_EFFECT = "schemas.enable"  # JsonConverter's; many configurations have it, because Confluent's converters allow it
 
 
@@ -278,7 +280,10 @@ def _within(
         return value, schema
     kept, schemas = {}, {} if schema is None else dict(schema.fields)
     for name, field in (dict.fromkeys(schemas) | value).items():
-        if name not in named.fields:
+        # A level or time that parsers now keep as text may meet a field that is meant for other data.
+        if name not in named.fields or (
+            name in REPEATED_FIELDS and type(field) is str and named.fields[name].type.startswith(_NUMBERS)
+        ):
             omitted[f"{prefix}{name}"] = field
             schemas.pop(name, None)
         elif name in value:
