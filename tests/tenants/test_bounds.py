@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import hmac
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -14,6 +15,7 @@ from threading import Thread
 import pytest
 from confluent_kafka import KafkaException
 
+from moldau.cli.records.record_writer import CliProducer, ProduceOptions
 from moldau.client.admin import tenants
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.offsets import delete_records
@@ -83,9 +85,9 @@ def counting(connection: Connection, stopping: ShutdownFlag | None = None) -> St
 
 
 @contextmanager
-def running(connection: Connection) -> Iterator[StreamWorker]:
+def running(connection: Connection, program: Callable[..., StreamWorker] = counting) -> Iterator[StreamWorker]:
     stopping = ShutdownFlag()
-    worker = counting(connection, stopping)
+    worker = program(connection, stopping)
     thread = Thread(target=worker.run)
     thread.start()
     try:
@@ -108,6 +110,54 @@ def test_a_stream_program_runs_within_bounds_and_stops_if_they_cost_it_records(s
     for _ in range(2):
         with pytest.raises(RepartitionedRecordsLost, match=r"topic\.max\.retention\.ms"):
             counting(red).run()
+
+
+def noise(records: int) -> list[bytes]:
+    """JSON strings that compression hardly shrinks."""
+    return [json.dumps(hashlib.sha256(b"%d" % number).hexdigest()).encode() for number in range(records)]
+
+
+def produce(connection: Connection, topic: str, lines: list[bytes]) -> None:
+    producer = CliProducer(connection, topic, ProduceOptions())
+    producer.write(lines)
+    producer.flush()
+
+
+def copying(connection: Connection, stopping: ShutdownFlag | None = None, *, routes: bool = False) -> StreamWorker:
+    app = App("copying")
+    words = app.stream("words", value=str)
+    if routes:
+        words.to(lambda _: "copies")
+    else:
+        words.to("copies")
+    return StreamWorker(app.plan(), connection, stopping or ShutdownFlag(), once=stopping is None)
+
+
+@pytest.mark.parametrize("routes", [False, True])
+def test_batches_stay_within_a_bound_on_their_size(site: Site, red: Connection, routes: bool) -> None:
+    limit(site, {"topic.max.max.message.bytes": "32768"})
+    Admin(red).create_topic("copies", 1, 1, {})
+    produce(red, "words", noise(10_000))
+    worker = copying(red, routes=routes)
+    worker.run()
+    assert committed_values(red, "copies") == sorted(noise(10_000))
+
+
+def test_a_record_above_a_bound_on_the_size_names_the_bound(site: Site, red: Connection) -> None:
+    limit(site, {"topic.max.max.message.bytes": "2000"})
+    with pytest.raises(KafkaException) as rejected:
+        produce(red, "words", [b"x" * 3000])
+    assert "limited by topic.max.max.message.bytes=2000" in limit_note(red, rejected.value.args[0].str())
+
+
+@pytest.mark.parametrize(("setting", "value"), [("max.partitions", "1"), ("max.storage.bytes", "0")])
+def test_a_stream_program_with_a_backlog_names_the_limit_on_its_output(
+    site: Site, red: Connection, setting: str, value: str
+) -> None:
+    produce(red, "words", noise(20_000))
+    limit(site, {setting: value})
+    with running(red.with_settings({"transaction.timeout.ms": "3000"}), copying) as worker:
+        wait_until("it is named", lambda: f"limited by {setting}={value}" in str(worker.retried_error))
 
 
 def test_the_key_for_queries_does_not_expire_under_a_bound(site: Site, red: Connection) -> None:

@@ -15,10 +15,12 @@ from moldau.cli.common.ack_monitor import AckMonitor
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.output import ClientErrorPrinter, message
 from moldau.cli.records.restore_target import ANY_PARTITION, RecordOrigin, RestoreTarget, origin_of
+from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.diagnostics.connectivity import FailureWatch
 from moldau.client.errors import NotFound
 from moldau.client.net.tls_renewal import TlsWatch
+from moldau.client.producer.batch_limit import batch_settings
 from moldau.core.base.errors import MoldauError
 from moldau.serialization.schemas import exact_json
 from moldau.serialization.wire_format import header_name
@@ -170,7 +172,7 @@ class CliProducer:
         self._is_new_topic = False
         self._restore: RestoreTarget | None = None
         self._partition = shape.partition if shape.partition is not None else ANY_PARTITION
-        self._settings = {
+        self._settings: dict[str, Any] = {
             "acks": shape.acks,
             "enable.idempotence": shape.acks == "all",
             "compression.type": shape.compression or "none",
@@ -191,6 +193,8 @@ class CliProducer:
         Raises CliError for an invalid line, and KafkaException if the cluster rejected a record.
         """
         records = self._parser.records(lines, self.records)
+        if self.records <= 1 < self.records + len(lines):  # a single record is spared the lookup
+            self._fit_batches()
         self._renew_certificates()
         produce = self._producer.produce
         for key, value, headers, origin in records:
@@ -232,6 +236,16 @@ class CliProducer:
         """A warning about unacknowledged records; empty if there are none."""
         left = len(self._producer)
         return f"warning: {left} records were not acknowledged; they may or may not be written" if left else ""
+
+    def _fit_batches(self) -> None:
+        try:
+            settings = batch_settings(Admin(self._connection), [self._topic])
+        except MoldauError:  # such as a limit of connections
+            return
+        if settings:
+            self._settings |= settings
+            self.flush()
+            self._producer = self._connection.producer(self._settings)
 
     def _renew_certificates(self) -> None:
         """Replace the producer if its files have changed. It is flushed first, which keeps the order of records."""

@@ -15,11 +15,13 @@ from moldau.client.config import Connection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import MoldauError
 from moldau.security.tenants.limit_reached import LimitReached, limit_in
+from moldau.security.tenants.settings import TOPIC_MAX
 
 _LOOKUP_S = 5.0  # at most, per request: it delays the report of the error
 _NEXT_STEP = "Free some, or ask for a higher limit"
 
 _STORAGE, _GROUPS, _PRODUCER_IDS, _PARTITIONS = "max.storage.bytes", "max.groups", "max.producer.ids", "max.partitions"
+_MESSAGE_BYTES = TOPIC_MAX + "max.message.bytes"
 # By a part of librdkafka's text or of an error's name, which is all that is left of an error that a layer has wrapped.
 _SUSPECTS = {
     "policy violation": (_STORAGE, _GROUPS, _PRODUCER_IDS),
@@ -31,6 +33,8 @@ _SUSPECTS = {
     "unknown topic": (_PARTITIONS,),  # one that cannot be created automatically
     "does not auto-create": (_PARTITIONS,),
     "message timed out": (_PARTITIONS,),
+    "broker: message size too large": (_MESSAGE_BYTES,),
+    "an earlier write": (_STORAGE,),  # of a transaction without delivery reports
 }
 
 
@@ -49,10 +53,10 @@ def limit_note(connection: Connection, error_text: str) -> str:
             name = own_tenant(brokers)
         if not name:
             return ""
-        has_other_causes = "authorization" in words or "timed out" in words
+        has_other_causes = any(part in words for part in ("authorization", "timed out", "an earlier write"))
         return " ".join(_reached(describe_tenant(quick, name), suspects, by_rejections=not has_other_causes))
     except MoldauError:  # the login lacks DESCRIBE_CONFIGS, or the tenant has no connection left
-        if not name or "message timed out" in words:
+        if not name or "message timed out" in words or "an earlier write" in words:
             return ""
         limits = " or ".join(suspects)
         return f"Tenant {name} may have reached its {limits}: `moldau tenant describe {name}` shows the usage."
@@ -72,7 +76,9 @@ def _reached(tenant: TenantDescription, suspects: Sequence[str], *, by_rejection
     for setting in suspects:
         if setting in tenant.settings:
             limit, used = int(tenant.settings[setting]), int(tenant.usage.get(setting.removeprefix("max."), 0))
-            if used >= limit:
+            if setting == _MESSAGE_BYTES:
+                full.append(LimitReached(tenant.name, setting, limit, "its topics cannot accept larger batches"))
+            elif used >= limit:
                 full.append(LimitReached(tenant.name, setting, limit, f"it uses {used}. {_NEXT_STEP}"))
             elif by_rejections and f"rejections.{setting}" in tenant.usage:
                 rejecting.append(LimitReached(tenant.name, setting, limit, f"requests were rejected. {_NEXT_STEP}"))

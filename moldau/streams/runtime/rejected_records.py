@@ -2,6 +2,7 @@
 
 The broker rejects a whole batch for one record, and that aborts the transaction. When the work is repeated, the records
 of that batch are sent one by one. A record that is rejected alone is not sent again: it fails as a bad record.
+If smaller batches may help, they are tried first.
 
 A delivery report costs as much as writing the record, so they are only requested for a while after a failure.
 """
@@ -35,6 +36,8 @@ class RejectedRecords:
         self.suspects: OrderedDict[int, str] = OrderedDict()  # the reason, by fingerprint
         self.rejected: OrderedDict[tuple[int, int | None], str] = OrderedDict()  # by fingerprint and timestamp
         self.findings = 0
+        self.size_limited_topics: set[str] = set()  # they have rejected a batch for its size
+        self.batch_settings: dict[str, int] = {}  # for the producers of this session
         self._last: KafkaError | None = None
         self._watched_commits = 0
 
@@ -45,6 +48,12 @@ class RejectedRecords:
     def transaction_failed(self) -> None:
         self._watched_commits = _WATCHED_COMMITS
 
+    def use_batch_settings(self, settings: dict[str, int]) -> None:
+        """Before a session. Sending all records of an oversized batch one by one would outlast a transaction."""
+        if settings != self.batch_settings:
+            self.suspects.clear()  # those that are at fault are rejected again
+        self.batch_settings = settings
+
     def committed(self) -> None:
         self._watched_commits = max(0, self._watched_commits - 1)
 
@@ -52,6 +61,8 @@ class RejectedRecords:
         """The producer's delivery report."""
         if error is not None and error.code() in PERMANENT:
             self._last = error
+            if error.code() == KafkaError.MSG_SIZE_TOO_LARGE:
+                self.size_limited_topics.add(message.topic() or "")
             found = fingerprint(message.topic(), message.key(), message.value())
             self.findings += found not in self.suspects
             self.suspects[found] = error.str()

@@ -155,9 +155,9 @@ class WorkerSession:
                     is_busy = is_busy or engine.has_more_work or self._barrier.positions
                     is_busy = is_busy or (self.once and not self._has_read_own_writes())
                     self.pause_backlogged()
+                    self.has_run = self.has_run or bool(self.committed) or not is_busy
                     committed()
                     self.writer.adopt_timeout()
-                    self.has_run = self.has_run or bool(self.committed) or not is_busy
                     engine.memory.enforce()
                     self._snapshots.take(engine.states)
                     due = time.monotonic() + self._commit_interval_s

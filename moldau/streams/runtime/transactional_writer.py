@@ -5,8 +5,8 @@ from __future__ import annotations
 import logging
 import sys
 from collections import defaultdict
-from collections.abc import Callable, Iterable
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from confluent_kafka import KafkaError, KafkaException, Message, Producer, TopicPartition
@@ -74,6 +74,7 @@ class TransactionalWriter:
                 "compression.type": "lz4",
                 "linger.ms": 5,
                 "queue.buffering.max.messages": 10_000_000,
+                **self._refusals.batch_settings,
             }
         )
 
@@ -118,7 +119,8 @@ class TransactionalWriter:
                         self._producer.produce(topic, value, key, partition, delivered, None, timestamp or 0)
                     break
                 except BufferError:
-                    self._producer.poll(0.1)
+                    with _fatal_errors():
+                        self._producer.poll(0.1)
         except KafkaException as error:
             if error.args[0].code() in PERMANENT:
                 raise Unwritable(f"topic {topic} rejects the record: {error.args[0].str()}") from error
@@ -135,7 +137,8 @@ class TransactionalWriter:
         """Wait for the delivery reports. `alone`: the fingerprint, if only one record is in flight."""
         self._refusals.take_error()
         try:
-            left = self._producer.flush(_REQUEST_TIMEOUT_S)
+            with _fatal_errors():
+                left = self._producer.flush(_REQUEST_TIMEOUT_S)
         except KafkaException as error:
             raise WriteFailed(str(error)) from error
         if rejected := self._refusals.take_error():
@@ -151,7 +154,8 @@ class TransactionalWriter:
             self.in_transaction = True
 
     def commit(self) -> None:
-        self._producer.commit_transaction(_REQUEST_TIMEOUT_S)
+        with _fatal_errors():
+            self._producer.commit_transaction(_REQUEST_TIMEOUT_S)
         self._writes, self._room, self.in_transaction = [], self._repeatable_bytes, False
         self._refusals.committed()
         self._report = self._refusals.delivered if self._refusals.needs_reports else None
@@ -206,8 +210,22 @@ class TransactionalWriter:
 
     def collect_reports(self) -> None:
         """After `close`: the reports of rejected records."""
-        with suppress(KafkaException):
+        with suppress(KafkaException), _fatal_errors():
             self._producer.poll(0)
+
+
+@contextmanager
+def _fatal_errors() -> Iterator[None]:
+    """If confluent-kafka runs a callback while its fatal error is pending, Python wraps that in a SystemError."""
+    try:
+        yield
+    except SystemError as error:
+        cause: BaseException | None = error
+        while isinstance(cause, SystemError):
+            cause = cause.__cause__ or cause.__context__
+        if isinstance(cause, KafkaException):
+            raise cause from None
+        raise
 
 
 def _offset_callback(written: OffsetCallback, refusals: RejectedRecords) -> Callable[[Any, Message], None]:

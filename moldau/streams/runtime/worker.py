@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import math
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
 
@@ -22,7 +22,8 @@ from moldau.client.diagnostics.permission_check import RequiredAcl, require_perm
 from moldau.client.diagnostics.tenant_limits import with_limit_note
 from moldau.client.errors import TlsFailed, Unreachable
 from moldau.client.pipeline.model import PipelineError
-from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.client.producer.batch_limit import batch_settings
+from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.engine.engine import Partition, StreamEngine
 from moldau.streams.engine.recent_drops import RecentDrops
@@ -51,6 +52,7 @@ from moldau.worker.tracing import tracer_from_environment
 logger = logging.getLogger("moldau.streams")
 
 _FIRST_WAIT_S, _LONGEST_WAIT_S = 0.2, 10.0
+_DIAGNOSIS_S = 2.0  # it delays the next attempt
 _ONCE_TRIES = 7  # consecutive failures (about 12 seconds) before a `once` run gives up
 
 
@@ -129,12 +131,24 @@ class StreamWorker:
             self.engine.memory.close()
         remove_abandoned_spills(self._directory)
 
+    def _missing_output(self) -> str:
+        """A write to a topic that is never created shows only as a transaction that timed out."""
+        written = [] if self.session is None else sorted(self.session.writer.counts)
+        if written:
+            with suppress(KafkaException, MoldauError):
+                cluster = Admin(replace(self.connection, timeout_s=_DIAGNOSIS_S))
+                for topic in written:
+                    if not cluster.has_topic(topic):
+                        return f"topic {topic} does not exist, and the cluster does not auto-create it"
+        return ""
+
     def _run(self, identity: ProcessIdentity) -> None:
         backoff = Backoff(_FIRST_WAIT_S, _LONGEST_WAIT_S)
 
         def committed() -> None:
             backoff.succeeded()
-            self.retried_error = None
+            if self.session is not None and self.session.has_run:  # an empty commit before any work proves nothing
+                self.retried_error = None
 
         while not self._stopping.is_requested:
             news = self._refusals.findings
@@ -144,6 +158,8 @@ class StreamWorker:
                 self._snapshots.tombstones_ms = partial(delete_retention_ms, cluster)
                 ids = topic_ids(cluster, self._plan)
                 self._registry.begin_session(ids)
+                targets = [*self._plan.outputs, *self._plan.dead_letters, *self._plan.internal_topics]
+                self._refusals.use_batch_settings(batch_settings(cluster, targets, self._refusals.size_limited_topics))
                 session = WorkerSession(
                     self._plan.app,
                     self.connection,
@@ -198,7 +214,8 @@ class StreamWorker:
                 if self._once and backoff.tries == _ONCE_TRIES:
                     raise
                 text = error.args[0].str() if isinstance(error, KafkaException) else str(error)
-                text = with_limit_note(self.connection, text)
+                missing = self._missing_output()
+                text = with_limit_note(self.connection, f"{missing} ({text})" if missing else text)
                 self.retried_error = reported_error(f"{text}; trying again")
                 logger.warning("%s; trying again in %.1f s", text, wait_s)
                 self._stopping.wait(wait_s)

@@ -4,14 +4,21 @@ from __future__ import annotations
 
 import time
 from pathlib import Path
+from unittest.mock import Mock
 
 import msgspec
+import pytest
+from confluent_kafka import KafkaError, KafkaException
 
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.model import LATEST
 from moldau.core.protocol.batch import Record
 from moldau.streams import App
+from moldau.streams.errors import WriteFailed
+from moldau.streams.runtime.rejected_records import RejectedRecords, fingerprint
+from moldau.streams.runtime.transaction_timeout import TransactionTimeout
+from moldau.streams.runtime.transactional_writer import TransactionalWriter
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
 from tests.support.brokers.in_process import InProcessBroker
@@ -52,6 +59,18 @@ def test_rejected_writes_go_to_the_dead_letters(tmp_path: Path) -> None:
     found = run(app, [Row(now), Row(now), Row(now + 7_200_000), Row(now), Row(now, 2_000_000), Row(now)], tmp_path, {})
     assert [each.timestamp for each in found["out"]] == [now] * 4
     assert [dict(each.headers)["__streams.errors.offset"] for each in found["dead"]] == [b"2", b"4"]
+
+
+def test_a_fatal_error_during_a_delivery_report_is_not_blamed_on_a_record() -> None:
+    def flush(_timeout_s: float) -> int:
+        raise SystemError("returned a result with an exception set") from KafkaException(KafkaError(KafkaError._FENCED))
+
+    connection, rejected = Mock(), RejectedRecords()
+    connection.producer.return_value.flush = flush
+    rejected.suspects[fingerprint("out", None, b"value")] = "too large"
+    writer = TransactionalWriter("app", connection, "id", rejected, TransactionTimeout({}), None, is_repeatable=False)
+    with pytest.raises(WriteFailed, match="fenced"):
+        writer.write("out", None, b"value")
 
 
 def test_work_that_outlasts_a_transaction_is_committed_in_pieces(tmp_path: Path) -> None:

@@ -18,6 +18,7 @@ from moldau.client.config import Connection
 from moldau.client.consumer.headers import headers_of
 from moldau.client.diagnostics.permission_check import TOPIC, RequiredAcl, require_permissions
 from moldau.client.pipeline.model import RecordPosition
+from moldau.client.producer.batch_limit import batch_settings
 from moldau.connect.runtime.config import ConnectorConfig, SinkSettings
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, WorkerTask
 from moldau.worker.failures import caused_by, reported_error
@@ -125,6 +126,7 @@ class DeadLetterQueue:
             "enable.idempotence": True,
             "message.max.bytes": 1_000_000_000,  # any record that was consumed must fit
             "on_delivery": self._delivered,
+            **batch_settings(cluster, [topic]),
         }
         return writer.producer(settings)
 
