@@ -69,6 +69,12 @@ class ConnectorStatus:
         """The number of failed tasks, plus one if the connector itself has failed."""
         return (self.state == FAILED) + sum(task.state == FAILED for task in self.tasks)
 
+    @property
+    def waiting(self) -> int:
+        """The number of running tasks that wait for the end of an outage. One whose target is only slow does not."""
+        traces = (task.trace for task in self.tasks if task.state == "RUNNING")
+        return sum(trace.startswith("waiting for ") and "more slowly than" not in trace for trace in traces)
+
 
 @dataclass(frozen=True, slots=True)
 class Plugin:

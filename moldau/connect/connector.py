@@ -100,6 +100,7 @@ class SourceConnector(Connector, ABC):
 
     gives_same_keys = False  # all batches are `SameKeyRecords`; this implies `prefers_bulk`
     prefers_bulk = False  # use the bulk producer, which is faster but restarts the source after any error
+    loss_events: ClassVar[Mapping[str, str]] = {}  # the counters of input that is not stored, each with its cause
     gives_log_keys = False  # a key names only a file or sender, so sinks must not use it as the record's id
     fixed_schemas = False  # set by the worker: a registry checks schemas, so they must not depend on the values
     record_bytes: int | None = None  # set by the worker: room for a key and a value in `split_topic`, if it is small

@@ -127,6 +127,7 @@ class _GraphBuilder:
             errors=_recent(errors),
             detail=connector.config.get("connector.class", "").rpartition(".")[2],
             group=sink_group(connector) if is_sink else None,
+            is_waiting=bool(connector.waiting) and not connect.problem,
         )
         rate = self._rate_of(node.id, node.records)
         topics = connector_topics(connector.config)

@@ -81,6 +81,8 @@ class PipelineNode:
     """A program's changelog and repartition topics, which are no nodes."""
     is_lag_exact: bool = True
     """Otherwise ``lag`` is an upper bound: some of its offsets may be markers, aborted or compacted."""
+    is_waiting: bool = False
+    """A connector runs, but its target or its schema registry is unavailable."""
 
     @property
     def id(self) -> str:

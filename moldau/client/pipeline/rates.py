@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Hashable
 
 WINDOW_S = 5.0  # several commit intervals, so that a steady flow has a steady rate
-FORGET_S = 120.0  # an average over a longer gap says nothing about the present
+FORGET_S = 15.0  # an average over a longer gap says nothing about the present
 
 
 class RateTracker:

@@ -29,7 +29,7 @@ def without_message(error: PipelineError, why: str = _NEEDS_READ) -> PipelineErr
 
 
 class ConnectorActivity(msgspec.Struct, frozen=True):
-    """`records`: committed records. `skipped`: by errors.tolerance, with or without a dead letter."""
+    """`records`: committed records. `skipped`: by errors.tolerance, with or without a dead letter, or lost."""
 
     topics: list[str] = []
     records: int = 0

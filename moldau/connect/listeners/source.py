@@ -77,6 +77,11 @@ class ListenerSource(ParserSettings, SourceConnector):
     )
     client_ca = Setting("ssl.truststore.location", str, None, doc="A PEM file with the CAs of senders' certificates.")
 
+    loss_events = {
+        "udp_dropped_queue_full": "datagrams were dropped, because the queue was full",
+        "udp_dropped_by_kernel": "datagrams were dropped by the kernel",
+        "rejected_events": "events were too large, and are lost",
+    }
     gives_same_keys = gives_log_keys = prefers_bulk = True
     _own_server: Server | None = None  # without a worker, as in a preview
 

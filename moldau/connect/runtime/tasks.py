@@ -17,6 +17,7 @@ from collections.abc import Callable, Mapping
 from enum import StrEnum
 
 from moldau.client.diagnostics.permission_check import is_authorization_error
+from moldau.client.errors import Unreachable
 from moldau.client.pipeline.model import PipelineError
 from moldau.connect.connector import Connector, TaskResource
 from moldau.connect.records import Offsets
@@ -260,4 +261,6 @@ def trace_of(error: BaseException) -> str:
     """The `trace` of a failed task in the REST API."""
     if isinstance(error, ConfigError | ConnectorTaskFailed):
         return _with_notes(str(error), error)
+    if isinstance(error, Unreachable):  # an outage, and no fault in the code
+        return summary(error)
     return "".join(traceback.format_exception(error))

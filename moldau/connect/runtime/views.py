@@ -38,7 +38,7 @@ def not_stopped(name: str) -> ConfigError:
 
 @dataclass(frozen=True)
 class TaskView:
-    """Its texts have no secrets. `failure` is the class of the exception in `trace`."""
+    """Its texts have no secrets. `failure` is the class of the exception in `trace`. `skipped` includes lost input."""
 
     state: TaskState
     worker_id: str
@@ -78,9 +78,12 @@ def task_view(task: WorkerTask, worker_id: str = "") -> TaskView:
         replace(error, message=task.redactor.without_known(error.message), origin=task.redactor(error.origin))
         for error in filter(None, [task.fatal_error, *reversed(task.recent_errors.copy())])
     ]
+    causes = task.connector.loss_events if isinstance(task.connector, SourceConnector) else {}
+    losses = {event: count for event in causes if (count := task.counts[event])}
+    errors += [PipelineError(f"{count} {causes[event]} ({event})") for event, count in losses.items()]
     state = task.state
     failure = type(task.failure).__name__ if state is TaskState.FAILED else ""
-    return TaskView(state, worker_id, task.trace, failure, task.records, task.skipped, errors)
+    return TaskView(state, worker_id, task.trace, failure, task.records, task.skipped + sum(losses.values()), errors)
 
 
 def connector_class(name: str, worker: WorkerSettings) -> type[Connector] | None:

@@ -179,7 +179,7 @@ def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int) -> I
         yield HealthFinding(
             Severity.NOTE,
             text,
-            "Start their consumers, or delete groups that are no longer needed.",
+            "Start their consumers or connectors. Deleting a group loses its offsets, so do that only if it is unused.",
             ("groups",),
             {"state": "empty"},
         )
@@ -195,7 +195,7 @@ def service_findings(away: Mapping[str, str]) -> Iterator[HealthFinding]:
 
 
 def connector_findings(connectors: Iterable[ConnectorStatus]) -> Iterator[HealthFinding]:
-    """Connectors with tasks that have failed."""
+    """Connectors with tasks that have failed, or that wait for the end of an outage."""
     for each in connectors:
         if each.failed:
             failed = sum(task.state == "FAILED" for task in each.tasks)
@@ -205,6 +205,14 @@ def connector_findings(connectors: Iterable[ConnectorStatus]) -> Iterator[Health
                 Severity.PROBLEM,
                 text,
                 "Read the error on its page, then restart it.",
+                ("connectors", "show"),
+                {"connector": each.name},
+            )
+        elif each.waiting:
+            yield HealthFinding(
+                Severity.WARNING,
+                f"Connector {each.name} waits for a server that is unavailable",
+                "Its page has the reason. It continues by itself, and skips no record.",
                 ("connectors", "show"),
                 {"connector": each.name},
             )

@@ -61,6 +61,7 @@ def show(context: PageContext) -> Response:
             "tasks": len(each.tasks),
             "running": sum(task.state == "RUNNING" for task in each.tasks),
             "failed": each.failed,
+            "waiting": each.waiting,
             "what": each.config.get("connector.class", "").rpartition(".")[2],
         }
         for each in found

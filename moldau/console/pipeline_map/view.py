@@ -54,7 +54,7 @@ class NodeCard:
         """The colour: bad or warn for a problem, idle, or good."""
         if self.node.state in DOWN:
             return "bad"
-        if self.node.error_count or self.lagging or self.parked:
+        if self.node.error_count or self.node.is_waiting or self.lagging or self.parked:
             return "warn"
         return "good" if self.node.state is NodeState.RUNNING else "idle"
 
@@ -62,6 +62,8 @@ class NodeCard:
     def status(self) -> str:
         """The most important thing to know about it, in a word or two; empty if it runs without problems."""
         count, state = self.node.error_count, self.node.state
+        if self.node.is_waiting and state not in DOWN:
+            return "waiting"
         if count and state not in DOWN:
             return f"{compact(count)} error{'' if count == 1 else 's'}"
         if self.parked:

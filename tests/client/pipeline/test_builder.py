@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 from moldau.client.admin.metadata import ClusterState
-from moldau.client.connect_rest import ConnectClient
+from moldau.client.connect_rest import ConnectClient, ConnectorStatus, TaskStatus
 from moldau.client.model import BrokerNode, GroupDescription, MemberDescription, PartitionInfo, TopicDescription
 from moldau.client.pipeline.builder import PipelineSample, build_graph
 from moldau.client.pipeline.last_report import STATUS_DIR, LastReportFile
 from moldau.client.pipeline.model import NodeKind, NodeState, PipelineError, RecordPosition
-from moldau.client.pipeline.parts import ConnectPoller, PartAddress, PartPoller, PartStatus
+from moldau.client.pipeline.parts import ConnectPoller, ConnectStatus, PartAddress, PartPoller, PartStatus
 from moldau.client.pipeline.rates import FORGET_S, RateTracker
 from moldau.client.pipeline.read_lag import LogExtents
 from moldau.client.pipeline.reports import ProgramReport, TopologyStep
@@ -87,12 +87,31 @@ def test_a_steady_counter_has_its_rate_however_it_is_sampled(seed: int) -> None:
     rng, rates, now_s = random.Random(seed), RateTracker(), 0
     assert rates.rate("n", 0, now_s) is None
     for _ in range(100):
-        now_s += rng.choice([1, 1, 2, 30])
+        now_s += rng.choice([1, 1, 2, 10])
         assert rates.rate("n", 7 * now_s, now_s) == 7
     count = 7 * now_s
     assert [rates.rate("n", count, now_s + each) for each in (1, 6)][-1] == 0
     assert rates.rate("n", 1, now_s + 7) is None  # a restart
     assert rates.rate("n", 9, now_s + 8 + FORGET_S) is None
+
+
+def test_records_that_came_while_nobody_looked_are_not_a_current_rate() -> None:
+    rates = RateTracker()
+    assert [rates.rate("n", *sample) for sample in ((0, 0), (0, 2), (1000, 42), (1000, 44))] == [None, 0, None, 0]
+
+
+@pytest.mark.parametrize(
+    ("trace", "is_waiting"),
+    [
+        ("waiting for the target: it responds with status 503", True),
+        ("waiting for the target: it takes records more slowly than they come", False),
+        ("restarted after a failure: no table", False),
+    ],
+)
+def test_a_connector_that_waits_for_the_end_of_an_outage_is_marked(trace: str, is_waiting: bool) -> None:
+    connector = ConnectorStatus("out", "sink", "RUNNING", "w", (TaskStatus(0, "RUNNING", "w", trace),), {})
+    (node,) = build_graph(PipelineSample(cluster(), connect=ConnectStatus((connector,)))).nodes
+    assert node.is_waiting == is_waiting
 
 
 def test_kafka_connect_has_topics_and_failures_but_no_counts() -> None:

@@ -18,14 +18,17 @@ from typing import Any
 import pytest
 
 from moldau.client.config import Connection
+from moldau.client.errors import Unreachable
 from moldau.connect.listeners.http import HttpSource
 from moldau.connect.listeners.syslog import SyslogSource
 from moldau.connect.runtime.config import validate_config
 from moldau.connect.runtime.preview import preview
 from moldau.connect.runtime.source.bulk_source_task import BulkSourceTask
-from moldau.connect.runtime.tasks import TaskState
+from moldau.connect.runtime.tasks import TaskState, WorkerTask, trace_of
+from moldau.connect.runtime.views import task_view
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.settings import BadSettings
+from moldau.worker.backoff import Backoff
 from tests.support.apps.connect_rig import ConnectRig, until
 from tests.support.apps.listener_rig import connect, is_listening, listening, post
 from tests.support.brokers.moldau_broker import MoldauBroker
@@ -309,3 +312,16 @@ def test_five_minutes_without_a_broker(tmp_path: Path) -> None:
         site.await_progress()
         assert_acknowledged_are_stored_once(site)
         assert messages(site.rig, "syslog") == [str(each) for each in range(sent)]
+
+
+def test_the_status_of_a_task_has_the_input_that_its_listener_has_dropped() -> None:
+    task = WorkerTask("syslog-0", lambda _: None, Backoff(1, 1))
+    task.connector = SyslogSource("syslog", {"topic": "logs"})
+    task.counts.update(udp_dropped_queue_full=7, udp_dropped_by_kernel=0, truncated_messages=2)
+    view = task_view(task)
+    assert view.skipped == 7
+    assert [error.message.partition(",")[0] for error in view.errors] == ["7 datagrams were dropped"]
+
+
+def test_the_trace_of_an_unreachable_broker_is_one_line() -> None:
+    assert trace_of(Unreachable("no broker responds")) == "no broker responds"

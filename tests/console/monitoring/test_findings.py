@@ -106,8 +106,12 @@ def test_connectors() -> None:
     connectors = [
         ConnectorStatus("a", "sink", "RUNNING", "w", tasks, {}),
         ConnectorStatus("b", "sink", "FAILED", "w", (), {}),
+        ConnectorStatus(
+            "c", "sink", "RUNNING", "w", (TaskStatus(0, "RUNNING", "w", "waiting for the target: 503"),), {}
+        ),
     ]
     assert [each.text for each in connector_findings(connectors)] == [
         "Connector a: 1 of 2 tasks failed",
         "Connector b: it failed",
+        "Connector c waits for a server that is unavailable",
     ]
