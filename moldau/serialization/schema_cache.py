@@ -27,7 +27,7 @@ from moldau.serialization.schema_decoder import fetch_references
 from moldau.serialization.schemas import ParsedSchema, ReferencedText, parse
 from moldau.serialization.schemas.errors import SchemaError, excerpt
 from moldau.serialization.settings import SerializerSettings
-from moldau.serialization.wire_format import TOPIC_SEPARATOR
+from moldau.serialization.wire_format import TO_WRITE, TOPIC_SEPARATOR
 
 _T = TypeVar("_T")
 
@@ -214,7 +214,7 @@ class SchemaCache:
     def _existing(self, schema_id: int, topic: str) -> CachedSchema:
         """The registry's text is the one to write with: normalization may reorder Protobuf messages."""
         try:
-            return self.schema(schema_id, topic)
+            return self.schema(schema_id, topic and topic + TO_WRITE)
         except InvalidData as error:
             raise SchemaRejected(str(error)) from None
 

@@ -24,6 +24,7 @@ KEY_HEADER, VALUE_HEADER = "__key_schema_id", "__value_schema_id"
 ORIGIN_HEADERS = ("__connect.errors.topic", "__streams.errors.topic")  # where a dead letter was copied from
 ORIGINS_MAX = 4
 TOPIC_SEPARATOR = ","  # no topic has it in its name
+TO_WRITE = "*"  # after a topic that is named for a lookup: the record is yet to be written, so it need not exist
 _TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}")
 
 Headers = Mapping[str, bytes | str | None] | Iterable[tuple[str, bytes | str | None]]

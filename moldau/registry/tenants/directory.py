@@ -11,6 +11,7 @@ from contextlib import ExitStack, suppress
 from typing import TypeVar
 
 from moldau.client.admin.configs import describe_configs
+from moldau.client.admin.metadata import topic_metadata
 from moldau.client.admin.tenants import TenantsUnsupported, list_tenants
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable, raise_for_error
@@ -51,13 +52,12 @@ class TenantDirectory:
         return tenant
 
     def named(self, name: str) -> Tenant | None:
-        def describe() -> Tenant | None:
-            with suppress(Unreachable):  # the broker may have closed the idle connection
-                return self._describe(name)
-            self._disconnect()
-            return self._describe(name)
+        return self._reconnecting(lambda: self._describe(name))
 
-        return self._asking(describe)
+    def lacks_topic(self, stored_name: str) -> bool:
+        """False also if the registry may not describe the topic."""
+        (topic,) = self._reconnecting(lambda: topic_metadata(self._pool(), stored_name)).topics
+        return topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
     def all(self) -> list[Tenant]:
         found = [each.tenant for each in self._asking(lambda: list_tenants(self._connection))]
@@ -68,10 +68,22 @@ class TenantDirectory:
         with self._lock:
             self._disconnect()
 
-    def _describe(self, name: str) -> Tenant | None:
+    def _reconnecting(self, ask: Callable[[], T]) -> T:
+        def ask_twice() -> T:
+            with suppress(Unreachable):  # the broker may have closed the idle connection
+                return ask()
+            self._disconnect()
+            return ask()
+
+        return self._asking(ask_twice)
+
+    def _pool(self) -> BrokerPool:
         if self._brokers is None:
             self._brokers = self._open.enter_context(BrokerPool(self._connection))
-        (result,) = describe_configs(self._brokers.any, TENANT_RESOURCE, [name])
+        return self._brokers
+
+    def _describe(self, name: str) -> Tenant | None:
+        (result,) = describe_configs(self._pool().any, TENANT_RESOURCE, [name])
         if result.error_code == ErrorCode.RESOURCE_NOT_FOUND:
             return None
         raise_for_error(result.error_code, result.error_message)

@@ -24,7 +24,7 @@ from moldau.registry.tenants.directory import TenantDirectory
 from moldau.registry.tenants.shared_topics import SchemaContent, content_of, shared_state, topic_named_by
 from moldau.security.acl import AclOperation
 from moldau.security.tenants.tenant import NAME_SEPARATOR, Tenant, some_of, tenant_name_problem
-from moldau.serialization.wire_format import ORIGINS_MAX, TOPIC_SEPARATOR
+from moldau.serialization.wire_format import ORIGINS_MAX, TO_WRITE, TOPIC_SEPARATOR
 
 ID_DIGITS_MAX = 10
 FORBIDDEN, NOT_FOUND = 403, 404
@@ -48,7 +48,8 @@ def routed(directory: TenantDirectory, asked: RegistryRequest) -> RegistryReques
     if asked.caller.tenant_id:
         tenant = directory.with_id(asked.caller.tenant_id)
         own = asked._replace(view=tenant_view(asked.view, key_of(tenant)), tenant=key_of(tenant))
-        return _Reader(directory, asked.view, own, tenant).choose() if tenant.shares else own
+        may_be_foreign = tenant.shares or "id" in asked.request.path  # a record outlasts its share
+        return _Reader(directory, asked.view, own, tenant).choose() if may_be_foreign else own
     return _Reader(directory, asked.view, asked, None).choose() if asked.state.tenants else asked
 
 
@@ -80,8 +81,10 @@ class _Reader:
         subject = own.qualified(path.get("subject") or own.text("subject") or "")
         if "id" in path or "guid" in path:
             topics = own.text("topic") or topic_named_by(subject) or path.get("topic", "")
+            if topics.endswith(TO_WRITE):
+                return self._by_id(topics.removesuffix(TO_WRITE))
             topic, *origins = topics.split(TOPIC_SEPARATOR)
-            return self._of_dead_letter(topic, origins[:ORIGINS_MAX]) if origins else self._by_id(topic)
+            return self._of_dead_letter(topic, origins[:ORIGINS_MAX]) if origins else self._of_record(topic)
         named = None if own.state.versions(subject, deleted=True) else self._shared(topic_named_by(subject) or "")
         return named or own._replace(shared_subjects=self._subjects)
 
@@ -97,6 +100,20 @@ class _Reader:
             return own
         return self._only_meaning()
 
+    def _of_record(self, topic: str) -> RegistryRequest:
+        """Raises RegistryError if the topic may be a share that has ended, whose owner means another schema."""
+        tenant, chosen = self._tenant, self._by_id(topic)
+        if tenant is None or not topic or topic in tenant.shares or self._is_unique():
+            return chosen
+        mine = _content(chosen)
+        if mine is None or self._has_subject_with_id(topic):
+            return chosen
+        states = list(self._whole.state.tenants.values())
+        is_disputed = any(content_of(state, version) != mine for state in states for version in self._wanted(state))
+        if is_disputed and self._directory.lacks_topic(tenant.stored_name(topic)):
+            raise RegistryError(40403, f"Schema {self._id()} not found: topic {topic[:249]} does not exist")
+        return chosen
+
     def _of_dead_letter(self, topic: str, origins: list[str]) -> RegistryRequest:
         """The origin decides, unless the record was serialized again on its way, which keeps its headers too."""
         own, source = self._own, topic
@@ -104,7 +121,7 @@ class _Reader:
             if self._has_subject_with_id(source):
                 break
             source = self._callers_name(origin, topic)
-        chosen = self._by_id(source)
+        chosen = self._of_record(source)
         # A subject that is named after a record may be in use in any of the caller's topics.
         may_be_own = self._owner(topic) is None and any(not topic_named_by(mine.subject) for mine in _resolved(own))
         if may_be_own and source != topic and _content(chosen) != _content(own):

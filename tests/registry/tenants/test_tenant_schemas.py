@@ -443,6 +443,7 @@ def decoded(served: Served, user: str, topic: str, *origins: str) -> Any:
 
 def test_a_dead_letter_is_read_with_the_schema_of_its_origin(served: Served) -> None:
     colliding_payments(served)
+    served.topic("blue", "dlq")
     assert decoded(served, "blue/admin", "dlq", "red-pay") == OF_RED
     assert decoded(served, "blue/admin", "dlq", "pay") == OF_BLUE
     assert decoded(served, "blue/admin", "second-dlq", "red-pay", "dlq") == OF_RED
@@ -553,3 +554,19 @@ def test_the_console_reads_a_moved_share_with_the_new_owners_schema(served: Serv
         assert first_cents() == [str(OF_RED["cents"])]
         move_share_to_green(served)
         assert first_cents() == [str(OF_BLUE["cents"])]
+
+
+def test_a_record_that_outlasts_its_share_is_not_read_with_the_readers_schema(served: Served) -> None:
+    colliding_payments(served)
+    tenants.unshare_topic(served.site.root, "red", "pay", "blue")
+    assert "red-pay does not exist" in decoded(served, "blue/admin", "red-pay")
+    assert "red-pay does not exist" in decoded(served, "blue/admin", "dlq", "red-pay")
+    assert refusal(partial(served.client("blue/admin").schema, 1, subject="red-pay-value")).status == 404
+    served.topic("blue", "copy")
+    assert decoded(served, "blue/admin", "copy") == OF_BLUE
+
+
+def test_an_imported_id_can_be_written_to_a_topic_that_is_yet_to_be_created(served: Served) -> None:
+    colliding_payments(served)
+    writing = SchemaCache(SerializerSettings(schema_id=1, recheck_ms=0), [served.client("blue/admin")])
+    assert wait_for_registry(partial(RegistrySerializer(writing, "AVRO", "new", None), OF_BLUE)) == PAYMENT
