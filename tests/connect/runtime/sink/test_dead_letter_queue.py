@@ -67,3 +67,16 @@ def test_a_dead_letter_is_stored_before_the_sink_may_store_its_offset(
     rig.produce(b"{")
     assert rig.once(rig.sink(**{"errors.tolerance": "all", "errors.deadletterqueue.topic.name": "first"})).skipped == 1
     assert calls[:2] == ["dead letters", "sink"]
+
+
+def test_small_dead_letters_fit_a_topic_with_a_low_size_limit(rig: ConnectRig) -> None:
+    Admin(rig.connection).create_topic("dead", 1, 1, {"max.message.bytes": "2000"})
+    producer = rig.connection.producer({})
+    for number in range(500):
+        producer.produce("lines", None, b'"%050d"' % number)
+    assert producer.flush(30) == 0
+    dead = {"errors.tolerance": "all", "errors.deadletterqueue.topic.name": "dead"}
+    with rig.worker() as worker:
+        worker.create(rig.sink(**dead))
+        until(lambda: len(rig.values("dead")) >= 500)
+    assert len(rig.values("dead")) == 500
