@@ -25,7 +25,7 @@ def test_topics_are_changed(moldau: Shell, topic: str) -> None:
 def test_topics_are_trimmed(moldau: Shell, topic: str) -> None:
     moldau("produce", topic, "-p", "1", stdin=b"".join(b"%d\n" % number for number in range(100)))
     assert moldau.json("topic", "trim", topic, "--before", "-10", "--yes") == [
-        {"topic": topic, "partition": 1, "start": 0, "new_start": 90, "records": 90}
+        {"topic": topic, "partition": 1, "start": 0, "new_start": 90, "records": 90, "records_is_exact": True}
     ]
     assert moldau("consume", topic, "--exit", "-o", "start").splitlines()[0] == b"90"
     (row,) = moldau.json("topic", "offsets", f"{topic}:1", "--at", "2020-01-01")
