@@ -16,6 +16,7 @@ from typing import Any
 
 from moldau.connect.connector import SourceConnector
 from moldau.connect.files import oversized
+from moldau.connect.journald.container_parts import ContainerParts
 from moldau.connect.journald.entries import entry_value, shorten
 from moldau.connect.journald.journal_files import REMOTE_FOLDER, JournalFile, JournalLocation
 from moldau.connect.journald.journalctl import JournalError
@@ -196,13 +197,23 @@ class JournaldSource(ParserSettings, SourceConnector):
         assert self._round is not None
         records: list[SourceRecord] = []
         room, now_ms = self._line_bytes, time.time_ns() // 1_000_000
+        parts = ContainerParts(self._line_bytes, self._report_incomplete_line)
         for entry in self._round:
-            records.append(self._record(entry.fields, now_ms))
+            records += [self._record(fields, now_ms) for fields in parts.add(entry.fields)]
             room -= entry.size
-            if len(records) >= self.batch_size or room <= 0:
-                return records
-        self._round = None
-        return records
+            is_full = len(records) >= self.batch_size or room <= 0
+            if is_full and (not parts.is_waiting or room <= -self._line_bytes):
+                break
+        else:
+            self._round = None
+        return records + [self._record(fields, now_ms) for fields in parts.flush()]
+
+    def _report_incomplete_line(self) -> None:
+        self.counts["incomplete_lines"] += 1
+        if self.counts["incomplete_lines"] == 1:
+            logger.warning(
+                "%s: a container's line stays in pieces, because its parts were not found together", self.name
+            )
 
     def _report(self, path: str, problem: str) -> None:
         if path not in self._problems:

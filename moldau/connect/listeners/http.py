@@ -25,6 +25,7 @@ _JSON = "application/json"
 _MESSAGE_PACK = ("application/msgpack", "application/x-msgpack")
 _UNDECLARED = ("", "application/x-www-form-urlencoded", "application/octet-stream")  # curl sends the second
 _BYTE_ORDER_MARK = b"\xef\xbb\xbf"
+_OTHER_CHARSET = re.compile(r"utf-16(?:le|be)?|iso-8859-1?[0-9]|windows-125[0-8]")
 _ARRAY_OF_EVENTS = re.compile(rb'\[\s*+[{"]')
 
 
@@ -51,6 +52,8 @@ class _Events:
             raise Rejected(415, f"its Content-Type must be {known}")
 
     def items_of(self, request: Request, body: bytes) -> Items:
+        if request.media_type not in _MESSAGE_PACK:
+            body = _as_utf8(body, request.charset)
         return self.values.collect(self._items(request, body.removeprefix(_BYTE_ORDER_MARK)), self.records_bytes)
 
     def success(self, _request: Request, items: Items, /) -> tuple[str, bytes]:
@@ -71,6 +74,20 @@ class _Events:
             return (self.values.of_json(record, own, now_ms) for record in records)
         lines = (text for line in io.BytesIO(body) if (text := line.rstrip(b"\r\n").decode(errors="backslashreplace")))
         return (self.values.of_line(line, own, now_ms) for line in lines)
+
+
+def _as_utf8(body: bytes, charset: str) -> bytes:
+    """Valid UTF-8 stays as it is, because some HTTP libraries declare ISO-8859-1 whatever they send."""
+    if not _OTHER_CHARSET.fullmatch(charset):
+        return body
+    if not (charset.startswith("utf") and b"\0" in body):
+        with suppress(UnicodeDecodeError):
+            body.decode()
+            return body
+    try:
+        return body.decode(charset, "backslashreplace").encode()
+    except LookupError:
+        return body
 
 
 def _looks_like_json(body: bytes) -> bool:

@@ -20,7 +20,7 @@ from moldau.connect.listeners.server import Server
 _HEAD_BYTES = 32 << 10
 _LINGER_S = 2.0
 _RETRY_AFTER = (("retry-after", "1"),)
-_GZIP = ("gzip", "x-gzip")
+_GZIP = ("gzip", "x-gzip", "deflate")
 
 
 class Request(NamedTuple):
@@ -29,6 +29,7 @@ class Request(NamedTuple):
     path: str
     media_type: str
     sender: str
+    charset: str = ""
 
 
 class Rejected(Exception):
@@ -80,7 +81,8 @@ class HttpProtocol:
                 return False
             given = {name.decode(): value.decode("latin-1") for name, value in head.headers}
             media_type = given.get("content-type", "").partition(";")[0].strip().lower()
-            request = Request(head.target.decode("latin-1").partition("?")[0], media_type, connection.sender)
+            charset = given.get("content-type", "").lower().partition("charset=")[2].partition(";")[0].strip(' "')
+            request = Request(head.target.decode("latin-1").partition("?")[0], media_type, connection.sender, charset)
             self._check(server, head.method, request, given)
             is_gzip = given.get("content-encoding", "").lower() in _GZIP
             items = await self._store(server, connection, request, await self._body(connection, parser), is_gzip)
@@ -118,7 +120,7 @@ class HttpProtocol:
             raise Rejected(405, "send records with POST", [("allow", "POST, PUT")])
         self.format.check_request(request)
         if headers.get("content-encoding", "").lower() not in ("", "identity", *_GZIP):
-            raise Rejected(415, "the only supported Content-Encoding is gzip", [("accept-encoding", "gzip")])
+            raise Rejected(415, "Content-Encoding must be gzip or deflate", [("accept-encoding", "gzip, deflate")])
         if "content-length" in headers and "transfer-encoding" in headers:
             raise Rejected(400, "it has both Content-Length and Transfer-Encoding")
         if int(headers.get("content-length", 0)) > self.request_bytes:

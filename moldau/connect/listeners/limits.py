@@ -12,7 +12,7 @@ JSON_STRING = rb'"(?>(?:[^"\\]++|\\.)*)"?'
 _JSON_STRINGS = re.compile(JSON_STRING, re.DOTALL)
 _BYTES_PER_VALUE = 16  # a decoded value takes up to 100 bytes of memory, however short it was
 _FEWEST_VALUES = 10_000
-_GZIP = 16 + zlib.MAX_WBITS
+_GZIP = 32 + zlib.MAX_WBITS  # also zlib's header, which is HTTP's deflate
 _SLICE = 1 << 12  # zlib copies the rest of its input after each member
 
 

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 MARKS = ("partial_message", "partial_id", "partial_ordinal", "partial_last")
 _LINE_BYTES, _PART_BYTES = 1024, 128  # what Python needs for them besides their content
+_REMEMBERED_PARTS = 10_000  # that were taken last, and are recognized if they are resent
 
 
 class PartMarks(NamedTuple):
@@ -66,10 +67,17 @@ class PartialLines:
         self._capacity = capacity
         self._now_ms = 0
         self._lines: dict[tuple[str, ...], WaitingLine] = {}  # the one that got a part last comes last
+        self._taken: dict[int, None] = {}  # the hashes of recent parts
 
     def add(self, sender: str, marks: PartMarks, text: bytes, envelope: bytes) -> list[JoinedLine]:
         """Take a part. Returns the line that it completes, and the lines that must make room for it."""
         key, released = (sender, *marks.line), list[JoinedLine]()
+        digest = hash((key, marks.ordinal, text, envelope))
+        if digest in self._taken:  # its ack was lost, and its line may be complete already
+            return released
+        self._taken[digest] = None
+        if len(self._taken) > _REMEMBERED_PARTS:
+            del self._taken[next(iter(self._taken))]
         if key in self._lines and self._lines[key].parts.get(marks.ordinal, text) != text:
             released += self._release(key)  # not a resent part, so it belongs to another line
         line = self._lines.pop(key, None)

@@ -90,6 +90,8 @@ class LogEncoding(ABC):
         if record.timestamp in range(10**13):
             log[names["observed_time_unix_nano"]] = self.scalar(record.timestamp * 1_000_000)
         severity, number = _take(rest, "severity", str), _take(rest, "severity_number", int)
+        if severity == "debug" and number in range(1, 5):  # log records have no severity below debug
+            severity = "trace"
         if text := _take(rest, "severity_text", str) or (severity != "plain" and severity):
             log[names["severity_text"]] = text
         if number := (number if number in range(1, 25) else _SEVERITIES.get((severity or "").lower())):

@@ -376,3 +376,18 @@ def test_the_folder_remote_is_read_and_other_folders_are_named(
         journal.say(folder, name=f"{folder}/system")
     assert [value["message"] for value in journal.read()] == ["remote"]
     assert f"does not read the journals in {tmp_path}/web1;" in caplog.text
+
+
+def test_dockers_parts_are_joined_also_within_a_character(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    def part(line: str, ordinal: int, text: bytes, last: str = "false") -> Entry:
+        marks = {"ID": line, "ORDINAL": str(ordinal), "LAST": last}
+        return [("MESSAGE", text), *((f"CONTAINER_PARTIAL_{name}", value) for name, value in marks.items())]
+
+    journal, text = Journal(tmp_path), "5 € paid".encode()
+    journal.write(
+        [part("a", 1, text[:3]), [("MESSAGE", "other")], part("a", 2, text[3:], "true"), part("b", 1, b"cut")]
+    )
+    values = journal.read(**{"batch.size": "1"})
+    assert [value["message"] for value in values] == ["other", "5 € paid", "cut"]
+    assert "CONTAINER_PARTIAL_ID" not in values[1]
+    assert "stays in pieces" in caplog.text

@@ -249,6 +249,14 @@ def test_a_sender_that_needs_an_ack_for_each_part_gets_it_stored_at_once(caplog:
     assert "fluentd-request-ack" in caplog.text
 
 
+def test_a_part_that_is_resent_after_its_line_was_stored_is_only_acknowledged() -> None:
+    first, last = part("a", 1, b"one "), part("a", 2, b"two", is_last=True)
+    with listening(ForwardSource, "tcp") as listener:
+        stored(listener, "web", [first, last])
+        stored(listener, "web", [last])
+        assert [value["message"] for value in stored(listener, "web", *last)] == ["one two"]
+
+
 def test_a_stop_commits_and_acknowledges_the_parts_of_a_line() -> None:
     entries = [part("a", 1, b"one "), part("a", 2, b"two"), part("a", 4, b"four")]
     listener_context = listening(ForwardSource, "tcp", container_partial_wait_ms="600000")

@@ -8,6 +8,8 @@ import math
 import random
 import socket
 import struct
+import urllib.request
+import zlib
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
@@ -316,3 +318,19 @@ def test_a_first_line_that_begins_with_a_bracket_does_not_cost_the_others(first:
     with listening(HttpSource, "http") as listener:
         assert listener.post(first.encode() + b'\n{"message":"a"}\n', media_type).status == 200
     assert [value["message"] for value in listener.values] == [first, "a"]
+
+
+@pytest.mark.parametrize(
+    ("charset", "codec"), [("ISO-8859-1", "latin-1"), ("utf-16", "utf-16"), ("ISO-8859-1", "utf-8")]
+)
+def test_text_that_is_not_utf8_is_read_in_its_charset(charset: str, codec: str) -> None:
+    with listening(HttpSource, "http") as listener:
+        listener.post("café\nb".encode(codec), f"text/plain; charset={charset}")
+    assert [value["message"] for value in listener.values] == ["café", "b"]
+
+
+def test_a_body_may_be_compressed_with_deflate() -> None:
+    with listening(HttpSource, "http") as listener:
+        url, headers = f"http://127.0.0.1:{listener.port}/", {"Content-Encoding": "deflate"}
+        urllib.request.urlopen(urllib.request.Request(url, zlib.compress(b"a"), headers), timeout=60).close()
+    assert [value["message"] for value in listener.values] == ["a"]

@@ -185,3 +185,9 @@ def test_an_event_name_is_sent_with_a_library_that_lacks_the_field(
     assert not Delivery(sink(server)).run(records_of({"message": "m", "event_name": "paid"})).rejected
     (log,) = decoded(server.requests[0]).resource_logs[0].scope_logs[0].log_records
     assert (log.event_name, plain(log.body), attributes(log.attributes)) == ("paid", "m", {})
+
+
+def test_the_severity_text_agrees_with_a_trace_number(server: WebServer) -> None:
+    Delivery(sink(server)).run(records_of({"severity": "debug", "severity_number": 1, "message": "a"}))
+    (log,) = decoded(server.requests[0]).resource_logs[0].scope_logs[0].log_records
+    assert (log.severity_number, log.severity_text) == (1, "trace")
