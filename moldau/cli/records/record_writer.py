@@ -14,7 +14,7 @@ from confluent_kafka import KafkaError, KafkaException
 from moldau.cli.common.ack_monitor import AckMonitor
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.output import ClientErrorPrinter, message
-from moldau.cli.records.restore_target import ANY_PARTITION, RecordOrigin, RestoreTarget, origin_of
+from moldau.cli.records.restore_target import ANY_PARTITION, RecordOrigin, RestoreTarget, create_as_backed_up, origin_of
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.diagnostics.connectivity import FailureWatch
@@ -185,7 +185,10 @@ class CliProducer:
         }
         self._certificates = TlsWatch(connection.settings)
         self._producer = connection.producer(self._settings)
-        self._check_topic(connection.timeout_s, shape.partition)
+        # A metadata request for one topic may auto-create it; a request for all topics does not.
+        self._is_missing = topic not in self._producer.list_topics(timeout=connection.timeout_s).topics
+        if not self._is_missing or shape.form != "ndjson":  # else the first record may say how to create it
+            self._check_topic()
 
     def write(self, lines: Sequence[bytes]) -> None:
         """Produce all lines, or none if one is invalid.
@@ -193,6 +196,13 @@ class CliProducer:
         Raises CliError for an invalid line, and KafkaException if the cluster rejected a record.
         """
         records = self._parser.records(lines, self.records)
+        if self._is_missing:
+            records = list(records)
+            if not records:
+                return
+            if (first := records[0][3]) is not None and create_as_backed_up(self._connection, self._topic, first):
+                self._is_missing = False
+            self._check_topic()
         if self.records <= 1 < self.records + len(lines):  # a single record is spared the lookup
             self._fit_batches()
         self._renew_certificates()
@@ -222,6 +232,8 @@ class CliProducer:
 
     def flush(self) -> None:
         """Wait until every record is acknowledged or rejected. Raises KafkaException."""
+        if self._is_missing:
+            self._check_topic()
         while self._producer.flush(_WAIT_S):
             self._check(waiting=True)
         self._raise_failed()
@@ -276,9 +288,8 @@ class CliProducer:
                 raise KafkaException(KafkaError(KafkaError._TIMED_OUT, f"topic {self._topic} lacks new partitions"))
             self._producer.poll(_WAIT_S)
 
-    def _check_topic(self, timeout_s: float, partition: int | None) -> None:
-        # A metadata request for one topic may auto-create it; a request for all topics does not.
-        was_there = self._topic in self._producer.list_topics(timeout=timeout_s).topics
+    def _check_topic(self) -> None:
+        timeout_s, partition = self._connection.timeout_s, self._partition
         deadline = time.monotonic() + min(timeout_s, _CREATION_S)
         while True:
             known = self._producer.list_topics(self._topic, timeout=timeout_s).topics[self._topic]
@@ -292,10 +303,10 @@ class CliProducer:
                     f"`moldau topic create {self._topic}` creates it or says why it cannot"
                 )
             self._producer.poll(0.05)
-        self._is_new_topic = not was_there
-        if not was_there:
+        self._is_new_topic, self._is_missing = self._is_missing, False
+        if self._is_new_topic:
             message(f"Topic {self._topic} did not exist: created it with {_partitions(len(known.partitions))}.")
-        if partition is not None and partition not in known.partitions:
+        if partition != ANY_PARTITION and partition not in known.partitions:
             raise NotFound(f"topic {self._topic} has no partition {partition}, only 0 to {len(known.partitions) - 1}")
 
     def _on_error(self, error: KafkaError) -> None:

@@ -44,8 +44,26 @@ def origin_of(item: Mapping[str, Any]) -> RecordOrigin | None:
     return origin
 
 
+def create_as_backed_up(connection: Connection, topic: str, first: RecordOrigin) -> bool:
+    """Some settings can be given only at creation. False, after a warning, if the cluster rejects the topic."""
+    try:
+        cluster = Admin(connection)
+        cluster.create_topic(topic, first.partitions, -1, _restored_configs(first))
+        cluster.new_topics([topic])
+    except (KafkaException, MoldauError) as error:
+        reason = error.args[0].str() if isinstance(error, KafkaException) else error
+        message(f"warning: topic {topic} cannot be created with the partitions and settings of the backup: {reason}")
+        return False
+    message(f"Created topic {topic} with the {first.partitions} partitions and the settings of the backup.")
+    return True
+
+
+def _restored_configs(first: RecordOrigin) -> dict[str, str]:
+    return {name: value for name, value in first.configs.items() if not name.startswith(_NOT_RESTORED)}
+
+
 class RestoreTarget:
-    """The topic that is restored into, as of the first record. `is_new`: this command has created it."""
+    """The topic that is restored into, as of the first record. `is_new`: it was created automatically."""
 
     def __init__(self, connection: Connection, topic: str, first: RecordOrigin, *, is_new: bool) -> None:
         self._topic = topic
@@ -89,7 +107,7 @@ class RestoreTarget:
 
     def _recreate(self, first: RecordOrigin) -> None:
         """An automatically created topic has the broker's defaults, whose retention could delete what is restored."""
-        configs = {name: value for name, value in first.configs.items() if not name.startswith(_NOT_RESTORED)}
+        configs = _restored_configs(first)
         try:
             if self._partition_count() < first.partitions:
                 self._cluster.add_partitions(self._topic, first.partitions, validate_only=False)

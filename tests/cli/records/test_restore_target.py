@@ -82,3 +82,13 @@ def test_what_the_target_cannot_keep_is_reported(moldau: Commands, restore: Call
     assert sorted(timestamp for _, timestamp, *_ in records(moldau, "small")) == list(range(1, 9))
     assert "warning" not in restore("fresh", "--as-new")
     assert all(timestamp > 8 for _, timestamp, *_ in records(moldau, "fresh"))
+
+
+def test_a_setting_that_is_fixed_at_creation_is_restored(moldau: Commands, restore: Callable[..., str]) -> None:
+    moldau("topic delete prices --yes")
+    moldau("eventstore create prices")
+    moldau("""eventstore append prices a --expected 0 '{"type":"noted"}'""")
+    assert "warning" not in restore("again")
+    moldau("topic describe again")
+    assert "moldau.append.condition" in moldau.out
+    assert "retention.ms=-1" in moldau.out
