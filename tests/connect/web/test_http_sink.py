@@ -12,6 +12,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from confluent_kafka import TopicPartition as KafkaPartition
+from confluent_kafka.admin import AdminClient
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.serialization import pkcs12
@@ -281,3 +283,19 @@ def test_an_applications_error_page_means_a_bad_record_and_many_in_a_row_warn(
     Delivery(sink(server)).run(records_of(*range(10)))
     assert "the last 10 records were all rejected" in caplog.text
     assert "no customer" in caplog.text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("start", "lost"), [(2, 0), (5, 3)])
+def test_records_that_are_deleted_before_a_sink_reads_them_are_reported(
+    rig: ConnectRig, server: WebServer, caplog: pytest.LogCaptureFixture, start: int, lost: int
+) -> None:
+    for number in range(6):
+        rig.produce(b"%d" % number)
+        if number == 1:
+            rig.once(in_a_worker(server))
+    admin = AdminClient({"bootstrap.servers": rig.connection.bootstrap})
+    for future in admin.delete_records([KafkaPartition("lines", 0, start)]).values():
+        future.result(60)
+    assert rig.once(in_a_worker(server)).counts["deleted_before_read"] == lost
+    assert ("offsets 2 to 4 of lines-0 were deleted" in caplog.text) == bool(lost)

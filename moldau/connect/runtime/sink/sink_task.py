@@ -31,6 +31,7 @@ from moldau.connect.runtime.acls import require_sink_rights
 from moldau.connect.runtime.config import MAX_POLL_RECORDS, ConnectorConfig, SinkSettings
 from moldau.connect.runtime.registry_outage import RegistryOutage
 from moldau.connect.runtime.sink.dead_letter_queue import DeadLetterQueue
+from moldau.connect.runtime.sink.deleted_records import DeletedRecords
 from moldau.connect.runtime.sink.sink_conversion import SinkConversion
 from moldau.connect.runtime.sink.sink_delivery import SinkDelivery
 from moldau.connect.runtime.sink.target_outage import TargetOutage
@@ -107,6 +108,7 @@ class SinkTask:
         self._certificates = TlsWatch(self._connection.settings, {**connection.settings, **config.dead_letter_client})
         self._tls_errors = TlsErrorLog()
         self._dead = DeadLetterQueue(config, self._settings, connection, task)
+        self._deleted = DeletedRecords(config.name, task.counts)
         self._unopened: list[TopicPartition] = []  # assigned, but `open` found the target unavailable
         self._target = TargetOutage(task, _ONCE_SILENCE_S)
         self._commit_due_s = 0.0
@@ -376,6 +378,7 @@ class SinkTask:
             last = _last_offsets(messages)
         after = {TopicPartition(*place): offset + 1 for place, offset in last.items()}
         self._task.topics.update(place.topic for place in after)
+        self._deleted.check(self._consumer, messages, after)
         # A producer that is faster than the sink would keep --once from ever seeing the end.
         self._at_end.update(place for place, offset in after.items() if offset >= self._ends.get(place, math.inf))
         self._delivery.put(self._conversion.convert(messages, after), after)
@@ -428,6 +431,7 @@ class SinkTask:
             self._target.failed(error)
         self._consumer.assign([KafkaPartition(*place, own.get(place, OFFSET_INVALID)) for place in places])
         self._assigned = set(places)
+        self._deleted.assign(own)
         self._paused -= self._assigned
         self._consumer.resume([KafkaPartition(*place) for place in places])  # a pause outlasts an assignment
         self._pause_while_waiting()

@@ -1,0 +1,57 @@
+"""Reports records that were deleted before a sink read them. Its consumer just continues at the log's start."""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+from confluent_kafka import Consumer, KafkaException
+from confluent_kafka import TopicPartition as KafkaPartition
+
+from moldau.connect.records import Offsets, TopicPartition
+
+logger = logging.getLogger("moldau.connect")
+
+_TIMEOUT_S = 10.0
+_MARKER = 1  # the offset after a transaction's last record: an idle topic loses it although all records were read
+
+
+class DeletedRecords:
+    """Compares the offset that the sink `name` expects next with the start of the log, as the last fetch gave it."""
+
+    def __init__(self, name: str, counts: Counter[str]) -> None:
+        self._name = name
+        self._counts = counts
+        self._expected: dict[TopicPartition, int] = {}
+
+    def assign(self, own_offsets: Offsets) -> None:
+        """Begin at the offsets that the sink has stored itself, and elsewhere at those of its group."""
+        self._expected = dict(own_offsets)
+
+    def check(self, consumer: Consumer, messages: Sequence[Any], after: Mapping[TopicPartition, int]) -> None:
+        """Take note of a poll. `after` has the offset after its last message of each partition."""
+        for place in after:
+            with suppress(KafkaException):  # a report must not fail the task
+                self._check_partition(consumer, messages, place)
+        self._expected.update(after)
+
+    def _check_partition(self, consumer: Consumer, messages: Sequence[Any], place: TopicPartition) -> None:
+        start, _ = consumer.get_watermark_offsets(KafkaPartition(*place), cached=True)
+        if start <= _MARKER:
+            return
+        if (expected := self._expected.get(place)) is None:
+            expected = consumer.committed([KafkaPartition(*place)], _TIMEOUT_S)[0].offset
+        if not 0 <= expected < start - _MARKER:
+            return
+        # Records that were fetched before their deletion still arrive.
+        first = next(message.offset() for message in messages if (message.topic(), message.partition()) == place)
+        if (count := min(start, first) - expected) > _MARKER:
+            self._counts["deleted_before_read"] += count
+            logger.warning(
+                "%s has lost up to %d records: offsets %d to %d of %s-%d were deleted before it read them. "
+                "Raise the topic's retention",
+                *(self._name, count, expected, expected + count - 1, *place),
+            )
