@@ -114,6 +114,16 @@ groups:
         annotations:
           summary: "a sync of {{ $labels.instance }} takes {{ $value | humanizeDuration }}"
           action: "Something else uses the disk, or it is failing."
+      - alert: MoldauUncleanElection
+        # Not increase(): after a power cut the counter may be above zero at its first scrape.
+        expr: >-
+          kafka_controller_controllerstats_uncleanleaderelections_total > 0
+          unless kafka_controller_controllerstats_uncleanleaderelections_total
+          == kafka_controller_controllerstats_uncleanleaderelections_total offset 1h
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} elected a leader that may lack acknowledged records"
+          action: "The controller's log names the partitions. Copy an absent replica's directory before you start it."
       - alert: MoldauCompactionFails
         expr: kafka_log_logcleanermanager_uncleanable_partitions_count > 0
         for: 30m

@@ -117,6 +117,10 @@ CASES: dict[str, Case] = {
         *(35, {"kafka_log_logcleanermanager_uncleanable_partitions_count": "1x40"}),
         {"tried again": {"kafka_log_logcleanermanager_uncleanable_partitions_count": "1x10 0x30"}},
     ),
+    "MoldauUncleanElection": Case(
+        *(70, {"kafka_controller_controllerstats_uncleanleaderelections_total": "_x65 1x10"}),
+        {"long ago": {"kafka_controller_controllerstats_uncleanleaderelections_total": "1x80"}},
+    ),
     "MoldauCertificateEndsSoon": Case(
         *(15, {'moldau_tls_certificate_end_seconds{listener="OUTSIDE"}': f"{10 * DAY_S}x20"}),
         {"a month is left": {'moldau_tls_certificate_end_seconds{listener="OUTSIDE"}': f"{30 * DAY_S}x20"}},

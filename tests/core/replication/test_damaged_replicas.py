@@ -8,7 +8,7 @@ import pytest
 
 from moldau.core.metadata.partitions import log_comparison
 from moldau.core.metadata.partitions.log_comparison import Comparison
-from tests.support.simulation.damage_simulation import DamageSimulation
+from tests.support.simulation.damage_simulation import WAIT_MS, DamageSimulation
 from tests.support.simulation.seeds import Seeds
 
 SEEDS = Seeds("damaged_replicas", test=30, prove=5000, piece=10)
@@ -101,6 +101,29 @@ def test_a_leader_with_a_corrupt_batch_gives_way_to_an_eligible_replica() -> Non
     for _ in range(5):
         calm(simulation)
     assert simulation.controller.state.leader == 2
+
+
+def test_an_intact_replica_that_returns_after_the_wait_takes_over_if_nothing_was_appended() -> None:
+    simulation = written(3)
+    simulation.crash(2, power=True)
+    simulation.controller.fence(2)
+    for _ in range(3):
+        simulation.write()
+        calm(simulation)
+    segment, position = simulation.nodes[1].log.position_of(max(simulation.acknowledged))
+    for node_id in (3, 1):
+        simulation.crash(node_id, power=True)
+        simulation.controller.fence(node_id)
+    simulation.disks[1].write_file(segment.path(), simulation.disks[1].read_file(segment.path())[:position])
+    simulation.restart(1)
+    simulation.restart(2)
+    calm(simulation)
+    simulation.pass_time(WAIT_MS)
+    for _ in range(10):
+        calm(simulation)
+    assert (simulation.controller.state.isr, len(simulation.acknowledged)) == ((1, 2), 6)
+    simulation.heal()
+    simulation.check()
 
 
 def test_a_damaged_follower_with_a_longer_log_does_not_take_over() -> None:

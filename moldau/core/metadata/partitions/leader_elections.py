@@ -97,10 +97,10 @@ def count_unclean(image: MetadataImage, records: Iterable[MetadataRecord]) -> in
             topic = image.topics_by_id.get(record.topic_id)
             if topic is not None:  # None if the same records create it
                 before = topic.partitions[record.partition_id]
-                # A comparison of the logs may elect a replica that was not eligible; it marks nothing as lost.
-                recovering = LeaderRecoveryState.RECOVERING in (before.recovery_state, record.leader_recovery_state)
-                recreated = record.directories is not None
-                count += record.leader not in (*before.isr, *before.eligible) and (recovering or recreated)
+                # A comparison of the logs may elect a replica cleanly that was not eligible, and the reverse.
+                again = before.recovery_state == LeaderRecoveryState.RECOVERING or record.directories is not None
+                marked = record.leader_recovery_state == LeaderRecoveryState.RECOVERING
+                count += marked or (again and record.leader not in (*before.isr, *before.eligible))
     return count
 
 

@@ -42,12 +42,14 @@ PartitionKey = tuple[bytes, int]  # topic id, partition
 class Comparison(NamedTuple):
     """The best leader by what is known, and the replicas that might have more and should be waited for.
 
-    `unclean_leader`: the replica that would lose the least, if no eligible one can lead.
+    `unclean_leader`: the replica that would lose the least, if no eligible one can lead. `doubtful`: an eligible
+    replica is absent, and only one is there, so one damaged disk could lose committed records.
     """
 
     leader: int = NO_LEADER
     awaited: tuple[int, ...] = ()
     unclean_leader: int = NO_LEADER
+    doubtful: bool = False
 
 
 def compare_logs(image: MetadataImage, partition: PartitionImage, ends: Mapping[int, ReplicaLogEnd]) -> Comparison:
@@ -86,7 +88,8 @@ def compare_logs(image: MetadataImage, partition: PartitionImage, ends: Mapping[
     ]
     leader = max(longer, key=last_position, default=longest)
     awaited = absent if len(usable) == 1 else [replica for replica in absent if replica in eligible]
-    return Comparison(leader, tuple(awaited))
+    doubtful = len(present) == 1 and any(replica in eligible for replica in absent)
+    return Comparison(leader, tuple(awaited), doubtful=doubtful)
 
 
 def _last_epoch(end: ReplicaLogEnd) -> int:
@@ -154,7 +157,8 @@ class LogComparisons:
                 continue
             self._waits.pop(key, None)
             if comparison.leader != NO_LEADER:
-                target, rules = PartitionTarget(leader=comparison.leader), election_rules(image, topic, settings)
+                target = PartitionTarget(leader=comparison.leader, doubtful=comparison.doubtful)
+                rules = election_rules(image, topic, settings)
                 record = build_partition_change((topic, index), target, LeaderCandidates(image), rules)
                 if record is not None:
                     yield record

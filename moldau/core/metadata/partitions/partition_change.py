@@ -106,7 +106,8 @@ class PartitionTarget:
     """The desired state of a partition; None leaves a field unchanged.
 
     `lost`: replicas whose logs may have become shorter. `complete`: replicas outside the ISR and ELR that are known to
-    have every committed record. `leader`: the replica that a comparison of the logs has chosen.
+    have every committed record. `leader`: the replica that a comparison of the logs has chosen; `doubtful` if an
+    absent one may have committed records that it lacks.
     """
 
     in_sync: Sequence[int] | None = None
@@ -118,6 +119,7 @@ class PartitionTarget:
     lost: Collection[int] = ()
     complete: Collection[int] = ()
     leader: int = NO_LEADER
+    doubtful: bool = False
 
 
 class _ElectedLeader(NamedTuple):
@@ -156,7 +158,7 @@ def build_partition_change(
     if target.leader != NO_LEADER:
         known_complete = (*in_sync, *eligible)
         forced = choice is ElectionStrategy.FORCED and target.leader not in known_complete
-        elected = _ElectedLeader(target.leader, unclean=forced or not known_complete)
+        elected = _ElectedLeader(target.leader, unclean=forced or target.doubtful or not known_complete)
     elif elected.leader == NO_LEADER and choice in (ElectionStrategy.UNCLEAN, ElectionStrategy.FORCED):
         anybody = next((replica for replica in replicas if candidates.may_lead(old, replica)), NO_LEADER)
         elected = _ElectedLeader(anybody, unclean=anybody != NO_LEADER)

@@ -197,14 +197,17 @@ class IsrState:
         return self.successor in self.maximal
 
     def with_successor(self, id: int, broker_epoch: int, now_ms: int) -> IsrChange | None:
-        """The change that adds a follower with a longer log. Its end stays unknown, so nothing more is committed."""
+        """The change that leaves a follower with a longer log as the only one that can lead next.
+
+        Its end stays unknown, so nothing more is committed.
+        """
         if self.pending is not None or not self._eligible(id, broker_epoch):
             return None
         progress = self.followers[id] = FollowerState(now_ms)
         progress.broker_epoch, progress.fetched_ms = broker_epoch, now_ms
         self.successor = id
         self.maximal = frozenset((*self.isr, id))
-        return self._propose((*self.isr, id))
+        return self._propose((self._me, id))
 
     def without(self, id: int) -> IsrChange | None:
         """The change that removes a follower which has lost records."""

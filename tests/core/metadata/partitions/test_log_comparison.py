@@ -84,6 +84,7 @@ def test_the_wait_for_an_absent_replica_is_bounded_and_its_end_is_logged(caplog:
     cut.returns(3, 10)
     assert cut.wait(WAIT_MS) == 3
     assert "broker 2, 4 did not return within 30000 ms (moldau.leader.recovery.wait.ms)" in caplog.text
+    assert cut.node.controller.writer.unclean_elections == 1
 
 
 def test_a_replica_that_has_not_crashed_leads_at_once() -> None:
@@ -107,7 +108,7 @@ def test_a_replica_that_is_not_eligible_leads_only_if_it_contains_the_eligible_l
     cut = PowerCut()
     assert cut.returns(2, 20, epochs) == NO_LEADER
     assert cut.returns(3, 10) == NO_LEADER
-    assert cut.wait(WAIT_MS) == leader
+    assert cut.returns(4, 8) == leader
     assert cut.node.controller.writer.unclean_elections == 0
 
 

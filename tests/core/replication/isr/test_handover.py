@@ -20,7 +20,8 @@ from moldau.core.replication.isr.handover import is_successor
         ({"last_epoch": 4, "end": 0, "recovered_end": 0}, True),
         ({"recovered_end": 9}, False),  # the leader has appended since
         ({"recovered_end": -1}, False),  # it had shut down cleanly
-        ({"isr": (1, 3)}, False),
+        ({"isr": (1, 3)}, True),  # broker 3 has copied the short log meanwhile
+        ({"isr": (1, 2)}, False),
         ({"lost": (2,)}, False),
         ({"durable": False}, False),
     ],
