@@ -23,12 +23,12 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 
 from moldau.connect.files.checksums import ContentChecksums
 from moldau.connect.files.discovery import FileFinder
 from moldau.connect.files.file_system import SAMPLE_BYTES, UTF_16, FileId, FileStat, LogFiles, OsLogFiles, why_not_text
-from moldau.connect.files.generations import HEAD_BYTES, FileGenerations
+from moldau.connect.files.generations import HEAD_BYTES, FileGenerations, has_head
 from moldau.connect.files.gzip_files import GZIP, GzipFiles
 from moldau.connect.files.listings import DirectoryListings
 from moldau.connect.files.oversized import boundary_before
@@ -497,6 +497,8 @@ class FileFollower:
         if found.kind != "file" or found.id in self._open:
             self._files.close(handle)
             return
+        if generation is None and path != key:
+            generation = self._moved_generation(key, handle)
         position = None if generation is None else self._positions[generation]
         tracker = TrackedFile(path, found, key, generation, position, self._now_ms, found.size if self._once else None)
         for original in self._sources.unread_originals(key, handle) if generation is None and self._detached else ():
@@ -510,6 +512,20 @@ class FileFollower:
             feed = "\n".encode(tracker.encoding)
             tracker.line_ended = self._files.pread(handle, len(feed), max(0, position.end - len(feed))) == feed
         tracker.exhausted = found.size == tracker.offset
+
+    def _moved_generation(self, key: str, handle: int) -> str | None:
+        """The generation that a rotation holds, if it left its own file after the scan had looked there."""
+        with suppress(OSError):  # the first read reports it
+            head = self._files.pread(handle, HEAD_BYTES, 0)
+            for name in list(reversed(self._generations.by_key.get(key, {}))):
+                if not (has_head(name, head) and self._generations.is_in(name, handle)):
+                    continue
+                for holder in self._trackers.of(key):
+                    if holder.generation == name:
+                        self._guarded(holder, lambda _tracker, _handle: None)
+                if all(other.generation != name for other in self._trackers.of(key)):
+                    return name
+        return None
 
     def _guarded(self, tracker: TrackedFile, read: Callable[[TrackedFile, int], LineBlock | None]) -> LineBlock | None:
         """Read from a file if it still holds what was read from it. If not, the next scan finds where that went."""

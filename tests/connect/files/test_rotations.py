@@ -228,3 +228,34 @@ def test_a_file_without_a_whole_line_is_continued_in_its_rotated_copy(
     lines = [line for now_ms in (12_000, 80_000, 81_000, 150_000) for line in drain(follower, {}, now_ms)]
     follower.close()
     assert lines == ["the first line", "last"]
+
+
+class TruncatingFiles(OsLogFiles):
+    """Truncates the log just before a given read, as logrotate may while a scan runs."""
+
+    log: Path
+    reads_left = -1
+
+    def pread(self, handle: int, size: int, position: int) -> bytes:
+        self.reads_left -= 1
+        if self.reads_left == 0:
+            os.truncate(self.log, 0)
+        return super().pread(handle, size, position)
+
+
+@pytest.mark.parametrize("reads", range(1, 12))
+def test_a_truncation_during_a_scan_repeats_no_line(tmp_path: Path, reads: int) -> None:
+    files, log, first = TruncatingFiles(), tmp_path / "app.log", "the first line of the program that is followed"
+    log.write_text(f"{first}\n")
+    follower = FileFollower(files, [], [str(tmp_path)], {})
+    lines = drain(follower, {}, 1000)
+    with log.open("a") as file:
+        file.write("second\n")
+    shutil.copy(log, tmp_path / "app.log.1")
+    files.log, files.reads_left = log, reads
+    lines += drain(follower, {}, 2000)
+    files.reads_left = -1
+    log.write_text("third\n")
+    lines += drain(follower, {}, 3000)
+    follower.close()
+    assert lines == [first, "second", "third"]
