@@ -16,7 +16,9 @@ from moldau.cli.records.formatters import as_json
 from moldau.core.base.files import OsFiles
 from moldau.core.offline import verify_repair
 from moldau.core.offline.dump import dump_file
-from moldau.core.offline.topic_reader import stored_layout, topic_records
+from moldau.core.offline.topic_reader import missing_partitions, stored_layout, topic_records
+
+_LISTED_MAX = 20
 
 
 @click.group()
@@ -56,7 +58,15 @@ def records(topic: str, paths: tuple[str, ...], as_new: bool) -> None:
     Example: recover a deleted topic
       moldau log records orders /backup/monday | moldau produce orders -i ndjson
     """
-    restore = None if as_new else stored_layout(topic, paths)._asdict()
+    layout = stored_layout(topic, paths)
+    if missing := missing_partitions(topic, paths, layout.partitions):
+        listed = ", ".join(map(str, missing[:_LISTED_MAX])) + (", ..." if len(missing) > _LISTED_MAX else "")
+        message(
+            f"warning: {len(missing)} of the {layout.partitions} partitions of {topic} are not in these directories "
+            f"({listed}). Unless they were never written to, their records are missing: "
+            "give the directories of all nodes"
+        )
+    restore = None if as_new else layout._asdict()
     for batch in topic_records(topic, paths, message):
         lines = []
         for record in map(as_json, batch):

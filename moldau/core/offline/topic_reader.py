@@ -88,6 +88,12 @@ def stored_layout(topic: str, directories: Sequence[str]) -> TopicLayout:
     return layout._replace(partitions=max(layout.partitions, with_records))
 
 
+def missing_partitions(topic: str, directories: Sequence[str], count: int) -> list[int]:
+    """The partitions, of a topic with `count`, that none of the directories has files of: also those never written to."""
+    present = {parse_partition_directory(name) for root in _roots(directories) for name in os.listdir(root)}
+    return [partition for partition in range(count) if (topic, partition) not in present]
+
+
 def _copies(files: Files, topic: str, directories: Sequence[str]) -> dict[int, list[_ReplicaFiles]]:
     copies: dict[int, list[_ReplicaFiles]] = {}
     for root in _roots(directories):

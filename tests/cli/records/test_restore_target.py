@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -92,3 +93,13 @@ def test_a_setting_that_is_fixed_at_creation_is_restored(moldau: Commands, resto
     moldau("topic describe again")
     assert "moldau.append.condition" in moldau.out
     assert "retention.ms=-1" in moldau.out
+
+
+@pytest.mark.usefixtures("moldau")
+def test_partitions_that_no_directory_has_are_reported(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    for name in ("__cluster_metadata-0", "prices-0", "prices-2"):
+        shutil.copytree(tmp_path / "data" / name, tmp_path / "one" / name)
+    assert run(["log", "records", "prices", str(tmp_path / "data")]) == Exit.OK
+    assert "these directories (4). Unless they were never written to" in capfd.readouterr().err
+    assert run(["log", "records", "prices", str(tmp_path / "one")]) == Exit.OK
+    assert "3 of the 5 partitions of prices are not in these directories (1, 3, 4)" in capfd.readouterr().err
