@@ -89,7 +89,7 @@ def stored_layout(topic: str, directories: Sequence[str]) -> TopicLayout:
 
 
 def missing_partitions(topic: str, directories: Sequence[str], count: int) -> list[int]:
-    """The partitions, of a topic with `count`, that none of the directories has files of: also those never written to."""
+    """Those of `count` partitions that no directory has files of, including any that were never written to."""
     present = {parse_partition_directory(name) for root in _roots(directories) for name in os.listdir(root)}
     return [partition for partition in range(count) if (topic, partition) not in present]
 
