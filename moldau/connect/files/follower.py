@@ -498,7 +498,7 @@ class FileFollower:
             self._files.close(handle)
             return
         if generation is None and path != key:
-            generation = self._moved_generation(key, handle)
+            generation = self._moved_generation(path, key, handle)
         position = None if generation is None else self._positions[generation]
         tracker = TrackedFile(path, found, key, generation, position, self._now_ms, found.size if self._once else None)
         for original in self._sources.unread_originals(key, handle) if generation is None and self._detached else ():
@@ -513,7 +513,7 @@ class FileFollower:
             tracker.line_ended = self._files.pread(handle, len(feed), max(0, position.end - len(feed))) == feed
         tracker.exhausted = found.size == tracker.offset
 
-    def _moved_generation(self, key: str, handle: int) -> str | None:
+    def _moved_generation(self, path: str, key: str, handle: int) -> str | None:
         """The generation that a rotation holds, if it left its own file after the scan had looked there."""
         with suppress(OSError):  # the first read reports it
             head = self._files.pread(handle, HEAD_BYTES, 0)
@@ -521,7 +521,9 @@ class FileFollower:
                 if not (has_head(name, head) and self._generations.is_in(name, handle)):
                     continue
                 for holder in self._trackers.of(key):
-                    if holder.generation == name:
+                    if holder.generation == name and holder.path == path + GZIP:  # gzip has yet to remove this file
+                        self._trackers.remove(holder)
+                    elif holder.generation == name:
                         self._guarded(holder, lambda _tracker, _handle: None)
                 if all(other.generation != name for other in self._trackers.of(key)):
                     return name

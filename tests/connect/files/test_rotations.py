@@ -259,3 +259,22 @@ def test_a_truncation_during_a_scan_repeats_no_line(tmp_path: Path, reads: int) 
     lines += drain(follower, {}, 3000)
     follower.close()
     assert lines == [first, "second", "third"]
+
+
+@pytest.mark.parametrize("pattern", ["app.log", "*"])
+def test_a_copy_beside_its_finished_gzip_file_is_read_once(tmp_path: Path, pattern: str) -> None:
+    log, first = tmp_path / "app.log", "the first line of the program that is followed"
+    log.write_text(f"{first}\n")
+    follower = FileFollower(OsLogFiles(), [], [], {}, patterns=[f"{tmp_path}/{pattern}"])
+    lines = drain(follower, {}, 1000)
+    content = f"{first}\nsecond\n".encode()
+    (tmp_path / "app.log.1").write_bytes(content)
+    (tmp_path / "app.log.1.gz").write_bytes(gzip.compress(content))
+    os.utime(tmp_path / "app.log.1.gz", (2, 2))
+    os.utime(tmp_path / "app.log.1", (3, 3))
+    log.write_text("third\n")
+    lines += drain(follower, {}, 4000)
+    (tmp_path / "app.log.1").unlink()
+    lines += drain(follower, {}, 6000)
+    follower.close()
+    assert lines == [first, "second", "third"]
