@@ -165,6 +165,8 @@ class ConnectionManager:
 
     def admit(self, session: ManagedSession, descriptor: int = 0) -> bool:
         """Register a new connection, unless a connection limit is reached or file descriptors run low."""
+        if self.quiescing:
+            return False  # accepted in the loop's last turn before the stop; nobody would close it
         config = self.services.config
         host = session.peer_host
         from_host = self._by_host.get(host, 0)
@@ -278,6 +280,7 @@ class ConnectionManager:
         return any(session.has_unsent_responses for session in self._sessions)
 
     def close(self) -> None:
+        self.quiescing = True
         for session in list(self._sessions):
             session.close()
 

@@ -281,6 +281,13 @@ def test_quiet_and_end_reach_everyone() -> None:
     assert [member.calls for member in members] == [["quiesced", "closed"]] * 2
 
 
+def test_a_connection_that_arrives_during_the_stop_is_not_admitted() -> None:
+    connections, _ = connections_of()
+    assert connections.admit(Member())
+    connections.close()
+    assert not connections.admit(Member())
+
+
 def test_who_comes_too_fast_waits_for_its_turn() -> None:
     slow, _ = connections_of(connections_per_second=1)
     assert [slow.connection_delay_ms() for _ in range(12)] == [0] * 10 + [1000, 2000]
