@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from moldau.client.pipeline.model import PipelineError, RecordPosition
 from moldau.worker.failures import MESSAGE_MAX, RECENT_MAX, printable
 
@@ -11,11 +13,19 @@ _EXPLANATIONS = {
     "null-value": "the value is null",
     "null-key": "the key, or the field to group or join by, is null",
     "unmatched": "the joined table has no row for its key",
+    "duplicate": "it repeats an earlier record",
     "late": "its window had closed",
     "expired": "its window can no longer be corrected",
     "future": "its timestamp is too far ahead of the clock",
     "broken": "it cannot be decoded, processed or written",
 }
+_INTENDED = frozenset(("unmatched", "duplicate"))
+
+
+def describe_drops(counts: Mapping[str, int]) -> str:
+    """Return the counts of the drops that the program did not ask for, each with its cause. Empty if there are none."""
+    reasons = sorted(counts.keys() - _INTENDED)
+    return "; ".join(f"{counts[reason]} {reason} ({_EXPLANATIONS[reason]})" for reason in reasons)
 
 
 class RecentDrops:

@@ -18,6 +18,7 @@ from moldau.client.pipeline.reports import ProgramReport
 from moldau.core.base.memory import keep_freed_memory, reduce_gc_frequency
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.engine.engine import StreamEngine
+from moldau.streams.engine.recent_drops import describe_drops
 from moldau.streams.runtime.config import split_settings
 from moldau.streams.runtime.process_pool import ChildReport, ChildSpec, ParentLink, ProcessPool
 from moldau.streams.runtime.queries.interactive_queries import http_routes, stream_metrics
@@ -96,6 +97,8 @@ def run(
                     worker.run()
                 pool.check()
         status.last_failure.forget()
+        if once and parent is None and (drops := describe_drops(status.report().dropped)):
+            logger.warning("%s dropped records: %s", plan.app, drops)  # its counters end with the process
     finally:
         purging.close()
         if listener is not None:

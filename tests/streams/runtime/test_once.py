@@ -1,8 +1,10 @@
-"""A run with `once` ends only when it has processed what it wrote into its own topics."""
+"""A run with `once` ends only when it has processed what it wrote into its own topics, and reports its drops."""
 
 from __future__ import annotations
 
+import logging
 import time
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
@@ -10,8 +12,8 @@ from confluent_kafka import Producer
 
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition
-from moldau.streams import App, count
-from moldau.streams.runtime import session
+from moldau.streams import App, count, tumbling
+from moldau.streams.runtime import process, session
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
 from tests.support.brokers.in_process import InProcessBroker
@@ -46,3 +48,26 @@ def test_it_waits_for_a_broker_that_stalls_after_a_commit(tmp_path: Path, monkey
         worker.run()
     assert worker.session is not None
     assert (stalls, worker.session.written["counts"]) == ([], 1)
+
+
+@pytest.mark.slow
+def test_it_ends_with_a_summary_of_its_dropped_records(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for tuning in ("keep_freed_memory", "reduce_gc_frequency"):  # they would outlast the test
+        monkeypatch.setattr(process, tuning, lambda: None)
+    with InProcessBroker(tmp_path / "broker") as broker:
+        address = f"127.0.0.1:{broker.port}"
+        make_topic(address, "views", 1)
+        producer = Producer({"bootstrap.servers": address})
+        for value in ['{"page": "a", "at": 600000}', '{"page": "a", "at": 1}', '{"page": "a", "at": 2}', "{"]:
+            producer.produce("views", value)
+        assert producer.flush(30) == 0
+        app = App("test", bootstrap_servers=address, settings={"state.dir": str(tmp_path / "state")})
+        views = app.stream("views", timestamp="at", errors="skip")
+        views.group_by("page").window(tumbling(timedelta(minutes=1))).aggregate("counts", n=count())
+        app.run(http="", once=True)
+        app.run(http="", once=True)  # drops nothing
+    assert [text for _, level, text in caplog.record_tuples if level == logging.WARNING and "dropped" in text] == [
+        "test dropped records: 1 broken (it cannot be decoded, processed or written); 2 late (its window had closed)"
+    ]
