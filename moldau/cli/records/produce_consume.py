@@ -246,7 +246,7 @@ def _write(connection: Connection, topic: str, shape: ProduceOptions, ending: Sh
         for lines in line_batches(descriptor, writer.idle):
             writer.write(lines)
             ending.check()
-        writer.flush()
+        writer.finish()
     except BaseException as error:
         # After an invalid line, let the earlier records arrive. After other errors, wait only briefly.
         writer.flush_after_error(connection.timeout_s if isinstance(error, CliError | ConfigError) else _ABORT_FLUSH_S)

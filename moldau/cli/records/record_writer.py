@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from base64 import b64decode
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
@@ -29,6 +29,8 @@ _UNKNOWN_TOPIC = frozenset({3, 5, 100})
 # How long to wait for automatic topic creation.
 _CREATION_S = 5.0
 _WAIT_S = 0.1
+_MAX_RECORD_BYTES = 1_000_000_000  # the highest message.max.bytes of librdkafka
+_FRAMING_BYTES = 128  # of a batch with one record
 _RECORD = 'a record is like {"key": "k", "value": "v", "headers": [{"key": "h", "value": "x"}]}'
 # The fields that `consume` writes besides the value.
 _OTHER_FIELDS = frozenset({"topic", "partition", "offset", "timestamp", "key", "key_base64", "headers"})
@@ -187,6 +189,7 @@ class CliProducer:
         self._producer = connection.producer(self._settings)
         # A metadata request for one topic may auto-create it; a request for all topics does not.
         self._is_missing = topic not in self._producer.list_topics(timeout=connection.timeout_s).topics
+        self._existed = not self._is_missing
         if not self._is_missing or shape.form != "ndjson":  # else the first record may say how to create it
             self._check_topic()
 
@@ -213,8 +216,8 @@ class CliProducer:
                     if origin is None:
                         produce(self._topic, value, key, self._partition, headers=headers)
                     else:
-                        partition, timestamp = self._place(origin)
-                        produce(self._topic, value, key, partition, timestamp=timestamp, headers=headers)
+                        self._produce_restored(key, value, headers, origin)
+                        produce = self._producer.produce  # it may have been replaced
                     break
                 except BufferError:
                     self._producer.poll(_WAIT_S)
@@ -238,11 +241,22 @@ class CliProducer:
             self._check(waiting=True)
         self._raise_failed()
 
+    def finish(self) -> None:
+        """Call this at the end of the input. Waits like `flush`, and completes a restore."""
+        self.flush()
+        if self._restore is not None:
+            self._restore.finish()
+
     def flush_after_error(self, timeout_s: float) -> None:
         """After an error: wait up to `timeout_s` for queued records, then report the unacknowledged ones."""
         self._producer.flush(timeout_s)
         if left := self.unacknowledged_warning():
             message(left)
+        if self._restore is not None and self.records:
+            message(
+                f"warning: the restore is incomplete, and topic {self._topic} may have some of its records. Repeat "
+                "it only into a new or empty topic, or they are written twice"
+            )
 
     def unacknowledged_warning(self) -> str:
         """A warning about unacknowledged records; empty if there are none."""
@@ -255,9 +269,12 @@ class CliProducer:
         except MoldauError:  # such as a limit of connections
             return
         if settings:
-            self._settings |= settings
-            self.flush()
-            self._producer = self._connection.producer(self._settings)
+            self._reconfigure(settings)
+
+    def _reconfigure(self, settings: Mapping[str, Any]) -> None:
+        self._settings |= settings
+        self.flush()
+        self._producer = self._connection.producer(self._settings)
 
     def _renew_certificates(self) -> None:
         """Replace the producer if its files have changed. It is flushed first, which keeps the order of records."""
@@ -271,13 +288,21 @@ class CliProducer:
         self.flush()
         self._certificates, self._producer = certificates, producer
 
-    def _place(self, origin: RecordOrigin) -> tuple[int, int]:
-        """The partition and timestamp of a restored record. `--partition` takes precedence."""
+    def _produce_restored(self, key: bytes | None, value: bytes | None, headers: Any, origin: RecordOrigin) -> None:
+        """Keeps the record's timestamp and, without `--partition`, its partition. Only the topic limits its size."""
         if self._restore is None:
-            self._restore = RestoreTarget(self._connection, self._topic, origin, is_new=self._is_new_topic)
+            self._restore = RestoreTarget(
+                self._connection, self._topic, origin, existed=self._existed, is_automatic=self._is_new_topic
+            )
+            self._reconfigure({"message.max.bytes": _MAX_RECORD_BYTES})
             self._await_partitions(self._restore.partitions)
+        size = len(key or b"") + len(value or b"") + sum(len(name) + len(data or b"") for name, data in headers or ())
+        if size + _FRAMING_BYTES > self._restore.max_batch_bytes and self._settings["compression.type"] == "none":
+            self._reconfigure({"compression.type": "zstd"})  # its first producer must have compressed it too
         partition, timestamp = self._restore.place(origin)
-        return partition if self._partition == ANY_PARTITION else self._partition, timestamp
+        if self._partition != ANY_PARTITION:
+            partition = self._partition
+        self._producer.produce(self._topic, value, key, partition, timestamp=timestamp, headers=headers)
 
     def _await_partitions(self, count: int) -> None:
         """The producer rejects a partition that is not in its own metadata yet."""

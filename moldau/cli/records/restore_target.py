@@ -5,6 +5,7 @@ Such a line has the field `restore`, with the partition count of the backed-up t
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Mapping
 from typing import Any, NamedTuple
@@ -15,6 +16,7 @@ from moldau.cli.common.errors import CliError
 from moldau.cli.common.output import message
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
+from moldau.client.producer.batch_limit import DEFAULT_BYTES
 from moldau.core.base.errors import MoldauError
 
 ANY_PARTITION = -1
@@ -22,6 +24,10 @@ _NOW = 0  # librdkafka's timestamp for the current time
 _PARTITIONS_POLL_S = 0.05
 # They name brokers, or a number of them, of the cluster as it was.
 _NOT_RESTORED = ("leader.replication.throttled.", "follower.replication.throttled.", "min.insync.replicas")
+_MAX_AGE = "message.timestamp.before.max.ms"
+# They would reject the topic's own records, so they are set after the last one.
+_SET_LAST = (_MAX_AGE, "message.timestamp.after.max.ms")
+_DELIVERY_MS = 60_000  # a record ages until the broker checks its timestamp
 
 
 class RecordOrigin(NamedTuple):
@@ -59,19 +65,36 @@ def create_as_backed_up(connection: Connection, topic: str, first: RecordOrigin)
 
 
 def _restored_configs(first: RecordOrigin) -> dict[str, str]:
-    return {name: value for name, value in first.configs.items() if not name.startswith(_NOT_RESTORED)}
+    return {name: value for name, value in first.configs.items() if not name.startswith(_NOT_RESTORED + _SET_LAST)}
 
 
 class RestoreTarget:
-    """The topic that is restored into, as of the first record. `is_new`: it was created automatically."""
+    """The topic that is restored into, as of the first record.
 
-    def __init__(self, connection: Connection, topic: str, first: RecordOrigin, *, is_new: bool) -> None:
+    `existed`: before this command. `is_automatic`: the broker created it, with its defaults.
+    """
+
+    def __init__(
+        self, connection: Connection, topic: str, first: RecordOrigin, *, existed: bool, is_automatic: bool
+    ) -> None:
         self._topic = topic
         self._timeout_s = connection.timeout_s
         self._cluster = Admin(connection)
-        if is_new:
+        self._last_configs = {name: first.configs[name] for name in _SET_LAST if name in first.configs and not existed}
+        if is_automatic:
             self._recreate(first)
         self.partitions = self._partition_count()
+        if existed and self._has_records():
+            message(
+                f"warning: topic {topic} is not empty. The restored records are appended, also those that it already "
+                "has. To avoid duplicates, restore into a new or empty topic"
+            )
+        if "moldau.append.condition" in first.configs:
+            message(
+                f"warning: {topic} is an event store. Its subscriptions and process managers cannot resume on a "
+                "restored topic: they can only handle all events again, which repeats their commands and other "
+                "effects. To avoid that, restore the whole node with `moldau restore`"
+            )
         self._keeps_partitions = self.partitions >= first.partitions
         if self.partitions != first.partitions:
             effect = (
@@ -90,10 +113,21 @@ class RestoreTarget:
         retention_ms = int(configs.get("retention.ms") or -1)
         expires = retention_ms >= 0 and "delete" in (configs.get("cleanup.policy") or "") and not self._has_append_time
         self._expired_before_ms = time.time_ns() // 1_000_000 - retention_ms if expires else -1
-        self._has_warned_of_zero = False
+        self._has_warned_of_zero = self._has_warned_of_age = False
+        self._max_age_ms = sys.maxsize if self._has_append_time else int(configs.get(_MAX_AGE) or sys.maxsize)
+        self.max_batch_bytes = int(configs.get("max.message.bytes") or DEFAULT_BYTES)
 
     def place(self, origin: RecordOrigin) -> tuple[int, int]:
         """The partition and timestamp to produce with. Warns of the first record that retention will delete."""
+        partition = origin.partition if self._keeps_partitions else ANY_PARTITION
+        if time.time_ns() // 1_000_000 + _DELIVERY_MS - origin.timestamp > self._max_age_ms:
+            if not self._has_warned_of_age:
+                self._has_warned_of_age = True
+                message(
+                    f"warning: records are too old for {_MAX_AGE} of topic {self._topic}, and get the current time. "
+                    "To keep their timestamps, raise the setting and restore the topic again"
+                )
+            return partition, _NOW
         if 0 < origin.timestamp < self._expired_before_ms:
             self._expired_before_ms = -1
             message(
@@ -103,7 +137,26 @@ class RestoreTarget:
         if origin.timestamp == _NOW and not self._has_warned_of_zero:
             self._has_warned_of_zero = True
             message("warning: the timestamp 0 cannot be produced; such records get the current time")
-        return origin.partition if self._keeps_partitions else ANY_PARTITION, origin.timestamp
+        return partition, origin.timestamp
+
+    def finish(self) -> None:
+        """Call this when all records are acknowledged: sets the backup's limits on timestamps."""
+        if not self._last_configs:
+            return
+        try:
+            self._cluster.alter_topic(self._topic, self._last_configs, (), validate_only=False)
+        except (KafkaException, MoldauError) as error:
+            reason = error.args[0].str() if isinstance(error, KafkaException) else error
+            settings = " ".join(f"-X {name}={value}" for name, value in self._last_configs.items())
+            message(f"warning: cannot finish with `moldau topic alter {self._topic} {settings}`: {reason}")
+
+    def _has_records(self) -> bool:
+        partitions = [(self._topic, partition) for partition in range(self.partitions)]
+        try:
+            return self._cluster.offsets(partitions, latest=True) != self._cluster.offsets(partitions, latest=False)
+        except (KafkaException, MoldauError):
+            message(f"warning: cannot check that topic {self._topic} is empty")
+            return False
 
     def _recreate(self, first: RecordOrigin) -> None:
         """An automatically created topic has the broker's defaults, whose retention could delete what is restored."""

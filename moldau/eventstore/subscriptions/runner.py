@@ -170,9 +170,11 @@ class Subscriber(ABC):
             if not skip_deleted:
                 raise StoreError(
                     f"{text}. To drop its offsets, parked events and processes, and start at the beginning of the new "
-                    "topic, use skip_deleted=True, or --skip-deleted"
+                    "topic, use skip_deleted=True, or --skip-deleted. If the new topic has the old events, such as "
+                    "from `moldau log records`, that handles them all again and repeats every command, timeout and "
+                    "other effect. To resume without repeats, restore the brokers from a backup instead"
                 )
-            logger.warning("%s; it starts at the beginning", text)
+            logger.warning("%s; it starts at the beginning, and repeats the effects of any restored events", text)
         if before is None and self.options.start == "end":
             offsets = await end_offsets(log)
         else:

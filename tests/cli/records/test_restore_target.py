@@ -49,13 +49,13 @@ def moldau(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> Iterator[Comman
 def restore(
     moldau: Commands, tmp_path: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> Callable[..., str]:
-    def into(topic: str, *options: str) -> str:
+    def into(topic: str, *options: str, expected: Exit = Exit.OK) -> str:
         capfd.readouterr()
         assert run(["log", "records", "prices", str(tmp_path / "data"), *options]) == Exit.OK
         (tmp_path / "lines").write_text(capfd.readouterr().out)
         with (tmp_path / "lines").open() as lines:
             monkeypatch.setattr(sys, "stdin", lines)
-            return moldau(f"produce {topic} -i ndjson")
+            return moldau(f"produce {topic} -i ndjson", expected)
 
     return into
 
@@ -89,10 +89,38 @@ def test_a_setting_that_is_fixed_at_creation_is_restored(moldau: Commands, resto
     moldau("topic delete prices --yes")
     moldau("eventstore create prices")
     moldau("""eventstore append prices a --expected 0 '{"type":"noted"}'""")
-    assert "warning" not in restore("again")
+    warnings = restore("again")
+    assert warnings.count("warning") == 1
+    assert "repeats their commands" in warnings
     moldau("topic describe again")
     assert "moldau.append.condition" in moldau.out
     assert "retention.ms=-1" in moldau.out
+
+
+@pytest.mark.parametrize(("limit", "codec"), [(3_000_000, "none"), (1_000_000, "gzip")])
+def test_a_large_record_that_the_topic_accepted_is_restored(
+    moldau: Commands, restore: Callable[..., str], limit: int, codec: str
+) -> None:
+    moldau(f"topic alter prices -X max.message.bytes={limit}")
+    settings = {"message.max.bytes": 3_000_000, "compression.type": codec}
+    producer = Producer({"bootstrap.servers": moldau.bootstrap, **settings})
+    producer.produce("prices", b"x" * 2_000_000, b"large", 1)
+    producer.flush(60)
+    assert "warning" not in restore("again")
+    assert len(records(moldau, "again")) == 9
+    assert records(moldau, "again") == records(moldau, "prices")
+    moldau("topic create tiny -p 5 -X max.message.bytes=100")
+    assert "the restore is incomplete" in restore("tiny", expected=Exit.ERROR)
+
+
+def test_a_limit_on_timestamps_does_not_reject_restored_records(moldau: Commands, restore: Callable[..., str]) -> None:
+    moldau("topic alter prices -X message.timestamp.before.max.ms=600000")
+    assert "warning" not in restore("again")
+    assert records(moldau, "again") == records(moldau, "prices")
+    warnings = restore("again")  # it has the limit now
+    assert "topic again is not empty" in warnings
+    assert "get the current time" in warnings
+    assert len(records(moldau, "again")) == 16
 
 
 @pytest.mark.usefixtures("moldau")

@@ -324,7 +324,7 @@ def test_a_recreated_topic_is_not_resumed_silently() -> None:
         new.sibling = old.sibling  # type: ignore[method-assign]
         async with Store("shop", EVENTS, log=new) as store:
             await write(store, "a1")
-            with pytest.raises(StoreError, match="deleted and created again"):
+            with pytest.raises(StoreError, match=r"deleted and created again.*repeats every command"):
                 await notes.it.run(store, once=True)
             await notes.it.run(store, once=True, skip_deleted=True)
         assert notes.handled == ["a1"]
