@@ -11,6 +11,7 @@ descriptor.
     renamed               same inode: read on; the old name is a new generation, from its first byte
     copied and truncated  the rest is read from the copy, which is found by its content
     replaced by a copy    the copy is found by its content, and read on
+    replaced by a part    read on if the copy is completed soon
     shorter, or other     a new generation, from its first byte
 
 A file's rotations share its key and are read oldest first. Among different files the newest goes first.
@@ -33,8 +34,9 @@ from moldau.connect.files.gzip_files import GZIP, GzipFiles
 from moldau.connect.files.listings import DirectoryListings
 from moldau.connect.files.oversized import boundary_before
 from moldau.connect.files.positions import FilePosition, LineBlock, last_line_end, whole_characters
+from moldau.connect.files.replacements import BACKUP_SUFFIX, COPY_WAIT_MS, Replacements
 from moldau.connect.files.rotation_names import is_dated, oldest_first, original_path, without_numbers
-from moldau.connect.files.rotations import RotationSearch, SearchContext, claim_copies
+from moldau.connect.files.rotations import Layout, RotationSearch, SearchContext, claim_copies
 from moldau.connect.files.trackers import TrackedFile, TrackedFiles, open_with_stat
 from moldau.connect.files.watched_files import Changes, WatchedFiles
 
@@ -61,7 +63,7 @@ _LOOK_FOR_GONE_MS = 3_600_000
 # After a longer time between two polls, files may have been written and moved without being seen.
 _WATCHED_MS = 10_000
 
-# How soon a search is repeated that met an incomplete compressed file.
+# How soon a search is repeated that met an incomplete compressed file, or may have overlapped with a rotation.
 _INCOMPLETE_MS = 1_000
 
 
@@ -75,6 +77,7 @@ class FileFollower:
     `headers`: whether blocks carry their file's first lines. `gone_ms`: how long a deleted file's positions are kept.
     `watched`: the same files, if changes to them can be reported. `checksums`: for files that may be written again.
     `last_line_ms`: how long a file must be unchanged before a last line without its newline is returned.
+    `copy_wait_ms`: how long a file that seems to be an incomplete copy of its predecessor is left unread.
     """
 
     def __init__(
@@ -98,6 +101,7 @@ class FileFollower:
         watched: WatchedFiles | None = None,
         checksums: ContentChecksums | None = None,
         last_line_ms: int | None = None,
+        copy_wait_ms: int = COPY_WAIT_MS,
     ) -> None:
         self.has_scanned_all = False  # whether the last `read` looked at every file
         self._skips = skips
@@ -106,6 +110,7 @@ class FileFollower:
         self._watched = watched
         self.left_out: dict[str, str] = {}  # what is not read, and why
         self.split_lines: dict[str, bool] = {}  # files of which a line was returned too early, and whether that is sure
+        self.reread: list[str] = []  # files that are read from their start although they begin like their predecessor
         self._last_line_ms = (0 if once else _IDLE_MS) if last_line_ms is None else last_line_ms
         self._checksums = checksums
         self._files = GzipFiles(files)
@@ -116,6 +121,8 @@ class FileFollower:
         self._once = once
         self._generations = FileGenerations(self._files, MAX_GENERATIONS, checksums)
         self._positions = self._generations.positions
+        self._replacements = Replacements(self._files, self._generations, 0 if once else copy_wait_ms)
+        self._unreported: dict[str, str] = {}  # by key: a missing generation whose copy may still arrive
         self.forgotten = self._generations.forgotten  # (key, generation) of obsolete positions
         self._trackers = TrackedFiles(self._files, most_files)
         self._open = self._trackers.by_id
@@ -127,6 +134,7 @@ class FileFollower:
         self._ignored: dict[FileId, tuple[str, int]] = {}  # files that are not text, with their path and size
         self._copies: dict[FileId, int] = {}  # files that equal a followed one, and since when
         self._search_ms: dict[str, int] = {}  # when to search for rotations again, by key
+        self._layouts: dict[str, Layout] = {}  # by key: what a search saw that no second one has confirmed yet
         self._gone: dict[str, int] = {}  # keys without a file, and since when
         self._look_for_gone_ms = 0
         self._now_ms = 0
@@ -310,8 +318,11 @@ class FileFollower:
         if not self._was_watching and (self._polled_ms or self._ran_ms) is not None:
             changed.update(map(self._key, new))  # a file that is new to us may have been rotated already
         listings = DirectoryListings(self._plain_files, self._without)
-        for key in sorted(changed):
-            self._search(key, listings, retry=key in retries)
+        doubtful = [key for key in sorted(changed) if not self._search(key, listings, retry=key in retries)]
+        if doubtful:
+            listings = DirectoryListings(self._plain_files, self._without)
+        for key in doubtful:
+            self._search(key, listings, retry=key in retries, is_final=True)
         if self._polled_ms is None:
             claim_copies(
                 self._sources, [path for path in new if self._matched[path].id not in self._open], self._matched
@@ -386,27 +397,49 @@ class FileFollower:
         is_rotation = family in self._matched or os.path.splitext(family)[1] in (".log", ".txt", ".out", ".err")
         return family if is_rotation and path not in self._finder.named else path
 
-    def _search(self, key: str, listings: DirectoryListings, *, retry: bool) -> None:
+    def _search(self, key: str, listings: DirectoryListings, *, retry: bool, is_final: bool = False) -> bool:
+        """Returns False if the last generation may have moved after `listings` were taken, and they must be renewed."""
         self._search_ms.pop(key, None)
         is_known = key in self._generations.by_key
         since_ms = 0 if is_known else self._polled_ms or self._ran_ms or self._now_ms
         search = RotationSearch(self._sources, listings, key, since_ms, retry=retry)
         search.run()
+        is_missing = search.missing in self._positions and search.missing not in self._generations.closed
+        if is_missing and search.path_exists and not is_final:
+            return False
         if not self._was_watching:
             search.suspect_neighbours(self._polled_ms or 0)
-        if search.incomplete:
+        # Files that move during a search can escape it, so it is repeated until two in a row see the same.
+        is_settled = self._layouts.pop(key, frozenset()) == search.layout
+        if search.incomplete or not is_settled:
+            self._layouts[key] = search.layout
             self._search_ms[key] = self._now_ms + _INCOMPLETE_MS
         for path in search.suspects:
             if path not in self._matched:
                 self.left_out[path] = f"it may be a rotation of {key}, but its name or compression is not recognized"
-        if search.missing in self._positions and search.missing not in self._generations.closed:
-            assert search.missing is not None
+        self._unreported.pop(key, None)
+        if search.replaced is not None and self._checksums is None:  # a data file that is written again is news
+            self._replacements.expect(key, search.replaced, self._now_ms)
+        else:
+            self._replacements.end(key)
+        if self._now_ms < (deadline_ms := self._replacements.deadline_ms(key)):
+            self._search_ms.setdefault(key, deadline_ms)
+            if is_missing and search.missing is not None:
+                self._unreported[key] = search.missing
+            return True
+        for tracker in self._trackers.of(key) if deadline_ms else ():
+            tracker.exhausted &= tracker.generation is not None
+        if is_missing and search.missing is not None:
             self._generations.set_closed(search.missing, closed=not search.incomplete)
-            what = "rotated or truncated" if search.path_exists else "moved or removed"
-            self.left_out[f"{key} after byte {self._positions[search.missing].end}"] = (
-                f"the file was {what} and its old content was not found; any further lines in it are lost"
-                + (", as are those of later rotations that were not found" if search.path_exists else "")
-            )
+            self._report_loss(search.missing, path_exists=search.path_exists)
+        return True
+
+    def _report_loss(self, generation: str, *, path_exists: bool) -> None:
+        position, what = self._positions[generation], "rotated or truncated" if path_exists else "moved or removed"
+        self.left_out[f"{position.key} after byte {position.end}"] = (
+            f"the file was {what} and its old content was not found; any further lines in it are lost"
+            + (", as are those of later rotations that were not found" if path_exists else "")
+        )
 
     def _forget_gone(self, listings: DirectoryListings) -> None:
         """Forget the keys whose files have all been gone for long."""
@@ -438,7 +471,7 @@ class FileFollower:
                 key = self._positions[name].key
                 is_taken = any(each.generation == name for each in self._trackers.of(key))
                 if not is_taken and self._generations.is_in(name, handle):
-                    self._track(path, key, name)
+                    self._track(path, found.id, key, name)
                     return
         except OSError as error:
             self.left_out[path] = error.strerror or "unreadable"
@@ -449,7 +482,7 @@ class FileFollower:
         key = self._key(path)
         if self._is_copy(path, key):
             return
-        self._track(path, key, None)
+        self._track(path, self._matched[path].id, key, None)
         tracker = self._open.get(self._matched[path].id)
         if tracker is None or tracker.replaces_unread or self._skips is None:
             return
@@ -459,6 +492,8 @@ class FileFollower:
     def _is_copy(self, path: str, key: str) -> bool:
         """Whether a file with a rotation's name repeats lines of its original, which may be truncated next."""
         found = self._matched[path]
+        if key.endswith(BACKUP_SUFFIX) and key.removesuffix(BACKUP_SUFFIX) in self._matched:
+            key = key.removesuffix(BACKUP_SUFFIX)
         originals = [key] if key != path else [] if self._polled_ms is None else list(without_numbers(path))
         live = [each for name in originals for each in self._trackers.of(name) if each.path == name and each.matched]
         if key != path and (current := self._matched.get(key)) is not None and current.id in self._open:
@@ -490,28 +525,59 @@ class FileFollower:
             self.left_out[path] = error.strerror or "unreadable"
         return None
 
-    def _track(self, path: str, key: str, generation: str | None) -> None:
+    def _track(self, path: str, file_id: FileId, key: str, generation: str | None) -> None:
         if (both := self._opened(path, key)) is None:
             return
         handle, found = both
-        if found.kind != "file" or found.id in self._open:
+        if found.id != file_id:  # another file has taken the name since it was examined
+            self._search_ms[key], self._moved = self._now_ms, True
+        if found.id != file_id or found.kind != "file" or found.id in self._open:
             self._files.close(handle)
             return
         if generation is None and path != key:
             generation = self._moved_generation(path, key, handle)
-        position = None if generation is None else self._positions[generation]
-        tracker = TrackedFile(path, found, key, generation, position, self._now_ms, found.size if self._once else None)
+        tracker = TrackedFile(path, found, key, None, None, self._now_ms, found.size if self._once else None)
         for original in self._sources.unread_originals(key, handle) if generation is None and self._detached else ():
             # It stays until it is idle: its few bytes may be equal by chance, and its true copy yet to come.
             tracker.skip_to, tracker.replaces_unread = max(tracker.skip_to, original.skip_to), True
             original.offset, original.skip_to, original.exhausted = original.stat.size, 0, True
         self._trackers.add(tracker, handle)
-        if generation is not None and position is not None:
-            self._generations.set_closed(generation, closed=False)
-            tracker.encoding, tracker.offset = self._encoding_of(self._files.pread(handle, 2, 0)), position.end
-            feed = "\n".encode(tracker.encoding)
-            tracker.line_ended = self._files.pread(handle, len(feed), max(0, position.end - len(feed))) == feed
+        if generation is not None:
+            self._resume(tracker, handle, generation)
         tracker.exhausted = found.size == tracker.offset
+
+    def _resume(self, tracker: TrackedFile, handle: int, generation: str) -> None:
+        tracker.generation, tracker.position = generation, self._positions[generation]
+        self._generations.set_closed(generation, closed=False)
+        tracker.encoding, tracker.offset = self._encoding_of(self._files.pread(handle, 2, 0)), tracker.position.end
+        feed = "\n".encode(tracker.encoding)
+        tracker.line_ended = self._files.pread(handle, len(feed), max(0, tracker.offset - len(feed))) == feed
+
+    def _awaits_copy(self, tracker: TrackedFile, handle: int) -> bool:
+        """Whether a new file must wait because it may be an incomplete copy. A complete one is resumed."""
+        key = tracker.key
+        if tracker.path != key or (generation := self._replacements.awaited(key)) is None:
+            return False
+        if not self._generations.is_in(generation, handle):
+            is_early = self._now_ms < self._replacements.deadline_ms(key)
+            return is_early and self._replacements.is_partial_copy(generation, handle)
+        for holder in self._trackers.of(key):
+            if holder.generation == generation:
+                self._trackers.remove(holder)
+        self._resume(tracker, handle, generation)
+        self._replacements.end(key)
+        self._unreported.pop(key, None)
+        return False
+
+    def _begin_generation(self, tracker: TrackedFile, handle: int, head: bytes) -> str:
+        if tracker.path == tracker.key:
+            if self._checksums is None and self._replacements.repeats_lines(tracker.key, handle):
+                self.reread.append(tracker.path)
+            self._replacements.end(tracker.key)
+        if (missing := self._unreported.pop(tracker.key, None)) is not None and missing in self._positions:
+            self._generations.set_closed(missing, closed=True)
+            self._report_loss(missing, path_exists=True)
+        return self._generations.new_name(tracker.id, head)
 
     def _moved_generation(self, path: str, key: str, handle: int) -> str | None:
         """The generation that a rotation holds, if it left its own file after the scan had looked there."""
@@ -556,6 +622,9 @@ class FileFollower:
     # Reading.
 
     def _read(self, tracker: TrackedFile, handle: int) -> LineBlock | None:
+        if tracker.generation is None and self._awaits_copy(tracker, handle):
+            tracker.exhausted = True
+            return None
         if tracker.generation is None and not self._starts_as_text(tracker, handle):
             tracker.exhausted, tracker.skip_to = True, 0
             return None
@@ -711,9 +780,11 @@ class FileFollower:
         return self._block_of(tracker, handle, data[: whole_characters(data, tracker.encoding)])
 
     def _block_of(self, tracker: TrackedFile, handle: int, data: bytes, newline: str = "\n") -> LineBlock:
+        if tracker.position is not None and not self._is_intact(tracker, handle):
+            raise FileNotFoundError(tracker.path)  # truncated since the last check: `data` may be from its successor
         if tracker.generation is None:
             head = self._files.pread(handle, min(HEAD_BYTES, tracker.offset + len(data)), 0) if tracker.offset else data
-            tracker.generation = self._generations.new_name(tracker.id, head[:HEAD_BYTES])
+            tracker.generation = self._begin_generation(tracker, handle, head[:HEAD_BYTES])
         if self._headers and (tracker.header is None or tracker.offset < _EDGE_BYTES):  # they may have grown
             start = LineBlock("", "", self._files.pread(handle, _EDGE_BYTES, 0), 0, tracker.encoding, newline)
             tracker.header = start.cut(_HEADER_LINES)[0].data

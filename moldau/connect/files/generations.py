@@ -14,6 +14,7 @@ from moldau.connect.files.file_system import FileId, LogFiles
 from moldau.connect.files.positions import CHECKSUM_BYTES, FilePosition
 
 HEAD_BYTES = 1024
+SHORTEST_HEAD = 128  # a shorter one is too likely to be a header that every rotation has
 _CLOCK_ERROR_MS = 2000  # of a file's modification time
 
 

@@ -17,26 +17,28 @@ from dataclasses import dataclass, field
 
 from moldau.connect.files import rotation_names
 from moldau.connect.files.file_system import COMPRESSED_NAMES, FileId, FileStat, LogFiles, OsLogFiles, resolved
-from moldau.connect.files.generations import HEAD_BYTES, FileGenerations, has_head, head_of, inode_of
+from moldau.connect.files.generations import HEAD_BYTES, SHORTEST_HEAD, FileGenerations, has_head, head_of, inode_of
 from moldau.connect.files.gzip_files import GZIP, LENGTH_MODULUS, peek_gzip
 from moldau.connect.files.listings import DirectoryListing, DirectoryListings
+from moldau.connect.files.replacements import BACKUP_SUFFIX
 from moldau.connect.files.trackers import TrackedFile, TrackedFiles, open_with_stat, same_start
 
-_SHORTEST_HEAD = 128  # a shorter one is too likely to be a header that every rotation has
 _SHORTEST_PROOF = 32  # bytes that must match if a file's name has nothing in common with the followed one
 _CLOSING_NS = 60 * 10**9  # a rotation may be written or compressed a little after its successor was created
 _MAX_UNRELATED_FILES = 1000  # files with unrelated names that are compared
 
+Layout = frozenset[tuple[str, FileId, bool]]  # each file's path, its identity and whether it has content
+
 
 @dataclass(slots=True)
 class SearchContext:
-    """What all searches of a follower use. `track(path, key, generation)` starts to follow a file."""
+    """What all searches of a follower use. `track(path, file_id, key, generation)` starts to follow a file."""
 
     plain_files: LogFiles
     files: LogFiles  # with gzip files uncompressed
     generations: FileGenerations
     trackers: TrackedFiles
-    track: Callable[[str, str, str | None], None]
+    track: Callable[[str, FileId, str, str | None], None]
     left_out: dict[str, str]
     finished_gzips: dict[str, FileStat] = field(default_factory=dict)  # by generation: not to be uncompressed again
     older_copies: dict[FileId, FileStat] = field(default_factory=dict)  # files with only lines that were read elsewhere
@@ -79,7 +81,7 @@ def claim_copies(sources: SearchContext, paths: list[str], keys: Iterable[str]) 
                     for name in names:
                         key = sources.generations.positions[name].key
                         if _looks_archived(path, key) and sources.generations.is_in(name, handle):
-                            sources.track(path, key, name)
+                            sources.track(path, sources.plain_files.fstat(handle).id, key, name)
                             names.remove(name)
                             break
             finally:
@@ -121,6 +123,19 @@ class RotationSearch:
     @property
     def path_exists(self) -> bool:
         return self._current is not None
+
+    @property
+    def layout(self) -> Layout:
+        """After `run`: the rotations that it saw. If a later search sees others, this one may have missed some."""
+        return frozenset((path, self._seen[path].id, self._seen[path].size > 0) for path in self._history)
+
+    @property
+    def replaced(self) -> str | None:
+        """After `run`: the last generation, if other content has its path and it was not kept as a rotation."""
+        if not self._names or not self.path_exists:
+            return None
+        last = self._names[-1]
+        return last if self._located.get(last) in (None, self._target + BACKUP_SUFFIX) else None
 
     def run(self) -> None:
         """Track every file that has unread lines of this key."""
@@ -232,7 +247,7 @@ class RotationSearch:
         if is_open and not self._drop_original(name, path):
             return
         if not path.endswith(GZIP) or size > self._positions[name].end:
-            sources.track(path, self._key, name)
+            sources.track(path, found.id, self._key, name)
         else:
             sources.finished_gzips[name] = found
 
@@ -297,7 +312,7 @@ class RotationSearch:
                 with self._reading(path, quiet=not is_new):
                     is_unread = self._is_unread(path, was_rotated=was_rotated) and is_new
                     if is_unread or self._has_come_late(path, after_known=after_known):
-                        self._sources.track(path, self._key, None)
+                        self._sources.track(path, found.id, self._key, None)
         if was_rotated and self._names and self.path_exists:
             self.suspects += [
                 path
@@ -391,7 +406,7 @@ class RotationSearch:
             return False
         if name in self._located and found.modified_ns > position.seen_ms * 1_000_000:
             return False
-        if head_of(name)[0] < min(_SHORTEST_HEAD, found.size):
+        if head_of(name)[0] < min(SHORTEST_HEAD, found.size):
             return False
         if self.missing == name:
             self.missing = None

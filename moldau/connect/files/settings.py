@@ -7,6 +7,7 @@ from moldau.connect.files.follower import MAX_OPEN_FILES
 from moldau.connect.files.globs import alternatives, rejoin_braces
 from moldau.connect.files.records.containers import FORMATS
 from moldau.connect.files.records.stack_traces import LANGUAGES
+from moldau.connect.files.replacements import COPY_WAIT_MS
 from moldau.connect.files.watched_files import MAX_WATCHES
 from moldau.connect.parsing.expressions import line_pattern
 from moldau.connect.parsing.settings import ParserSettings
@@ -48,6 +49,9 @@ class FileSettings(ParserSettings):
         None,
         least=0,
         doc="How long a last line without a line end must be unchanged. By default a minute; with --once, 0.",
+    )
+    copy_wait_ms = Setting(
+        "files.copy.wait.ms", int, COPY_WAIT_MS, least=0, doc="How long a copy may take to overwrite a followed file."
     )
     most_files = Setting("files.max", int, MAX_OPEN_FILES, least=1, doc="The maximum number of open files.")
     most_watches = Setting(

@@ -53,6 +53,10 @@ _SPLIT_LINE = (
     "%s: a line of %s has continued after it was read, so it is split into two records. "
     "To wait longer for a line end, raise last.line.wait.ms."
 )
+_REREAD = (
+    "%s: %s begins like the file that it replaced, but is read from its start, so lines may be repeated. "
+    "If it is a copy, rename it into place when it is complete, or raise files.copy.wait.ms."
+)
 
 
 class FileSource(FileSettings, SourceConnector):
@@ -123,6 +127,7 @@ class FileSource(FileSettings, SourceConnector):
             watched=self._watched,
             checksums=None if self.has_log_fields else self._checksums,
             last_line_ms=self.last_line_ms,
+            copy_wait_ms=self.copy_wait_ms,
         )
 
     def poll(self, wait_s: float) -> SourceBatch | None:
@@ -298,6 +303,9 @@ class FileSource(FileSettings, SourceConnector):
             if (path, is_sure) not in self._split:
                 self._split.add((path, is_sure))
                 logger.warning(_SPLIT_LINE if is_sure else _OPEN_LINE, self.name, printable(path))
+        while self._follower.reread:
+            self.counts["reread_files"] += 1
+            logger.warning(_REREAD, self.name, printable(self._follower.reread.pop()))
         self._left_out &= self._follower.left_out.keys()
         for path in self._follower.left_out.keys() - self._left_out:
             self._left_out.add(path)
