@@ -16,8 +16,8 @@ from __future__ import annotations
 
 import os
 import zlib
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -30,6 +30,13 @@ _STARTED = {"started": True}
 _Earlier = dict[str, tuple[int, int, int, int]]
 
 
+class LaterHeader(NamedTuple):
+    """A header among the rows of a CSV file, as the text of a file without rows, and the position of its line."""
+
+    start: int
+    text: str
+
+
 class StoredOffsets:
     """What earlier runs have stored. `paths` are looked up among Kafka Connect's offsets too."""
 
@@ -37,6 +44,7 @@ class StoredOffsets:
         self.known: dict[str, FilePosition] = {}
         self.closed: list[str] = []
         self.headers: dict[str, str] = {}
+        self.later_headers: dict[str, LaterHeader] = {}
         self.checksums: dict[str, Checksum] = {}
         self.ran_ms = max((int(at["seen"] or 0) for _, at in positions if "seen" in at), default=None)
         started = positions.get(_STARTED) or {}
@@ -50,6 +58,8 @@ class StoredOffsets:
                 self.closed += [generation] if at.get("closed") else []
                 if isinstance(header := at.get("header"), str):
                     self.headers[generation] = header
+                if isinstance(header := at.get("later_header"), str):
+                    self.later_headers[generation] = LaterHeader(int(at.get("later_header_start") or 0), header)
                 if at.get("checked"):
                     self.checksums[generation] = Checksum(int(at["checked"] or 0), int(at.get("checksum") or 0))
                 if isinstance(earlier := at.get("earlier"), str):
@@ -106,6 +116,16 @@ def with_content(batch: SourceBatch, headers: Mapping[str, str], checksums: Mapp
     position = {**batch.position, "header": header} if header else dict(batch.position)
     if checksum:
         position["checked"], position["checksum"] = checksum
+    return SourceBatch(batch.records, batch.partition, position)
+
+
+def with_later_header(batch: SourceBatch, header_before: Callable[[str, int], LaterHeader | None]) -> SourceBatch:
+    """The batch, with the further header that applies at its offset, if there is one."""
+    position = batch.position or {}
+    header = header_before(str(batch.partition.get("generation")), int(position.get("position") or 0))
+    if header is None:
+        return batch
+    position = {**position, "later_header": header.text, "later_header_start": header.start}
     return SourceBatch(batch.records, batch.partition, position)
 
 

@@ -140,8 +140,10 @@ class FileSource(FileSettings, SourceConnector):
                 if now >= deadline and not (self._events and self._events.waiting):
                     return None
                 time.sleep(max(0.0, min(max(_LOOK_S, self._look_s - now), max(deadline - now, _LOOK_S))))
-        headers = {} if self._headers is None else self._headers.by_generation
-        return offsets.with_content(self._batches.popleft(), headers, self._checksums.by_generation)
+        batch, headers = self._batches.popleft(), {}
+        if self._headers is not None:
+            batch, headers = offsets.with_later_header(batch, self._headers.later_at), self._headers.by_generation
+        return offsets.with_content(batch, headers, self._checksums.by_generation)
 
     def stop(self) -> None:
         if self._follower is not None:
@@ -157,7 +159,9 @@ class FileSource(FileSettings, SourceConnector):
         is_container = self.container_format is not None
         parser = self.value_parser(self.counts) if self.parser is not None or is_container else None
         node = self.node or (os.environ.get("NODE_NAME") if is_container else None) or None
-        self._headers = CsvHeaders(parser, stored.headers, stored.known) if isinstance(parser, CsvValueParser) else None
+        self._headers: CsvHeaders | None = None
+        if isinstance(parser, CsvValueParser):
+            self._headers = CsvHeaders(parser, stored.headers, stored.later_headers, stored.known)
         self._values = FileValues(
             parser,
             node,
@@ -267,6 +271,8 @@ class FileSource(FileSettings, SourceConnector):
             logger.info("%s: new lines are found by polling, which is slower, because %s", self.name, self._gap)
 
     def _queue_lines(self, blocks: list[LineBlock], now_ms: int) -> None:
+        if self._headers is not None:
+            blocks = [section for block in blocks for section in self._headers.sections(block)]
         if self._events is not None:
             blocks = [whole for block in blocks for whole in self._events.whole(block, now_ms)]
             blocks += self._events.overdue(now_ms)

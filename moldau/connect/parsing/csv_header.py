@@ -71,6 +71,20 @@ def find_header(lines: Sequence[str], delimiter: str, quote: str) -> CsvHeader:
     )
 
 
+def is_other_header(header: CsvHeader, line: str) -> bool:
+    """Return whether a line among the rows is another header: a directive, or all its names and more or reordered."""
+    line = line.removeprefix("\ufeff")
+    if header.has_directives:
+        return line != header.text and _FIELDS_DIRECTIVE.match(line) is not None
+    names, cells = ([cell.strip() for cell in row] for row in (header.cells, header.dialect.cells(line) or []))
+    return len(set(names) - {""}) > 1 and cells != names and set(names) <= set(cells) and are_names(cells)
+
+
+def header_marks(header: CsvHeader) -> list[str]:
+    """Return texts that each later header contains, for a quick search."""
+    return ["#", "ields"] if header.has_directives else [cell.strip() for cell in header.cells]
+
+
 def are_names(cells: Sequence[str]) -> bool:
     """Return whether no cell is a number or a time."""
     return not any(map(_NUMBER_OR_TIME.fullmatch, cells))

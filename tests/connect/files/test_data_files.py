@@ -71,7 +71,7 @@ def test_the_header_is_found(tmp_path: Path, content: str | bytes, batch_size: s
         ),
         ("a;net (EUR,CZK)\nx;1,5\n", [{"a": "x", "net (EUR,CZK)": "1,5"}]),
         ("a;net, EUR\nx;1,5\n", [{"a": "x", "net, EUR": "1,5"}]),
-        ("#Fields: a,b\n#Fields: a,b\n1,2\n#Fields: b,a\n", [{"a": "1", "b": "2"}, {"unparsed_line": "#Fields: b,a"}]),
+        ("#Fields: a,b\n#Fields: a,b\n1,2\n#Fields: b,a\n", [{"a": "1", "b": "2"}]),
         ("my tags\na;b\nc;d\n", [{"my tags": "a;b"}, {"my tags": "c;d"}]),
         ("my tags\na|b\n", [{"my tags": "a|b"}]),
         ("name|alias\nann\n", [{"name|alias": "ann"}]),
@@ -319,3 +319,30 @@ def test_a_recent_last_line_can_be_left_for_the_next_run(tmp_path: Path) -> None
 
 def test_a_running_source_reads_a_last_line_after_the_wait(tmp_path: Path) -> None:
     assert read(tmp_path / "a.csv", "id,user\n1,ann\n2,bob", CSV | {"last.line.wait.ms": "0"})[0] == ROWS
+
+
+@pytest.mark.parametrize("batch_size", ["1", "2000"])
+@pytest.mark.parametrize("stop_after", range(1, 7))
+@pytest.mark.parametrize(
+    "lines",
+    [
+        ["#Fields: id user", "1 ann", "#Fields: user id", "bob 2", "#Fields: id user", "1 ann"],
+        ["id;user", "1;ann", "\ufeffuser;id", '"bob";2', "id;user", "1;ann"],
+    ],
+)
+def test_a_later_header_names_the_rows_after_it_also_after_a_restart(
+    tmp_path: Path, lines: list[str], stop_after: int, batch_size: str
+) -> None:
+    topics, path, rows = MemoryTopics(), tmp_path / "a.csv", []
+    for count in (stop_after, len(lines)):
+        path.write_text("".join(f"{line}\n" for line in lines[:count]))
+        rows += run(topics, path, CSV | {"batch.size": batch_size}, once=True)
+    assert rows == [*ROWS, ROWS[0]]
+
+
+def test_a_later_header_may_add_columns_and_outlasts_a_truncation(tmp_path: Path) -> None:
+    topics, path = MemoryTopics(), tmp_path / "a.csv"
+    path.write_text("id,user\n1,ann\nid,city,user\n2,Brno,bob\n")
+    assert run(topics, path, once=True) == [ROWS[0], ROWS[1] | {"city": "Brno"}]
+    path.write_text("3,Linz,eve\n")
+    assert run(topics, path, once=True) == [{"id": "3", "city": "Linz", "user": "eve"}]

@@ -3,18 +3,22 @@
 A writer that does not notice a rotation, as with copytruncate, does not repeat its header. The new generation keeps the
 columns of the previous one if its first row fits them, has a number or a time, and has none of their names. Headers are
 stored with the offsets, because the file that had one may be gone at the next start.
+
+A file can also have further headers with other columns. Each is stored with the byte position from which it applies, so
+it is right for any position at which reading resumes.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping, Sequence
+from bisect import bisect_left
+from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
-from moldau.connect.files.offsets import printable
+from moldau.connect.files.offsets import LaterHeader, printable
 from moldau.connect.files.positions import FilePosition, LineBlock
-from moldau.connect.parsing.csv_header import CsvHeader, are_names
+from moldau.connect.parsing.csv_header import CsvHeader, are_names, header_marks, is_other_header
 from moldau.connect.parsing.csv_lines import CsvTable
 from moldau.connect.parsing.values import CsvValueParser
 
@@ -33,25 +37,66 @@ class FileHeader(NamedTuple):
 
 
 class CsvHeaders:
-    """The headers of all followed files. `stored` and `positions` are those of earlier runs, by generation."""
+    """The headers of all followed files. The mappings are those of earlier runs, by generation."""
 
     def __init__(
-        self, parser: CsvValueParser, stored: Mapping[str, str], positions: Mapping[str, FilePosition]
+        self,
+        parser: CsvValueParser,
+        stored: Mapping[str, str],
+        later: Mapping[str, LaterHeader],
+        positions: Mapping[str, FilePosition],
     ) -> None:
         # Each is the text of a CSV file without rows, or "" if no later generation can use it.
         self.by_generation = {generation: stored.get(generation, "") for generation in positions}
+        self._later = {generation: [header] for generation, header in later.items()}
         oldest_first = sorted(positions, key=lambda generation: positions[generation].seen_ms)
         self._newest = {positions[generation].key: generation for generation in oldest_first}
         self.are_in_files = parser.needs_header
         self._parser = parser
         self._choose = lru_cache(_CACHED_HEADERS)(self._chosen)
+        self._parser_of = lru_cache(_CACHED_HEADERS)(lambda text: parser.with_header(*text.split("\n")))
+
+    def sections(self, block: LineBlock) -> Iterator[LineBlock]:
+        """Split a block before each header that changes the columns. That header applies from there on."""
+        parser, own_starts = self.of(block)
+        header = parser.table.header
+        marks = [mark.encode(block.encoding, "replace") for mark in header_marks(header)]
+        if marks and all(mark in block.data for mark in marks):
+            for line, start, _ in block.lines():
+                if start not in own_starts and is_other_header(header, text := line.decode(errors="backslashreplace")):
+                    if size := start - block.start:
+                        yield block._replace(data=block.data[:size])
+                    block = block._replace(data=block.data[size:], start=start)
+                    header = self._change(block, header, text.removeprefix("\ufeff"))
+        yield block
+
+    def later_at(self, generation: str, end: int) -> LaterHeader | None:
+        """Return the last further header that begins before `end`."""
+        later = self._later.get(generation, [])
+        index = bisect_left(later, (end, ""))
+        return later[index - 1] if index else None
+
+    def _change(self, block: LineBlock, old: CsvHeader, line: str) -> CsvHeader:
+        text = line if old.has_directives else f"sep={old.dialect.delimiter}\n{line}"
+        if len(text) > _STORED_CHARACTERS_MAX:
+            logger.warning("%s has a further header, which is too long to be used", printable(block.key))
+            return old
+        if block.generation not in self._later:
+            logger.warning("%s has a further header at byte %d, with other columns", printable(block.key), block.start)
+        self._later.setdefault(block.generation, []).append(LaterHeader(block.start, text))
+        return self._parser_of(text).table.header
 
     def of(self, block: LineBlock) -> FileHeader:
         """Return the header of a block's generation."""
         if not block.header:
             return FileHeader(self._parser, [])
+        if later := self.later_at(block.generation, block.start + 1):
+            return FileHeader(self._parser_of(later.text), [])
         is_new = block.generation not in self.by_generation
-        known = self.by_generation.get(self._newest.get(block.key, "") if is_new else block.generation, "")
+        source = self._newest.get(block.key, "") if is_new else block.generation
+        known = self.by_generation.get(source, "")
+        if is_new and source in self._later:
+            known = self._later[source][-1].text
         header = self._choose(block.header, block.encoding, block.newline, known)
         if header.parser.table.header.cells:
             self.by_generation[block.generation] = stored = _stored(header.parser.table.header)
@@ -71,6 +116,7 @@ class CsvHeaders:
 
     def forget(self, key: str, generation: str) -> None:
         self.by_generation.pop(generation, None)
+        self._later.pop(generation, None)
         if self._newest.get(key) == generation:
             del self._newest[key]
 
