@@ -76,10 +76,12 @@ class Transform(_Configured, ABC):
     masks_copies = False  # whether it treats log records differently from others
     removed_by_name: Collection[str] = ()  # the fields that it drops or masks
     old_and_new_names: Sequence[tuple[str, str]] = ()  # of the fields that it renames
+    added_fields: Collection[str] = ()  # those that it sets by name
 
     # Set by the chain, after `prepare`.
     later_fields: Collection[str] = ()  # the names that the steps after it use
     later_removed: Collection[str] = ()  # those of them that they drop or mask
+    earlier_added: Collection[str] = ()  # the fields that the steps before it set by name
     former_names: Mapping[str, str] = {}  # the parser's name of each field that an earlier step renames
     gets_log_records = False  # whether the current records were log records before the earlier steps changed them
 

@@ -110,6 +110,7 @@ def _link(chain: Sequence[Step]) -> None:
         transform, later = step.transform, [other.transform for other in chain[index:]]
         transform.later_fields = {field.name for other in later for field in other.named_fields}
         transform.later_removed = {name for other in later for name in other.removed_by_name}
+        transform.earlier_added = {name for other in chain[: index - 1] for name in other.transform.added_fields}
         transform.former_names = former.copy()
         for old, new in transform.old_and_new_names:
             former[new] = former.get(old, old)

@@ -24,7 +24,7 @@ from moldau.connect.transforms.data import DataTransform, ReadsStructs, fields_o
 from moldau.connect.transforms.java.values import DECIMAL, EPOCH, datetime_of, float32, wrapped
 from moldau.connect.transforms.json_columns import Column
 from moldau.connect.transforms.removal.copies import MASK
-from moldau.connect.transforms.removal.fields import FieldRemoval, MasksCopies, parts_of
+from moldau.connect.transforms.removal.fields import FieldRemoval, MasksCopies
 from moldau.connect.transforms.removal.names import NamedValues
 from moldau.connect.transforms.schemas import INTEGER_BITS, SchemaCache, SchemaFitter
 
@@ -165,7 +165,7 @@ class _RemovesFields(MasksCopies, ReadsStructs, DataTransform):
         return self._removal.apply_to_suspects(records, self._of_dicts(values), removed)
 
     def _parts(self, fields: Collection[str]) -> list[str]:
-        return list(parts_of(fields, self._named.__contains__, self.later_fields))
+        return list(self._removal.parts_of(fields, self._named.__contains__))
 
     def _note_columns(self, fields: dict[str, Any], names: Collection[str]) -> None:
         """Have the rows with a copy of these columns take the way of `apply`. Raises ValueError if all must."""
@@ -291,6 +291,9 @@ class ReplaceField(_RemovesFields):
         ]
         self._prepare_removal(self._excluded)
         self._schemas = SchemaCache(self._derive)
+
+    def keeps(self, name: str) -> bool:
+        return name in self._included or super().keeps(name)
 
     def without_schema(self, data: Any) -> Any:
         fields, included, renames = fields_of(data), self._included, self._renames

@@ -18,7 +18,7 @@ from moldau.connect.transforms.base import NamedField, Record, Transform, Transf
 from moldau.connect.transforms.data import fields_of, parsed, require_items
 from moldau.connect.transforms.logs.base import LogTransform
 from moldau.connect.transforms.logs.paths import Path, glob_matcher, path_of, place_for, taken, with_field
-from moldau.connect.transforms.removal.fields import FieldRemoval, MasksCopies, parts_of
+from moldau.connect.transforms.removal.fields import FieldRemoval, MasksCopies
 from moldau.connect.transforms.removal.names import NamedValues, owners
 from moldau.connect.transforms.schemas import SchemaCache, SchemaFitter
 
@@ -54,6 +54,7 @@ class AddFields(LogTransform):
             else:
                 self._expressions[name] = self.expression(setting)
         self._overwrite = self.overwrite
+        self.added_fields = [*self._texts, *self._expressions] if self.overwrite else ()
         self._is_simple = self.overwrite and not any("." in name for name in (*self._texts, *self._expressions))
         self._fitter = SchemaFitter()
 
@@ -103,6 +104,9 @@ class DropFields(MasksCopies):
         self._schemas = SchemaCache(self._derive)
         self._fitter = SchemaFitter()
 
+    def keeps(self, name: str) -> bool:
+        return bool(self._has_exceptions and self._stays(name)) or super().keeps(name)
+
     def apply(self, record: Record) -> Record:
         schema, fields = record.value_schema, parsed(record.value)
         is_log = type(fields) is dict and self._removal.applies_to(fields)
@@ -135,7 +139,7 @@ class DropFields(MasksCopies):
 
     def _parts_of(self, names: tuple[str, ...], prefix: str, is_log: bool) -> Collection[str]:
         """The dotted names that go because a parser made them from a field that is dropped."""
-        parts = parts_of({prefix + name: None for name in names}, self._drops, self.later_fields, is_log=is_log)
+        parts = self._removal.parts_of({prefix + name: None for name in names}, self._drops, is_log=is_log)
         return {name for name in parts if not any(map(self._stays, owners(name, is_log=False)))}
 
     def _without(

@@ -105,6 +105,7 @@ class Copies:
 
     `names` are the removed fields, and `kept` the record's others. With `masks_equal`, a field that only has the same
     value is masked too. Otherwise it is listed in `equal_fields`: it is a duplicate or a copy that the user wants.
+    So is an equal number that is shorter than `shortest_number`.
     """
 
     def __init__(
@@ -117,6 +118,7 @@ class Copies:
         named: NamedValues = _NOTHING_NAMED,
         replacement: str = MASK,
         line_field: str = "message",
+        shortest_number: int = 0,
     ) -> None:
         self.masked = 0
         self.equal_fields: list[str] = []
@@ -124,6 +126,7 @@ class Copies:
         self._distinctive = {value.text: value for value in values if value.is_distinctive}
         self._in_names = [value for value in self._distinctive.values() if not _FIELD_NAME.fullmatch(value.text)]
         self._masks_equal = masks_equal
+        self._shortest_number = shortest_number
         self._names = names
         self._kept = kept
         self._named = named
@@ -165,15 +168,16 @@ class Copies:
             clean = self.in_value(name, text)
             return value if clean is text else clean.encode(errors="surrogateescape")
         if type(value) in (int, float, Decimal) and self._distinctive and scalar_text(value) in self._distinctive:
-            return type(value)(0) if self._is_equal_masked(name) else value
+            may_be_chance = len(scalar_text(value) or "") < self._shortest_number
+            return type(value)(0) if self._is_equal_masked(name, may_be_chance=may_be_chance) else value
         return value
 
-    def _is_equal_masked(self, name: str) -> bool:
-        if self._masks_equal:
-            self.masked += 1
-        else:
+    def _is_equal_masked(self, name: str, *, may_be_chance: bool = False) -> bool:
+        if may_be_chance or not self._masks_equal:
             self.equal_fields.append(name)
-        return self._masks_equal
+            return False
+        self.masked += 1
+        return True
 
     def _in_text(self, name: str, text: str) -> str:
         is_message = name == self._line_field or name.rpartition(".")[2] in _MESSAGES

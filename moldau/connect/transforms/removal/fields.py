@@ -12,7 +12,9 @@ from typing import Any
 
 import msgspec
 
+from moldau.connect.log_keys import ORIGIN_FIELDS
 from moldau.connect.log_records import UNPARSED, may_hold_line
+from moldau.connect.parsing.parsed_line import COMMON
 from moldau.connect.parsing.severity import severity_of_level
 from moldau.connect.records import SameKeyRecords
 from moldau.connect.settings import Setting
@@ -36,8 +38,15 @@ logger = logging.getLogger(__name__)
 
 _encode = msgspec.json.Encoder().encode
 _MOST_WARNINGS = 20
+_IS_EQUAL = "has the same value"
 _MOST_COLUMNS = 64  # with more, a search of each record alone is faster
 _LEVEL_FIELD = re.compile("level|lvl|severity|priority", re.IGNORECASE)
+# Their values name the workload, so the names of its pods, images and files contain them by design.
+_KUBERNETES_LABEL = re.compile(r"(?:kubernetes|k8s)\.(?:\w+\.)?\w*labels(?:\.|$)")
+_SOURCE_FIELDS = COMMON.union(
+    ORIGIN_FIELDS
+)  # with an underscore, such a name is the line's own field, not a repetition
+_SHORTEST_NUMBER = 9  # shorter numbers are too often equal by chance, and their mask 0 would pass for data
 
 
 class MasksCopies(Transform):
@@ -58,6 +67,10 @@ class MasksCopies(Transform):
     def searches(self, fields: Collection[Any]) -> bool:
         """Return whether copies are masked in a value with these fields."""
         return self.gets_log_records or may_hold_line(fields) if self.copies == "auto" else self.copies == "mask"
+
+    def keeps(self, name: str) -> bool:
+        """Return whether the user has asked for this field, by naming it as one that stays or by adding it."""
+        return name in self.earlier_added
 
     def line_field(self, fields: Collection[Any]) -> str:
         """Return the present name of the field that has the line, or a piece of it."""
@@ -86,7 +99,8 @@ class FieldRemoval:
         self._is_masking = mask is not None
         self._replacement = mask or MASK
         self._warned: set[str] = set()
-        self._is_silent_about_line = self._is_masking or copies != "auto"
+        self._warns_of_copies = copies == "auto"
+        self._changed_fields: set[str] = set()  # those that it has warned of
 
     @cached_property
     def named(self) -> NamedValues:
@@ -98,6 +112,25 @@ class FieldRemoval:
         """Return whether copies are masked in a value with these fields."""
         return self.is_on and self._transform.searches(fields)
 
+    def parts_of(
+        self, names: Collection[Any], is_named: Callable[[str], bool], *, is_log: bool = True
+    ) -> Iterator[str]:
+        """Yield the names that a parser made from a named field. One that a later step uses is no repetition."""
+        for name in names:
+            if type(name) is not str or not ("." in name or "_" in name):
+                continue
+            # The third field with one name gets an underscore and a number.
+            numbered = name.rstrip("0123456789")
+            own = numbered if is_log and numbered[-1] == "_" and numbered in names else name
+            may_repeat = is_log and name not in self._transform.later_fields
+            named = set(filter(is_named, owners(own, is_log=may_repeat)))
+            namesake = own.partition(".")[0].rstrip("_")
+            if named == {namesake} and namesake in _SOURCE_FIELDS and own.startswith(f"{namesake}_"):
+                if self.is_on and not is_named(name) and not self._transform.keeps(name):
+                    self._warn(name, f"is the line's own {namesake}", "remove that too, unless it is meant to stay")
+            elif named:
+                yield name
+
     def without_copies(
         self, record: Record, before: dict[str, Any], after: dict[str, Any], removed: Sequence[tuple[str, Any]]
     ) -> dict[str, Any]:
@@ -108,8 +141,9 @@ class FieldRemoval:
         after = self._without_continuation(record, after)
         former = self._transform.former_names
         removed = [(name, value) for name, value in removed if not _is_computed(former.get(name, name), value)]
+        searched = removed if self._is_masking else self._searched_after_drop(removed, after)
         items = {
-            (text, name): item for name, value in removed for item in scalars(value) if (text := scalar_text(item))
+            (text, name): item for name, value in searched for item in scalars(value) if (text := scalar_text(item))
         }
         texts = self._transform.searched(dict.fromkeys(text for text, _ in items))
         names = _names_in_line(self._with_former(name for name, _ in removed), after)
@@ -118,7 +152,7 @@ class FieldRemoval:
         if record.key is not None and texts and "the key" not in self._warned:
             key_texts = set(map(scalar_text, scalars(record.key)))
             if not key_texts.isdisjoint(texts):
-                self._warn("the key", "MaskField$Value masks the key of a log source along with its field")
+                self._warn("the key", _IS_EQUAL, "MaskField$Value masks the key of a log source along with its field")
         if not record.headers and not may_contain(after, texts, self.pair_names(names)):
             return after
         neighbours = neighbours_of(before)
@@ -135,16 +169,17 @@ class FieldRemoval:
             named=self.named,
             replacement=self._replacement,
             line_field=self._transform.line_field(after),
+            shortest_number=_SHORTEST_NUMBER,
         )
         kept, after = after, copies.in_fields(after)
-        if copies.masked:
-            self._warn_of_masked_line(kept, after)
+        if copies.masked and self._warns_of_copies:
+            self._warn_of_changed_fields(kept, after)
         if record.headers:
             record.headers = [(name, copies.in_value(name, value)) for name, value in record.headers]
         if copies.masked:
             self._counts["copies_masked"] += copies.masked
         for name in copies.equal_fields:
-            self._warn(name, "remove that too, unless it is meant to stay")
+            self._warn(name, _IS_EQUAL, "remove that too, unless it is meant to stay")
         return after
 
     def apply_to_each(self, records: SameKeyRecords) -> SameKeyRecords:
@@ -176,6 +211,12 @@ class FieldRemoval:
         """Return texts of which each pair that must be masked has one in its name."""
         return {*self.named.literals, *(name.rstrip("_").rpartition(".")[2] for name in self._with_former(removed))}
 
+    def _searched_after_drop(self, removed: Sequence[tuple[str, Any]], after: dict[str, Any]) -> list[tuple[str, Any]]:
+        """A message that the user asked for stays if it is all of a dropped field, as any other duplicate does."""
+        line_field = self._transform.line_field(after)
+        message = after.get(line_field) if self._transform.keeps(line_field) else None
+        return [(name, value) for name, value in removed if value != message and not _KUBERNETES_LABEL.match(str(name))]
+
     def _with_former(self, names: Iterable[str]) -> Iterator[str]:
         former_names = self._transform.former_names
         for name in names:
@@ -195,25 +236,24 @@ class FieldRemoval:
         self._counts["copies_masked"] += count
         return fields | {name: message}
 
-    def _warn_of_masked_line(self, before: dict[str, Any], after: dict[str, Any]) -> None:
-        """Some drop a field only because the message repeats it, and would then have it nowhere."""
-        if self._is_silent_about_line:
-            return
-        name = self._transform.line_field(before)
-        if after.get(name) != before.get(name):
-            self._is_silent_about_line = True
-            logger.warning(
-                "A transform drops fields of log records, and masks their values in %s too. "
-                "Set its copies=keep to leave them there, or copies=mask to end this warning.",
-                name,
-            )
+    def _warn_of_changed_fields(self, before: dict[str, Any], after: dict[str, Any]) -> None:
+        """Some drop a field only because another repeats it, and would then have it nowhere."""
+        expected = self._transform.line_field(before) if self._is_masking else None
+        for name, value in before.items():
+            if after.get(name) is value or name == expected or name in self._changed_fields:
+                continue
+            if len(self._changed_fields) < _MOST_WARNINGS:
+                self._changed_fields.add(name)
+                logger.warning(
+                    "A transform removes fields of log records, and masks their values in %s too. "
+                    "Set its copies=keep to leave them there, or copies=mask to end this warning.",
+                    name if name in after else "the name of a field",
+                )
 
-    def _warn(self, place: str, remedy: str) -> None:
+    def _warn(self, place: str, problem: str, remedy: str) -> None:
         if place not in self._warned and len(self._warned) < _MOST_WARNINGS:
             self._warned.add(place)
-            logger.warning(
-                "A transform removed a field from a log record, but %s has the same value; %s", place, remedy
-            )
+            logger.warning("A transform removed a field from a log record, but %s %s; %s", place, problem, remedy)
 
 
 def may_contain(fields: dict[str, Any], texts: Iterable[str], names: Collection[str] = ()) -> bool:
@@ -226,19 +266,6 @@ def may_contain(fields: dict[str, Any], texts: Iterable[str], names: Collection[
         return True
     has_pair = "=" in content or "'" in content or "`" in content or "&quot;" in content
     return has_pair and (len(names) > _MOST_COLUMNS or any(map(content.__contains__, names)))
-
-
-def parts_of(
-    names: Collection[Any], is_named: Callable[[str], bool], spared: Collection[str], *, is_log: bool = True
-) -> Iterator[str]:
-    """Yield the names that a parser made from a named field. One in `spared` is not taken for a duplicate."""
-    for name in names:
-        if type(name) is str and ("." in name or "_" in name):
-            # The third field with one name gets an underscore and a number.
-            numbered = name.rstrip("0123456789")
-            own = numbered if is_log and numbered[-1] == "_" and numbered in names else name
-            if any(map(is_named, owners(own, is_log=is_log and name not in spared))):
-                yield name
 
 
 @contextmanager

@@ -13,18 +13,22 @@ from moldau.connect.transforms.removal.assignments import QUOTE, Span, value_spa
 _PAIR = re.compile(rf"(?<![\w.@-])(?P<name>[\w.@-]{{1,256}}+)(?:=|(?P<quoted>{QUOTE})\s{{0,64}}+:\s{{0,64}}+)")
 _JSON_TOKEN = re.compile(r'("(?>(?:[^"\\]++|\\.)*)")(\s*+:\s*+)?|[{}\[\]]|[^\s,{}\[\]"]++', re.DOTALL)
 _LONGEST_NAME = 1024  # with longer ones, the work for all of a name's parents would be quadratic
+_ALL_VALUES = re.compile(r"(upstream_.+|.+\..+)_all")  # of nginx's upstreams, or of a repeated parameter of syslog
 _WILDCARD = re.compile(r"[*?]|\[[^\]]*\]")
 
 
 def owners(name: str, *, is_log: bool = True) -> Iterator[str]:
     """Yield the names of the fields that a parser may have made this one from.
 
-    `user.email` is a part of `user`. In a log record, `host_` was `host` in the line, and `id_all` has each `id`.
+    `user.email` is a part of `user`. In a log record, `host_` was `host` in the line, and `a.id_all` has each
+    `a.id`.
     """
     name = name[:_LONGEST_NAME]
     while True:
-        if is_log and (original := name.removesuffix("_all").rstrip("_")) != name:
-            yield original
+        if is_log and name.endswith("_"):
+            yield name.rstrip("_")
+        elif is_log and name.endswith("_all") and (match := _ALL_VALUES.fullmatch(name)):
+            yield match[1].rstrip("_")
         name, dot, _ = name.rpartition(".")
         if not dot:
             return

@@ -37,12 +37,58 @@ def forget_tax_id(record: Record) -> Record:
 
 @pytest.mark.parametrize(("kind", "setting"), DROPS)
 def test_flattened_and_renamed_parts_go_with_their_field(kind: str, setting: str) -> None:
-    parts = dict.fromkeys(("user.email", "user.address.zip", "user_", "user_3", "user_all", "user_.id"), "")
+    parts = dict.fromkeys(("user.email", "user.address.zip", "user_", "user_3", "user.id_all", "user_.id"), "")
     value = log("", user="", username="a", user_id="b", **parts)
     schema = infer_schema(value)
     (record,) = chain_of(kind, {setting: "user"}).apply([Record("t", value, value_schema=schema)]).records
     assert record.value == log("", username="a", user_id="b")
     assert list(record.value_schema.fields) == list(record.value)
+
+
+@pytest.mark.parametrize(("kind", "setting"), REMOVALS)
+def test_a_line_s_own_field_is_no_part_of_its_namesake(kind: str, setting: str, caplog: Any) -> None:
+    own = {"file_": "report.pdf", "message_": "disk is full", "stock_all": 5}
+    value = log("", file="/a.log", stock=1, **own)
+    for result in on_each_path([(kind, {setting: "file,message,stock"})], value):
+        assert own.items() <= result.items()
+    assert "file_ is the line's own file" in caplog.text
+
+
+@pytest.mark.parametrize("name", ["upstream_status", "origin.ip"])
+def test_the_list_of_a_repeated_field_goes_with_it(name: str) -> None:
+    assert without(name, log("", **{name: "2", f"{name}_all": "1, 2"})) == log("")
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        [("ReplaceField$Value", {"include": "timestamp,severity,message"})],
+        [("DropFields", {"fields": "*", "except": "timestamp,severity,message"})],
+        [("AddFields", {"expressions.message": "msg"}), ("DropFields", {"fields": "msg,pin"})],
+    ],
+)
+def test_a_message_that_the_user_asks_for_outlives_the_field_that_it_came_from(steps: Any) -> None:
+    value = log("disk T-55501 is full", msg="disk T-55501 is full", pin="T-55501")
+    assert on_each_path(steps, value) == [log(f"disk {X} is full")] * 3
+
+
+def test_dropped_kubernetes_labels_leave_the_names_of_their_pod() -> None:
+    kept = {"kubernetes.pod_name": "checkout-v2-7d9f", "file": "/pods/checkout-v2-7d9f.log"}
+    value = log('{"kubernetes":{"labels":{"app":"checkout-v2"}}}', **kept, **{"kubernetes.labels.app": "checkout-v2"})
+    assert without("kubernetes.labels", value) == log(f'{{"kubernetes":{{"labels":"{X}"}}}}', **kept)
+
+
+@pytest.mark.parametrize(("kind", "setting"), REMOVALS)
+def test_a_warning_names_each_other_field_that_loses_a_copy(kind: str, setting: str, caplog: Any) -> None:
+    results = one_by_one(chain_of(kind, {setting: "node"}), [log("a", node="web-01", url="http://web-01/a")] * 2)
+    assert results[1]["url"] == f"http://{X}/a"
+    assert caplog.text.count("masks their values in url too") == 1
+
+
+@pytest.mark.parametrize(("number", "other"), [(110000, 110000), (780511201, 0)])
+def test_a_mask_covers_an_equal_number_only_if_that_is_long(number: int, other: int, caplog: Any) -> None:
+    assert one_by_one(chain_of("MaskField$Value", {"fields": "a"}), [log("", a=number, b=number)])[0]["b"] == other
+    assert ("b has the same value" in caplog.text) is bool(other)
 
 
 def test_the_parts_of_a_masked_field_keep_their_types() -> None:
