@@ -78,6 +78,7 @@ class FileFollower:
     `watched`: the same files, if changes to them can be reported. `checksums`: for files that may be written again.
     `last_line_ms`: how long a file must be unchanged before a last line without its newline is returned.
     `copy_wait_ms`: how long a file that seems to be an incomplete copy of its predecessor is left unread.
+    `births`: the birth times of real files by generation, which the follower keeps up to date.
     """
 
     def __init__(
@@ -102,6 +103,7 @@ class FileFollower:
         checksums: ContentChecksums | None = None,
         last_line_ms: int | None = None,
         copy_wait_ms: int = COPY_WAIT_MS,
+        births: dict[str, int] | None = None,
     ) -> None:
         self.has_scanned_all = False  # whether the last `read` looked at every file
         self._skips = skips
@@ -119,7 +121,7 @@ class FileFollower:
         self._without = tuple(without)
         self._encoding = encoding
         self._once = once
-        self._generations = FileGenerations(self._files, MAX_GENERATIONS, checksums)
+        self._generations = FileGenerations(self._files, MAX_GENERATIONS, checksums, births)
         self._positions = self._generations.positions
         self._replacements = Replacements(self._files, self._generations, 0 if once else copy_wait_ms)
         self._unreported: dict[str, str] = {}  # by key: a missing generation whose copy may still arrive
@@ -470,7 +472,10 @@ class FileFollower:
             for name in self._generations.of_inode(found.id):
                 key = self._positions[name].key
                 is_taken = any(each.generation == name for each in self._trackers.of(key))
-                if not is_taken and self._generations.is_in(name, handle):
+                if is_taken or self._generations.has_reused_inode(name, handle):
+                    continue
+                if self._generations.is_in(name, handle):
+                    self._generations.note_birth(name, handle)  # older offsets lack it
                     self._track(path, found.id, key, name)
                     return
         except OSError as error:
@@ -577,7 +582,9 @@ class FileFollower:
         if (missing := self._unreported.pop(tracker.key, None)) is not None and missing in self._positions:
             self._generations.set_closed(missing, closed=True)
             self._report_loss(missing, path_exists=True)
-        return self._generations.new_name(tracker.id, head)
+        name = self._generations.new_name(tracker.id, head)
+        self._generations.note_birth(name, handle)
+        return name
 
     def _moved_generation(self, path: str, key: str, handle: int) -> str | None:
         """The generation that a rotation holds, if it left its own file after the scan had looked there."""

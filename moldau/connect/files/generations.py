@@ -9,6 +9,7 @@ from __future__ import annotations
 import zlib
 from contextlib import suppress
 
+from moldau.connect.files.birth_times import birth_time_us
 from moldau.connect.files.checksums import ContentChecksums
 from moldau.connect.files.file_system import FileId, LogFiles
 from moldau.connect.files.positions import CHECKSUM_BYTES, FilePosition
@@ -21,10 +22,17 @@ _CLOCK_ERROR_MS = 2000  # of a file's modification time
 class FileGenerations:
     """Positions by generation. Only the `most` generations of a key that were read last are kept.
 
-    With `checksums`, a file holds a generation only if all that was read from it is unchanged.
+    With `checksums`, a file holds a generation only if all that was read from it is unchanged. `births` has
+    the birth time of the file in which each generation began, and is kept up to date.
     """
 
-    def __init__(self, files: LogFiles, most: int, checksums: ContentChecksums | None = None) -> None:
+    def __init__(
+        self,
+        files: LogFiles,
+        most: int,
+        checksums: ContentChecksums | None = None,
+        births: dict[str, int] | None = None,
+    ) -> None:
         self.positions: dict[str, FilePosition] = {}
         self.by_key: dict[str, dict[str, None]] = {}  # the one that was read last comes last
         self.forgotten: list[tuple[str, str]] = []  # (key, generation)
@@ -34,6 +42,7 @@ class FileGenerations:
         self._files = files
         self._most = most
         self._checksums = checksums
+        self._births = births
 
     def new_name(self, file_id: FileId, head: bytes) -> str:
         """The name of a generation that begins with `head`."""
@@ -43,6 +52,16 @@ class FileGenerations:
             number += 1
             name = f"{first}-{number}"
         return name
+
+    def note_birth(self, generation: str, handle: int) -> None:
+        """Remember the birth time of the file in which a generation began."""
+        if self._births is not None and (birth_us := birth_time_us(handle)) is not None:
+            self._births[generation] = birth_us
+
+    def has_reused_inode(self, generation: str, file: int | str) -> bool:
+        """Return whether the file that has a generation's inode number is known to be a later one."""
+        birth_us = None if self._births is None else self._births.get(generation)
+        return birth_us is not None and birth_time_us(file) not in (None, birth_us)
 
     def of_inode(self, file_id: FileId) -> list[str]:
         """The generations that began in this inode, the newest first."""
@@ -95,6 +114,8 @@ class FileGenerations:
         self.closed_changes.discard(generation)
         key = self.positions.pop(generation).key
         self.forgotten.append((key, generation))
+        if self._births is not None:
+            self._births.pop(generation, None)
         if self._checksums is not None:
             self._checksums.forget(generation)
         for index, name in ((self.by_key, key), (self._by_inode, _inode_of(generation))):

@@ -45,6 +45,7 @@ class StoredOffsets:
         self.closed: list[str] = []
         self.headers: dict[str, str] = {}
         self.later_headers: dict[str, LaterHeader] = {}
+        self.births: dict[str, int] = {}
         self.checksums: dict[str, Checksum] = {}
         self.ran_ms = max((int(at["seen"] or 0) for _, at in positions if "seen" in at), default=None)
         started = positions.get(_STARTED) or {}
@@ -60,6 +61,8 @@ class StoredOffsets:
                     self.headers[generation] = header
                 if isinstance(header := at.get("later_header"), str):
                     self.later_headers[generation] = LaterHeader(int(at.get("later_header_start") or 0), header)
+                if at.get("born"):
+                    self.births[generation] = int(at["born"] or 0)
                 if at.get("checked"):
                     self.checksums[generation] = Checksum(int(at["checked"] or 0), int(at.get("checksum") or 0))
                 if isinstance(earlier := at.get("earlier"), str):
@@ -127,6 +130,14 @@ def with_later_header(batch: SourceBatch, header_before: Callable[[str, int], La
         return batch
     position = {**position, "later_header": header.text, "later_header_start": header.start}
     return SourceBatch(batch.records, batch.partition, position)
+
+
+def with_birth(batch: SourceBatch, births: Mapping[str, int]) -> SourceBatch:
+    """The batch, with the birth time of its generation's first file in its offset, if that is known."""
+    birth_us = births.get(str(batch.partition.get("generation")))
+    if batch.position is None or birth_us is None:
+        return batch
+    return SourceBatch(batch.records, batch.partition, {**batch.position, "born": birth_us})
 
 
 def started_batch(now_ms: int, *, skipping: bool = False) -> SourceBatch:

@@ -13,6 +13,7 @@ from moldau.connect.files.file_system import COMPRESSED_NAMES
 
 _ROTATED = re.compile(r"(\.\d{1,3}|[.-]\d{4}-?\d{2}-?\d{2}([.-]?\d+)?(\.backup)?|\.old)(\.gz)?$")
 _DATE = re.compile(r"(?<!\d)(?:19|20)\d\d[-_.]?[01]\d[-_.]?[0-3]\d|(?<!\d)1\d{9}")
+_MONTH = re.compile(r"(?<!\d)20\d\d[-_.]?[01]\d")
 _NUMBERS = re.compile(r"[-_.]?\d+(?:[-_.:T]\d+)*Z?")
 _CALENDAR = "jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec|mon|tue|wed|thu|fri|sat|sun"
 _WORD = re.compile(r"([A-Za-z0-9]+)")
@@ -46,6 +47,11 @@ def is_temporary_copy(path: str) -> bool:
 def is_dated(path: str) -> bool:
     """Whether the file's name has a date, or seconds since 1970."""
     return _DATE.search(os.path.basename(path)) is not None
+
+
+def has_month(name: str) -> bool:
+    """Return whether a name has a year and then a month: 2026-01, 20260105."""
+    return _MONTH.search(name) is not None
 
 
 def without_numbers(path: str) -> Iterator[str]:

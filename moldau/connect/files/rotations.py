@@ -10,6 +10,7 @@ not there, it also covers the folders beside them. If it is not there either, th
 from __future__ import annotations
 
 import os
+import re
 import zlib
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
@@ -196,6 +197,8 @@ class RotationSearch:
             file_id = held.get(name) or inode_of(name)
             listing = next((each for each in self._near if file_id in each.by_id), None)
             path = None if listing is None or file_id is None else listing.by_id[file_id]
+            if path is not None and name not in held and self._sources.generations.has_reused_inode(name, path):
+                continue
             if listing is not None and path is not None:
                 self._seen[path] = listing.files[path]
             if name in held:
@@ -335,19 +338,34 @@ class RotationSearch:
         found = {path for path in self._seen if self._has_usual_name(path)}
         if not self.path_exists and not os.path.splitext(self._key)[1][1:].isalpha():
             return set()  # worker.1 and worker.2 are not rotations of a file that does not exist
-        schemes = set()
+        schemes: dict[tuple[str, str, re.Pattern[str]], int] = {}  # with the time of the oldest file that has it
         for path in known:
             name = os.path.basename(path)
             original = next((each for each in self._originals if rotation_names.around_stem(name, each)), "\0")
             if self.path_exists or original != "\0":
-                schemes.add((os.path.dirname(path), original, rotation_names.scheme_of(name, original)))
-        for folder, original, scheme in schemes:
-            listing = self._listings.of(folder)
-            for path in listing.files if original == "\0" else listing.named_after(original):
-                if scheme.fullmatch(rotation_names.uncompressed(os.path.basename(path))):
-                    self._seen[path] = listing.files[path]
-                    found.add(path)
+                naming = os.path.dirname(path), original, rotation_names.scheme_of(name, original)
+                schemes[naming] = min(self._seen[path].modified_ns, schemes.get(naming, self._seen[path].modified_ns))
+        for (own_folder, original, scheme), oldest_ns in schemes.items():
+            for folder in (own_folder, *self._later_dated_folders(own_folder)):
+                listing = self._listings.of(folder)
+                for path in listing.files if original == "\0" else listing.named_after(original):
+                    is_in_range = folder == own_folder or listing.files[path].modified_ns >= oldest_ns
+                    if is_in_range and scheme.fullmatch(rotation_names.uncompressed(os.path.basename(path))):
+                        self._seen[path] = listing.files[path]
+                        found.add(path)
         return {path for path in found if not self._is_current(path)}
+
+    def _later_dated_folders(self, folder: str) -> list[str]:
+        """The archives of later days or months, if rotations were moved to a folder such as 2026-01."""
+        parent, name = os.path.split(folder)
+        if not rotation_names.has_month(name) or folder in map(os.path.dirname, (self._target, self._key)):
+            return []
+        scheme = rotation_names.scheme_of(name, "\0")
+        return [
+            other
+            for other in self._listings.of(parent).folders
+            if other > folder and scheme.fullmatch(os.path.basename(other))
+        ]
 
     def _has_usual_name(self, path: str) -> bool:
         paths = (self._key, self._target)

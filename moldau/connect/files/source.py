@@ -99,6 +99,7 @@ class FileSource(FileSettings, SourceConnector):
         self._look_s = self._scan_all_s = 0.0  # the earliest times for the next scan, and for the next full one
         self._scan_s = 0.0  # the CPU time of the last full scan
         self._checksums = ContentChecksums(stored.checksums)
+        self._births = stored.births
         self._prepare_records(stored)
         self._watched = WatchedFiles(0 if self.once else self.most_watches)
         self._is_excluded = (
@@ -128,6 +129,7 @@ class FileSource(FileSettings, SourceConnector):
             checksums=None if self.has_log_fields else self._checksums,
             last_line_ms=self.last_line_ms,
             copy_wait_ms=self.copy_wait_ms,
+            births=self._births,
         )
 
     def poll(self, wait_s: float) -> SourceBatch | None:
@@ -140,7 +142,7 @@ class FileSource(FileSettings, SourceConnector):
                 if now >= deadline and not (self._events and self._events.waiting):
                     return None
                 time.sleep(max(0.0, min(max(_LOOK_S, self._look_s - now), max(deadline - now, _LOOK_S))))
-        batch, headers = self._batches.popleft(), {}
+        batch, headers = offsets.with_birth(self._batches.popleft(), self._births), {}
         if self._headers is not None:
             batch, headers = offsets.with_later_header(batch, self._headers.later_at), self._headers.by_generation
         return offsets.with_content(batch, headers, self._checksums.by_generation)

@@ -278,3 +278,18 @@ def test_a_copy_beside_its_finished_gzip_file_is_read_once(tmp_path: Path, patte
     lines += drain(follower, {}, 6000)
     follower.close()
     assert lines == [first, "second", "third"]
+
+
+def test_unread_rotations_in_the_folder_of_a_later_month_are_read(tmp_path: Path) -> None:
+    folder, positions = tmp_path / "logs", dict[str, FilePosition]()
+    first = "the first line of the program that is followed"
+    folder.mkdir()
+    (folder / "app.log").write_text(f"{first}\n")
+    assert run(folder, "app.log", positions)[0] == [first]
+    archives = {"2025-12": "before the first start\n", "2026-01": f"{first}\nsecond\n", "2026-02": "third\n"}
+    for modified_s, (month, text) in enumerate(archives.items(), 1):
+        (folder / month).mkdir()
+        (path := folder / month / "app-1.log.gz").write_bytes(gzip.compress(text.encode()))
+        os.utime(path, (modified_s, modified_s))
+    (folder / "app.log").write_text("fourth\n")
+    assert [run(folder, "app.log", positions)[0] for _ in range(2)] == [["second", "third", "fourth"], []]
