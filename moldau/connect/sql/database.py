@@ -80,6 +80,7 @@ class SqlTable:
         self.shape = shape
         self.traits = TableTraits()
         self.columns = dict(columns)
+        self.generated: frozenset[str] = frozenset()  # the columns that the database computes, and no sink may write
         self.kinds: dict[str, ColumnKind] = {column: kind_of(type_) for column, type_ in columns.items()}
         self._folded = {column.casefold(): column for column in columns}
 
@@ -189,7 +190,9 @@ class Database(ABC):
             found: list[ReflectedColumn] = inspector.get_columns(name.table, name.schema)
         except sa.exc.NoSuchTableError:
             return None
-        return SqlTable(name, {str(column["name"]): column["type"] for column in found}, shape)
+        table = SqlTable(name, {str(column["name"]): column["type"] for column in found}, shape)
+        table.generated = frozenset(str(column["name"]) for column in found if "computed" in column)
+        return table
 
     @abstractmethod
     def shape(self, name: TableName) -> object:

@@ -446,6 +446,19 @@ def test_a_strict_index_still_rejects_other_records_and_required_fields(search: 
     assert list(Delivery(sink(search, index=index, moldau_log_fields_required="true")).run(records).rejected) == [0, 1]
 
 
+@pytest.mark.parametrize("method", ["insert", "upsert"])
+def test_a_level_that_conflicts_with_the_mapping_is_left_out_of_its_document(
+    search: SearchApi, index: str, method: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    first = LOG | {"level": 200, "log": "text", "pid": 1}
+    values = [first, LOG | {"level": "INFO", "log.level": "info"}, LOG | {"level": 400}, LOG | {"pid": "none"}]
+    settings = {"index": index, "write_method": method, "key_ignore": "false"}
+    done = Delivery(sink(search, **settings)).run(records_of(*values, {"level": "INFO"}, keys="abcde"))
+    assert search.documents(index) == {"a": first, "b": LOG, "c": LOG | {"level": 400}}
+    assert (sorted(done.rejected), done.sink.counts["omitted_log_fields"]) == ([3, 4], 2)
+    assert "cannot store some values of the field 'level'" in caplog.text
+
+
 def test_an_omitted_field_is_tried_again_after_a_minute_and_numbers_keep_their_digits() -> None:
     now_s, action, payload = 0.0, Action("index", "logs", None), b'{}\n{"level":"INFO","price":1.10}'
     strict = StrictMappings("out", Counter(), lambda: now_s)

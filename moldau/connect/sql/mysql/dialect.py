@@ -107,6 +107,8 @@ class MySQL(MySQLWrites):
         table.declared = declared
         if self._writes:
             table.traits = self.traits(name)
+            described = self.query(f"SHOW COLUMNS FROM {self.quote(name)}")
+            table.generated = frozenset(row[0] for row in described if str(row[5]).startswith(("VIRTUAL", "STORED")))
         return table
 
     @property

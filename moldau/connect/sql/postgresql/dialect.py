@@ -155,7 +155,7 @@ class PostgreSQL(Database):
                 if isinstance(type_.item_type if isinstance(type_, sa.ARRAY) else type_, DOMAIN):
                     columns[column] = catalog.underlying(types[column]) or type_
         table = _PostgreSQLTable(name, columns, found.shape)
-        table.traits, table.types = traits, types
+        table.traits, table.types, table.generated = traits, types, found.generated
         return table
 
     def shape(self, name: TableName) -> object:

@@ -89,10 +89,12 @@ class LogColumns:
         return RowChange({names.get(field, field): row[field] for field in fields}, change.key)
 
     def _misfitting(self, table: SqlTable | None, fields: Collection[str], values_of: _ValuesOf) -> set[str]:
-        """The fields that can have no column, and the repeated ones whose column is meant for other data."""
+        """The fields that can have no writable column, and the repeated ones whose column is meant for other data."""
         new_fields = (field for field in fields if table is None or table.column(field) is None)
         misfits = set(filter(self._tables.column_name_problem, new_fields))
         if table is not None:
+            if table.generated:
+                misfits.update(field for field in fields if table.column(field) in table.generated)
             repeated = REPEATED_FIELDS.intersection(fields)
             misfits.update(field for field in repeated if not self._all_fit(table, field, values_of(field)))
         return misfits

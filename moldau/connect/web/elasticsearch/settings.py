@@ -39,7 +39,7 @@ class ElasticsearchSettings(ConnectionSettings):
         "moldau.log.fields.required",
         bool,
         False,
-        doc="Whether a log record with a field that a strict mapping lacks is bad.",
+        doc="Whether a log record with a field that its mapping cannot take is bad.",
     )
     batch_size = Setting("batch.size", int, 2000, least=1, most=1_000_000, doc="The most documents in a request.")
     batch_bytes = Setting("bulk.size.bytes", int, 5 << 20, least=-1, doc="The most bytes in a request; -1: no limit.")

@@ -1,4 +1,4 @@
-"""Leaves out the fields of log records that a mapping with `dynamic: strict` does not have.
+"""Leaves out the fields of log records that a mapping with `dynamic: strict` does not have, or whose type differs.
 
 They are learned from the cluster's errors, which needs no right to read the mapping and also works through an alias.
 """
@@ -13,10 +13,16 @@ from collections.abc import Callable
 import msgspec
 
 from moldau.connect.log_records import OmissionWarnings
+from moldau.connect.parsing.common_fields import REPEATED_FIELDS
 from moldau.connect.web.elasticsearch.documents import Action
 from moldau.connect.web.elasticsearch.responses import Result
 
 _UNKNOWN_FIELD = re.compile(r"dynamic introduction of \[(.+)\] within \[(.+)\] is not allowed")
+# Only the first name counts: the rest of a reason may quote the document.
+_CONFLICTING_FIELD = re.compile(
+    r"(?:\[\d+:\d+\] )?(?:failed to parse field|Could not dynamically add mapping for field"
+    r"|(?:Existing|object) mapping for|can't merge a non object mapping) \[([^\]]+)\]"
+)
 _ROOT = "_doc"
 _RETRY_S = 60.0  # after this time the fields are sent again, because a user may have mapped them
 _FIELDS_MAX = 10_000
@@ -35,31 +41,42 @@ class StrictMappings:
         self._size = 0
         self._expires_s = 0.0
         self._warnings = OmissionWarnings("add it to the mapping, which is strict")
+        self._conflicts = OmissionWarnings("rename the field, or change the mapping", "cannot store some values of")
 
     def learn(self, payload: bytes, action: Action, result: Result) -> bytes | None:
         """Return the payload without the field that the error names; None if that cannot help."""
         reasons = (cause.reason or "" for cause in result.causes() if cause.type == "strict_dynamic_mapping_exception")
         if (match := next(filter(None, map(_UNKNOWN_FIELD.search, reasons)), None)) is None:
-            return None
+            return self._without_conflict(payload, action, result)
         self._forget_if_due()
         fields = self.unmapped.setdefault(action.index, set())
         path = match[1] if match[2] == _ROOT else f"{match[2]}.{match[1]}"
         self._size += path not in fields
         fields.add(path)
-        shorter = self._without(payload, action, fields)
+        shorter = self._without(payload, action, fields, self._warnings)
         return None if shorter is payload else shorter  # an ingest pipeline may have added the field
 
     def fitted(self, payload: bytes, action: Action) -> bytes:
         """Return the payload without the fields that its index is known to lack."""
         self._forget_if_due()
         fields = self.unmapped.get(action.index)
-        return self._without(payload, action, fields) if fields else payload
+        return self._without(payload, action, fields, self._warnings) if fields else payload
 
     def _forget_if_due(self) -> None:
         if self._clock() >= self._expires_s or self._size >= _FIELDS_MAX:
             self.unmapped, self._size, self._expires_s = {}, 0, self._clock() + _RETRY_S
 
-    def _without(self, payload: bytes, action: Action, fields: set[str]) -> bytes:
+    def _without_conflict(self, payload: bytes, action: Action, result: Result) -> bytes | None:
+        """Only a field that a common field repeats is left out. It is not remembered, since other values may fit."""
+        names = {match[1] for cause in result.causes() if (match := _CONFLICTING_FIELD.match(cause.reason or ""))}
+        if not names:
+            return None
+        document = _OBJECT.decode(payload.partition(b"\n")[2])
+        document = _OBJECT.decode(document["doc"]) if action.kind == "update" else document
+        fields = {field for field in REPEATED_FIELDS & document.keys() if {field, field.partition(".")[0]} & names}
+        return self._without(payload, action, fields, self._conflicts) if fields else None
+
+    def _without(self, payload: bytes, action: Action, fields: set[str], warnings: OmissionWarnings) -> bytes:
         line, _, source = payload.partition(b"\n")
         update = _OBJECT.decode(source) if action.kind == "update" else None
         omitted: list[str] = []
@@ -67,7 +84,7 @@ class StrictMappings:
         if not omitted:
             return payload
         self._counts["omitted_log_fields"] += len(omitted)
-        self._warnings.warn(f"{self._name}: the index {action.index}", omitted)
+        warnings.warn(f"{self._name}: the index {action.index}", omitted)
         return b"%b\n%b" % (line, document if update is None else msgspec.json.encode(update | {"doc": document}))
 
 

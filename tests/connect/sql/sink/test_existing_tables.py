@@ -98,6 +98,14 @@ def test_a_level_or_time_that_its_column_cannot_store_is_left_out(
 
 
 @batches
+def test_a_field_of_a_log_record_is_left_out_of_a_generated_column(target: Target, batch: Any) -> None:
+    target.sql(LOG_TABLE.replace("file text", "file text, level text GENERATED ALWAYS AS (upper(severity)) STORED"))
+    with started(target.url) as sink:
+        sink.put(batch(LINE | {"level": "notice"}))
+    assert (target.sql("SELECT level FROM t"), sink.counts["omitted_log_fields"]) == ([("INFO",)], 1)
+
+
+@batches
 def test_fields_of_a_log_record_that_differ_only_in_case_get_a_column_each(sqlite: Target, batch: Any) -> None:
     with started(sqlite.url, CREATES) as sink:
         for _ in range(2):  # with and without the table
