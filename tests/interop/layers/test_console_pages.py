@@ -203,6 +203,14 @@ def test_a_click_on_an_error_opens_the_record_that_caused_it(world: World, user:
         expect(user.page.locator("#record")).to_contain_text("secret, not JSON")
 
 
+def test_several_problems_above_the_map_are_far_enough_apart_to_be_tapped(world: World, window: Tab) -> None:
+    """Which nodes have problems depends on the other tests, so the page gets its own."""
+    window.page.goto(f"{world.url}/map")
+    links = "".join(f'<span><a href="/{number}">picky-desktop: 1 error</a></span>' for number in range(3))
+    window.page.locator("#map-summary p").first.evaluate("(summary, links) => { summary.innerHTML = links }", links)
+    window.look_at(looks=[PHONE])
+
+
 @pytest.mark.peer
 def test_the_map_of_apache_kafka(apache_kafka: BrokerProcess) -> None:
     """Without a worker or a program to ask, groups and topic names tell what is there."""
