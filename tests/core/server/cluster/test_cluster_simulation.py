@@ -136,12 +136,12 @@ def _let_anybody_commit(patch: pytest.MonkeyPatch) -> None:
     ("plant", "rule", "first"),
     [
         (_keep_the_epoch, "has two leaders in epoch", 1),
-        pytest.param(_commit_alone, "is lost|is another batch now", 1, marks=pytest.mark.slow),
+        pytest.param(_commit_alone, "is lost|is another batch now", 7, marks=pytest.mark.slow),
         (_move_the_watermark_back, "the high watermark of .* went back", 1),
         (_append_duplicates, "are doubled", 1),
-        (_commit_positions_of_aborted_transactions, "a group stands at", 3),
+        (_commit_positions_of_aborted_transactions, "a group stands at", 15),
         pytest.param(_let_anybody_commit, "members of .* committed", 16, marks=pytest.mark.slow),
-        pytest.param(_keep_what_was_not_committed, "different metadata", 11, marks=pytest.mark.slow),
+        pytest.param(_keep_what_was_not_committed, "different metadata", 29, marks=pytest.mark.slow),
     ],
 )
 def test_a_planted_bug_breaks_its_rule(
