@@ -85,3 +85,14 @@ def test_a_stored_offset_that_spans_a_rotation() -> None:
     stored = StoredOffsets(Positions([({"filename": "/0.log", "generation": "1-b-9-ee"}, at)]), [], 0)
     assert stored.known == {"1-b-9-ee": ("/0.log", 0, 50, 7, 2001), "1-a-9-ff": ("/0.log", 80, 120, 5, 2000)}
     assert list(stored.unstored) == ["1-a-9-ff"]
+
+
+def test_offsets_with_and_without_a_birth_time_and_a_later_header_are_read() -> None:
+    older = {"position": 30, "line": 20, "check": 7, "seen": 1000, "header": "sep=,\nid,user"}
+    newer = older | {"born": 900_000, "later_header": "sep=,\nuser,id", "later_header_start": 12}
+    topics = MemoryTopics()
+    for generation, offset in (("older", older), ("newer", newer)):
+        topics.positions.set({"filename": "/a.csv", "generation": generation}, offset)
+    stored = StoredOffsets(topics.positions, [], 2000)
+    assert stored.known["older"] == stored.known["newer"] == ("/a.csv", 20, 30, 7, 1000)
+    assert (stored.births, stored.later_headers) == ({"newer": 900_000}, {"newer": (12, "sep=,\nuser,id")})
