@@ -126,10 +126,16 @@ class FieldRemoval:
             named = set(filter(is_named, owners(own, is_log=may_repeat)))
             namesake = own.partition(".")[0].rstrip("_")
             if named == {namesake} and namesake in _SOURCE_FIELDS and own.startswith(f"{namesake}_"):
-                if self.is_on and not is_named(name) and not self._transform.keeps(name):
-                    self._warn(name, f"is the line's own {namesake}", "remove that too, unless it is meant to stay")
+                doubt = f"is the line's own {namesake}"
             elif named:
                 yield name
+                continue
+            elif may_repeat and numbered[-1] == "_" and is_named(numbered[:-1]):
+                doubt = f"may be a second column named {numbered[:-1]}"  # or another one, such as address_2
+            else:
+                continue
+            if self.is_on and not is_named(name) and not self._transform.keeps(name):
+                self._warn(name, doubt, "remove that too, unless it is meant to stay")
 
     def without_copies(
         self, record: Record, before: dict[str, Any], after: dict[str, Any], removed: Sequence[tuple[str, Any]]

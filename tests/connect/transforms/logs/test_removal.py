@@ -54,6 +54,11 @@ def test_a_line_s_own_field_is_no_part_of_its_namesake(kind: str, setting: str, 
     assert "file_ is the line's own file" in caplog.text
 
 
+def test_a_numbered_column_stays_with_a_warning(caplog: pytest.LogCaptureFixture) -> None:
+    assert without("ssn", log("", ssn="a", ssn_3="b")) == log("", ssn_3="b")
+    assert "ssn_3 may be a second column named ssn" in caplog.text
+
+
 @pytest.mark.parametrize("name", ["upstream_status", "origin.ip"])
 def test_the_list_of_a_repeated_field_goes_with_it(name: str) -> None:
     assert without(name, log("", **{name: "2", f"{name}_all": "1, 2"})) == log("")
