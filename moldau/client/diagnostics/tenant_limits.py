@@ -19,6 +19,7 @@ from moldau.security.tenants.settings import TOPIC_MAX
 
 _LOOKUP_S = 5.0  # at most, per request: it delays the report of the error
 _NEXT_STEP = "Free some, or ask for a higher limit"
+_NEXT_STEP_FOR_IDS = "Ask for a higher limit: unused ids expire only after 30 minutes, transactional ones after days"
 
 _STORAGE, _GROUPS, _PRODUCER_IDS, _PARTITIONS = "max.storage.bytes", "max.groups", "max.producer.ids", "max.partitions"
 _MESSAGE_BYTES = TOPIC_MAX + "max.message.bytes"
@@ -76,10 +77,11 @@ def _reached(tenant: TenantDescription, suspects: Sequence[str], *, by_rejection
     for setting in suspects:
         if setting in tenant.settings:
             limit, used = int(tenant.settings[setting]), int(tenant.usage.get(setting.removeprefix("max."), 0))
+            next_step = _NEXT_STEP_FOR_IDS if setting == _PRODUCER_IDS else _NEXT_STEP
             if setting == _MESSAGE_BYTES:
                 full.append(LimitReached(tenant.name, setting, limit, "its topics cannot accept larger batches"))
             elif used >= limit:
-                full.append(LimitReached(tenant.name, setting, limit, f"it uses {used}. {_NEXT_STEP}"))
+                full.append(LimitReached(tenant.name, setting, limit, f"it uses {used}. {next_step}"))
             elif by_rejections and f"rejections.{setting}" in tenant.usage:
-                rejecting.append(LimitReached(tenant.name, setting, limit, f"requests were rejected. {_NEXT_STEP}"))
+                rejecting.append(LimitReached(tenant.name, setting, limit, f"requests were rejected. {next_step}"))
     return [reached.message for reached in full or rejecting]

@@ -25,7 +25,7 @@ _SUFFIX = ".snapshot"
 _SPILLED = ".spilled"
 _SPILL_PREFIX, _SPILL = "moldau-", ".spill"
 TEMPORARY = ".tmp"
-PROCESS = ".process"  # a running process's identity file
+PROCESS = ".process"  # a process's identity file
 
 
 def path_of(directory: str, topic: str, partition: int) -> str:

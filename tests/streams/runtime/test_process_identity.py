@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import shutil
+import socket
 import time
 from contextlib import closing
 from pathlib import Path
@@ -22,7 +24,27 @@ def test_running_processes_have_identities_of_their_own(tmp_path: Path) -> None:
         closing(ProcessIdentity("app", str(tmp_path))) as second,
     ):
         assert first.transactional_id != second.transactional_id
-    assert list(tmp_path.iterdir()) == []
+
+
+def test_a_restart_reuses_the_transactional_id_but_a_copied_directory_does_not(tmp_path: Path) -> None:
+    with closing(ProcessIdentity("app", str(tmp_path / "state"))) as first:
+        first.joined("a-member")
+    shutil.copytree(tmp_path / "state", tmp_path / "copy")
+    with closing(ProcessIdentity("app", str(tmp_path / "state"))) as second:
+        assert (second.transactional_id, second.has_predecessor) == (first.transactional_id, False)
+    with closing(ProcessIdentity("app", str(tmp_path / "copy"))) as copied:
+        assert copied.transactional_id != first.transactional_id
+
+
+def test_a_killed_process_of_an_earlier_release_is_replaced_before_a_stopped_one(tmp_path: Path) -> None:
+    ProcessIdentity("app", str(tmp_path)).close()
+    killed, expired = tmp_path / f"{socket.gethostname()}-1.process", tmp_path / "another-host-0.process"
+    for path, written in ((killed, time.time() - 60), (expired, 1000)):
+        path.write_text("app-1234\nmember\n")
+        os.utime(path, (written, written))
+    with closing(ProcessIdentity("app", str(tmp_path))) as restarted:
+        assert (restarted.transactional_id, restarted.has_predecessor) == ("app-1234", True)
+    assert not expired.exists()
 
 
 @pytest.mark.parametrize("last", [0, 1])
@@ -31,7 +53,7 @@ def test_of_several_killed_processes_the_last_one_to_join_is_replaced(tmp_path: 
     for each in killed:
         assert each._handle is not None
         os.close(each._handle)
-    os.utime(killed[1 - last]._path, (1000, 1000))
+    os.utime(killed[1 - last]._path, (time.time() - 60,) * 2)
     with (
         closing(ProcessIdentity("app", str(tmp_path))) as first,
         closing(ProcessIdentity("app", str(tmp_path))) as second,
