@@ -11,7 +11,7 @@ from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import client_overrides, connection_options_without_x
 from moldau.cli.common.output import confirm, message
 from moldau.client.admin.admin_client import Admin
-from moldau.client.admin.tenants import TenantsUnsupported, list_tenants
+from moldau.client.admin.tenants import visible_tenants
 from moldau.client.config import Connection
 from moldau.client.connect_rest import ConnectClient
 from moldau.client.declarative.applier import Applier
@@ -34,8 +34,7 @@ from moldau.client.declarative.items import (
 from moldau.client.declarative.ledger import Ledger
 from moldau.client.declarative.loader import read
 from moldau.client.declarative.planner import ApplyPlan, PlannedChange, plan
-from moldau.core.base.errors import ErrorCode, KafkaError
-from moldau.security.tenants.tenant import Tenant
+from moldau.client.declarative.tenant_owners import TenantOwners
 
 C = TypeVar("C", bound=Callable[..., Any])
 
@@ -162,7 +161,7 @@ def export(connection: Connection, sections: tuple[str, ...], form: str, connect
         raise CliError("exporting connectors needs --connect URL, the REST API of their worker", code=Exit.USAGE)
     kinds = [kind for section in sections or SECTIONS for kind in SECTIONS[section]]
     cluster = Admin(connection)
-    visible = _visible_tenants(connection, required="tenants" in sections)
+    visible = visible_tenants(connection, required="tenants" in sections)
     # A tenant's administrator exports what it can apply: neither the tenant itself nor the topics shared with it.
     own = visible[0] if len(visible) == 1 and visible[0].id == cluster.id() else None
     if not visible or (own is not None and "tenants" not in sections):
@@ -212,24 +211,14 @@ def _compare(
     for warning in fill_in_secrets(current, wanted.items, client) if client else ():
         message(warning)
     ids = {name: topic.id for name, topic in topics.items()}
-    ours = [key for key in ledger.made if prune and _is_ours(key, ledger.made, ids, current)]
+    owners = TenantOwners(connection)
+    ours = [key for key in ledger.made if prune and _is_ours(key, ledger.made, ids, current, owners)]
     found = plan(wanted.items, current, ours, new_passwords=new_passwords)
     if found.problems:
         raise CliError("nothing was changed:\n  " + "\n  ".join(found.problems))
     for difference in found.skipped:
         message(f"skipped: {difference}")
     return _Comparison(wanted, found, Applier(connection, cluster, ledger, client))
-
-
-def _visible_tenants(connection: Connection, *, required: bool) -> list[Tenant]:
-    try:
-        return [each.tenant for each in list_tenants(connection)]
-    except TenantsUnsupported:
-        return []
-    except KafkaError as error:
-        if required or error.code != ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
-            raise
-        return []
 
 
 def _connect_client(url: str | None, connection: Connection) -> ConnectClient | None:
@@ -240,13 +229,19 @@ def _connect_client(url: str | None, connection: Connection) -> ConnectClient | 
     return client
 
 
-def _is_ours(key: ItemKey, made: dict[ItemKey, str], ids: dict[str, str], current: Mapping[ItemKey, ItemValue]) -> bool:
+def _is_ours(
+    key: ItemKey,
+    made: dict[ItemKey, str],
+    ids: dict[str, str],
+    current: Mapping[ItemKey, ItemValue],
+    owners: TenantOwners,
+) -> bool:
     """Whether this set created the item. A recreated topic or tenant has a new id, so its items do not count."""
     if key.kind in TENANT_KINDS:
         tenant = current.get(ItemKey(TENANT, key.name))
         return isinstance(tenant, TenantState) and tenant.id == made[key]
     if key.kind not in (TOPIC, SETTING):
-        return True
+        return owners.still_exist(made[key])
     id = made[key] or made.get(ItemKey(TOPIC, key.name), "")  # earlier releases stored the id for the topic only
     return ids.get(key.name) == id or (not id and key.kind == SETTING)
 

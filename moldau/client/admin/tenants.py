@@ -81,6 +81,18 @@ def list_tenants(connection: Connection) -> list[TenantDescription]:
         return _describe(brokers.any, names) if names else []
 
 
+def visible_tenants(connection: Connection, *, required: bool) -> list[Tenant]:
+    """All tenants. Empty if the cluster does not support them or, unless `required`, if the user may not list them."""
+    try:
+        return [each.tenant for each in list_tenants(connection)]
+    except TenantsUnsupported:
+        return []
+    except KafkaError as error:
+        if required or error.code != ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+            raise
+        return []
+
+
 def describe_tenant(connection: Connection, name: str) -> TenantDescription:
     with BrokerPool(connection) as brokers:
         found = _describe(brokers.any, [name])

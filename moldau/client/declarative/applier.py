@@ -45,6 +45,7 @@ from moldau.client.declarative.tenant_changes import (
     is_tenant_deletion,
     tenant_problems,
 )
+from moldau.client.declarative.tenant_owners import TenantOwners
 from moldau.client.declarative.tenant_plan_limits import reached_limit
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.base.text import decode_text
@@ -137,11 +138,14 @@ class Applier:
         noted: dict[ItemKey, str | None] = {}
         made = {change.key.name for change in changes if change.sign == CREATE and change.key.kind in (TOPIC, SETTING)}
         ids = {topic.name: topic.id for topic in self._cluster.new_topics(list(made))} if made else {}
+        owners = TenantOwners(self._connection)
         for change in changes:
             if change.sign == CREATE and change.key.kind in TENANT_KINDS:
                 noted[change.key] = describe_tenant(self._connection, change.key.name).tenant.id
             elif change.sign == CREATE:
-                noted[change.key] = ids[change.key.name] if change.key.kind in (TOPIC, SETTING) else ""
+                noted[change.key] = (
+                    ids[change.key.name] if change.key.kind in (TOPIC, SETTING) else owners.ids_of(change.key)
+                )
             elif change.sign == DELETE:
                 noted[change.key] = None
                 if change.key.kind in (TOPIC, TENANT):  # its settings are deleted with it

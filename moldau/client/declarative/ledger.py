@@ -8,6 +8,7 @@ configs, and users and ACLs have none.
     value  {"id":"V797..."}                       the topic's id, also for its configs: a topic that somebody else
                                                   recreated is not ours
                                                   likewise a tenant's id, for its settings and the shares it reads
+                                                  for users, ACLs and quotas: the ids of the tenants that they name
                                                   null: the item was deleted
 
 A named set has its own topic, because whoever can write it decides what `--prune` deletes. Earlier releases kept all

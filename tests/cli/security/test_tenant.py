@@ -263,6 +263,26 @@ def test_apply_creates_exports_and_prunes_tenants(moldau: Shell, site: Site) -> 
     assert tenants.tenant_names(site.root) == ["blue", "green"]
 
 
+def test_prune_spares_the_users_acls_and_quotas_of_a_later_tenant(moldau: Shell) -> None:
+    items = """
+    acls = ["allow User:gold/app describe on cluster", "allow User:outsider read on topic gold.orders"]
+    quotas = [{user = "gold/app", producer_byte_rate = 1000}]
+    [users."gold/app"]
+    password = {generate = "gold.password"}
+    """
+    Path("items.toml").write_text(items)
+    Path("none.toml").write_text("topics = {}")
+    moldau("tenant create gold")
+    moldau("apply -f items.toml --yes")
+    moldau("diff -f none.toml --prune", Exit.CHECK_FAILED)
+    assert len([line for line in moldau.out.splitlines() if line.startswith("- ")]) == 4
+    moldau("tenant delete gold --yes")
+    moldau("tenant create gold")
+    moldau("apply -f items.toml --set another --yes")
+    moldau("apply -f none.toml --prune --yes")
+    moldau("diff -f items.toml")
+
+
 def test_apply_checks_topics_against_the_limits_in_the_same_file(moldau: Shell, site: Site) -> None:
     def apply(limits: str, topic: str, expected: Exit = Exit.OK) -> str:
         Path("c.toml").write_text(f'[tenants.red]\n{limits}\n[topics."red.a"]\n[topics."red.b"]\n{topic}')
