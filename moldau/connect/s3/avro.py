@@ -5,14 +5,17 @@ from __future__ import annotations
 import bz2
 import hashlib
 import zlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Any
 
 import cramjam
+from msgspec import structs
 
 from moldau.connect.converters.base import UnsupportedSchema
 from moldau.connect.converters.inference import infer_schema
 from moldau.connect.converters.registry.avro import AvroConverter
+from moldau.connect.converters.registry.names import scrubbed
+from moldau.connect.log_records import may_hold_line
 from moldau.connect.records import Schema
 from moldau.connect.s3.formats import Chunk, FileFormat, Mixed
 from moldau.connect.s3.settings import S3Settings
@@ -50,6 +53,9 @@ class Avro(FileFormat):
             schema = infer_schema(values[0])
             if any(infer_schema(each) != schema for each in values):
                 raise Mixed
+        if schema.type == "struct" and (names := _valid_log_names(schema.fields)):
+            schema = structs.replace(schema, fields={names[name]: field for name, field in schema.fields.items()})
+            values = [value and {names.get(name, name): field for name, field in value.items()} for value in values]
         key = repr(schema)
         if key not in self._writers:
             if len(self._writers) >= _SCHEMAS_MAX:
@@ -81,6 +87,21 @@ class Avro(FileFormat):
                 parts += [_long(count), _sized(_CODECS[self._codec](bytes(block))), marker]
                 count, block = 0, bytearray()
         return b"".join(parts)
+
+
+def _valid_log_names(fields: Collection[str]) -> dict[str, str]:
+    """A parser may gain a field such as log.level, which must not stop the sink. Empty if no name needs to change."""
+    if all(scrubbed(name) == name for name in fields) or not may_hold_line(fields):
+        return {}
+    names: dict[str, str] = {}
+    taken = set(fields)
+    for name in fields:
+        valid = scrubbed(name)
+        while valid != name and valid in taken:
+            valid += "_"
+        taken.add(valid)
+        names[name] = valid
+    return names
 
 
 def _sized(content: bytes) -> bytes:

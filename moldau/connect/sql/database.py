@@ -80,6 +80,7 @@ class SqlTable:
         self.shape = shape
         self.traits = TableTraits()
         self.columns = dict(columns)
+        self.primary_key: frozenset[str] | None = None  # read only by a sink that needs it
         self.generated: frozenset[str] = frozenset()  # the columns that the database computes, and no sink may write
         self.kinds: dict[str, ColumnKind] = {column: kind_of(type_) for column, type_ in columns.items()}
         self._folded = {column.casefold(): column for column in columns}

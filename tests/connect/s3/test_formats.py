@@ -249,3 +249,11 @@ def test_avro_gives_an_array_the_type_of_all_its_items(items: list[Any], expecte
 def test_avro_does_not_round_an_integer_among_fractions() -> None:
     with pytest.raises(BadRecords):
         written(records_of([{"items": [(1 << 60) + 1, 2.5]}]), {"format.class": "AvroFormat"})
+
+
+def test_avro_gives_the_fields_of_a_log_record_valid_names() -> None:
+    line = {"timestamp": 1, "severity": "info", "message": "a"}
+    records = records_of([line | {"@timestamp": "t", "log.level": "INFO", "log_level": "own"}])
+    (content,) = written(records, {"format.class": "AvroFormat"}).values()
+    renamed = {"x_40timestamp": "t", "log_level_": "INFO", "log_level": "own"}
+    assert list(fastavro.reader(io.BytesIO(content))) == [line | renamed]

@@ -21,6 +21,7 @@ from moldau.connect.sql.sink.statement_groups import RowChange
 from moldau.connect.sql.sink.tables import TargetTables
 from moldau.connect.sql.values import ValueChanged, in_zone
 
+_GAINED_FIELDS = REPEATED_FIELDS | {"timestamp_missing"}
 _ValuesOf = Callable[[str], Sequence[Any]]  # a field's value in each row
 
 
@@ -68,6 +69,17 @@ class LogColumns:
             }
             self._tables.add_if_possible(table, types)
         return [field for field in fields if field not in of_logs or self._options.requires_log_columns]
+
+    def with_table_key(self, name: TableName, change: RowChange, record: SinkRecord) -> RowChange:
+        """Where the whole value is the key, leave out the gained fields that the table's primary key does not have."""
+        gained = _GAINED_FIELDS.intersection(change.key)
+        if not gained or (table := self._tables.get(name)) is None or not is_log_record(record):
+            return change
+        if table.primary_key is None:
+            table.primary_key = frozenset(self._db.primary_key(name))
+        outside = {field for field in gained if table.column(field) not in table.primary_key}
+        key = {field: value for field, value in change.key.items() if field not in outside}
+        return RowChange(change.fields, key) if set(map(table.column, key)) == table.primary_key else change
 
     def needs_adapting(self, name: TableName, fields: Collection[str], values_of: _ValuesOf) -> bool:
         """Return whether `adapted` may change a row of this batch."""

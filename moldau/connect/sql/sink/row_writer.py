@@ -63,6 +63,8 @@ class RowWriter:
         if captured:
             records = self._added.with_defaults(name, self._tables.get(name), records)
         changes = [change_of(options, record) for record in records]
+        if options.pk_mode == "record_value" and not options.pk_fields:
+            changes = [self.logs.with_table_key(name, *pair) for pair in zip(changes, records, strict=True)]
         if len({frozenset(fields) for fields in {tuple(change.key) for change in changes}}) > 1:
             problem = f"the keys of records for {name} have different fields: list the fields to use"
             raise BadSettings({options.names.pk_fields: problem})

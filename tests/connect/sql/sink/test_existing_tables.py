@@ -97,6 +97,16 @@ def test_a_level_or_time_that_its_column_cannot_store_is_left_out(
     assert "cannot store some values of the field 'level'" in caplog.text
 
 
+@pytest.mark.parametrize("settings", [{}, CREATES, {"auto.evolve": "true"}])
+def test_a_key_of_all_fields_does_not_grow_with_a_log_record(target: Target, settings: dict[str, str]) -> None:
+    key = ', PRIMARY KEY ("timestamp", severity, message, file))'
+    target.sql(LOG_TABLE.replace("text", "varchar(20)").removesuffix(")") + key)
+    with started(target.url, settings | {"pk.mode": "record_value", "insert.mode": "upsert"}) as sink:
+        for _ in range(2):
+            sink.put(records(LINE | {"level": "INFO"}, LINE | {"message": "b"}))
+    assert target.sql("SELECT message FROM t ORDER BY message") == [("a",), ("b",)]
+
+
 @batches
 def test_a_field_of_a_log_record_is_left_out_of_a_generated_column(target: Target, batch: Any) -> None:
     target.sql(LOG_TABLE.replace("file text", "file text, level text GENERATED ALWAYS AS (upper(severity)) STORED"))
