@@ -10,6 +10,8 @@ from typing import Any
 import msgspec
 from msgspec import structs
 
+from moldau.connect.log_records import OmissionWarnings, may_hold_line
+from moldau.connect.parsing.common_fields import REPEATED_FIELDS
 from moldau.connect.records import Schema, SchemaType
 from moldau.connect.settings import BadSettings, Setting
 from moldau.connect.transforms.base import NamedField, TransformFailed
@@ -61,6 +63,7 @@ class Cast(ReadsStructs, DataTransform):
             else:
                 self._whole = _TARGETS[name.lower()]
         self.named_fields = list(map(NamedField, self._casts))
+        self._omissions = OmissionWarnings("such values become null", "cannot convert some values of")
         self._schemas = SchemaCache(self._derive)
 
     def without_schema(self, data: Any) -> Any:
@@ -68,8 +71,19 @@ class Cast(ReadsStructs, DataTransform):
             return _cast(data, None, self._whole, "it")
         fields = fields_of(data).copy()
         for name, target in self._casts.items():
-            fields[name] = _cast(fields.get(name), None, target, name)
+            fields[name] = self._cast_field(fields, name, target)
         return fields
+
+    def _cast_field(self, fields: dict[str, Any], name: str, target: SchemaType) -> Any:
+        """A parser may keep a level or time that earlier releases removed, which must not stop the task."""
+        try:
+            return _cast(fields.get(name), None, target, name)
+        except TransformFailed:
+            if name not in REPEATED_FIELDS or not may_hold_line(fields):
+                raise
+        self.counts["omitted_log_fields"] += 1
+        self._omissions.warn("Cast", [name])
+        return None
 
     def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]:
         if self._whole is not None:
@@ -96,7 +110,9 @@ def _cast(value: Any, schema: Schema | None, target: SchemaType, what: str) -> A
     if value is None:
         return None
     if type(value) is msgspec.Raw:
-        value = msgspec.json.decode(value)
+        written, value = value, msgspec.json.decode(value)
+        if target == "string" and type(value) is float:  # the source has kept digits that a float would change
+            return scalar_text(written).strip()
     if not isinstance(value, dict | list | tuple):
         if target == "string":
             return scalar_text(value)

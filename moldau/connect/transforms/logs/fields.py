@@ -17,7 +17,7 @@ from moldau.connect.settings import BadSettings, Setting
 from moldau.connect.transforms.base import NamedField, Record, Transform, TransformFailed
 from moldau.connect.transforms.data import fields_of, parsed, require_items
 from moldau.connect.transforms.logs.base import LogTransform
-from moldau.connect.transforms.logs.paths import Path, glob_matcher, path_of, place_for, taken, with_field
+from moldau.connect.transforms.logs.paths import Path, glob_matcher, path_of, place_for, taken, with_field, with_parts
 from moldau.connect.transforms.removal.fields import FieldRemoval, MasksCopies
 from moldau.connect.transforms.removal.names import NamedValues, owners
 from moldau.connect.transforms.schemas import SchemaCache, SchemaFitter
@@ -94,7 +94,8 @@ class DropFields(MasksCopies):
 
     def prepare(self) -> None:
         require_items(self.settings, "fields")
-        self._drops, self._stays = glob_matcher(self.fields), glob_matcher(self.exceptions)
+        self._drops = glob_matcher(self.fields)
+        self._stays = glob_matcher(with_parts(self.exceptions, self._drops))
         self._has_exceptions = bool(self.exceptions)
         self.named_fields = [NamedField(glob, True, True, True) for glob in (*self.fields, *self.exceptions)]
         self.removed_by_name = [name for name in self.fields if not self._stays(name)]

@@ -9,6 +9,7 @@ import math
 import operator
 import re
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any
@@ -21,6 +22,7 @@ from moldau.connect.transforms.logs.paths import is_number, readable
 Binary = Callable[[Any, Any], Any]
 
 _NUMBER = re.compile(r"[-+]?(?:([0-9]{1,100})|(?:[0-9]{1,100}\.[0-9]{0,100}|\.?[0-9]{1,100})(?:[eE][-+]?[0-9]{1,3})?)")
+_ISO_DATE = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
 _BOOLEANS = {"true": True, "false": False}
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 # A line that states no level is an ordinary one.
@@ -102,6 +104,9 @@ def _alike(left: Any, right: Any) -> tuple[Any, Any]:
             return left, None
         if not isinstance(left, datetime):
             return left, right
+    elif type(left) is int and type(right) is str and _ISO_DATE.match(right):  # a log record's time is a number
+        with suppress(ValueError):
+            right = datetime.fromisoformat(right)
     left, right = as_number(left), as_number(right)
     if {type(left), type(right)} == {Decimal, float}:  # 0.1 is written as a decimal number
         return Decimal(str(left)), Decimal(str(right))

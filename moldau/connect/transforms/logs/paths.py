@@ -97,6 +97,11 @@ def taken(fields: dict[str, Any], path: Path) -> tuple[dict[str, Any], Any]:
     return rest, value
 
 
+def with_parts(exceptions: Sequence[str], is_chosen: Callable[[str], bool]) -> list[str]:
+    """Return the globs, also for the flattened parts of each field that would be chosen without its exception."""
+    return [*exceptions, *(f"{glob}.*" for glob in exceptions if is_chosen(glob))]
+
+
 def glob_matcher(globs: Sequence[str]) -> Callable[[str], bool]:
     """Whether a dotted name matches one of the globs. `*` also matches dots."""
     match = re.compile("|".join(map(fnmatch.translate, globs)) or "(?!)").match

@@ -20,7 +20,7 @@ from moldau.connect.transforms.base import NamedField, Record
 from moldau.connect.transforms.data import parsed
 from moldau.connect.transforms.logs.base import LogTransform
 from moldau.connect.transforms.logs.detectors import AT_SIGN, BUILT_IN, Detector, Spans
-from moldau.connect.transforms.logs.paths import glob_matcher
+from moldau.connect.transforms.logs.paths import glob_matcher, with_parts
 from moldau.connect.transforms.logs.redactor import Redactor, Replacer
 from moldau.connect.transforms.removal.copies import Copies, RemovedValue, neighbours_of, scalar_text
 from moldau.connect.transforms.removal.fields import MasksCopies, may_contain, undone_on_error
@@ -89,7 +89,8 @@ class Redact(MasksCopies, LogTransform):
 
     def prepare(self) -> None:
         self._redactor = Redactor(self._detectors(), self._replacer())
-        self._is_chosen, self._is_exempt = glob_matcher(self.fields), glob_matcher(self.exceptions)
+        self._is_chosen = glob_matcher(self.fields)
+        self._is_exempt = glob_matcher(with_parts(self.exceptions, self._is_chosen if self.fields else bool))
         self._takes_all = not self.fields and not self.exceptions
         self.takes_json = self._takes_all and not self.named
         # A mask would give different entities one key, and compaction or an upsert would then keep only one of them.

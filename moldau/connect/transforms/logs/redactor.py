@@ -6,7 +6,7 @@ import json
 import math
 import re
 from bisect import bisect_right
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Mapping, Sequence
 from decimal import Decimal
 from itertools import accumulate
@@ -95,6 +95,10 @@ class Redactor:
         if isinstance(value, str):
             return self._secret(value) if is_secret else self.text(value)
         if isinstance(value, dict):
+            if self._secrets and not is_secret and "value" in value and self._is_secret_name(value.get("name")):
+                return self.fields(
+                    value, lambda name, part: self.value(part, name == "value" or self._is_secret_name(name))
+                )
             return self.fields(value, (lambda _, part: self.value(part, True)) if is_secret else self.field)
         if isinstance(value, list | tuple):
             items = [
@@ -196,6 +200,7 @@ class Redactor:
         used: Counter[Any] = Counter()
         in_secret = [is_secret]  # for each open object and array
         follows_option = False
+        recent = deque(("", ""), maxlen=3)  # the last strings, for "name": "DB_PASSWORD", "value":
 
         def redact(token: re.Match[str]) -> str:
             nonlocal is_secret, follows_option
@@ -210,10 +215,13 @@ class Redactor:
                 elif len(in_secret) > 1:
                     in_secret.pop()
                 is_secret, follows_option = in_secret[-1], False
+                recent.append("")
                 return token[0]
             before = json.loads(literal, strict=False) if "\\" in literal else literal[1:-1]
+            recent.append(before)
             if colon:
-                is_secret, follows_option = in_secret[-1] or (self._secrets and self._is_secret_name(before)), False
+                name = recent[1] if before == "value" and recent[0] == "name" else before
+                is_secret, follows_option = in_secret[-1] or (self._secrets and self._is_secret_name(name)), False
                 after = before if before in self._clean_names else self._name(before)
             else:
                 after = self.value(before, is_secret or follows_option)

@@ -41,6 +41,11 @@ _COOKIE = r"""[^\s=;"']++(?:=(?:\\?"[^";\s]*+"|[^\s;"'\\]*+))?"""
 _COOKIES = re.compile(rf"{_COOKIE}(?:; *+{_COOKIE})*")
 _TO_SEMICOLON = re.compile(r"""[^;="'\n]{1,256}+(?=;)""")
 _REST_OF_LINE = re.compile(r"[^\n=:]*+(?=\n|\Z)")
+_WRAPPED = re.compile(  # as languages print an optional or secret value
+    r"""[A-Z][\w.:]{0,63}+[(\[](?>(?:"[^"\n]{0,256}+"|'[^'\n]{0,256}+'|[^\n)\]]){0,256})[)\]]"""
+)
+_YAML_BLOCK = re.compile(r"[|>][+-]?[ \t]*+\r?\n([ \t]++)[^\n]*+(?>(?:\n++\1[^\n]*+)*)")
+_VALUE_OF_NAME = re.compile(rf"{QUOTE},\s{{0,64}}+{QUOTE}value{QUOTE}:\s{{0,64}}+")
 
 # The last group of each is the secret.
 _FORMS = [
@@ -49,6 +54,9 @@ _FORMS = [
         r"Bearer ([\w.~+/=-]{8,}+)",
         r"://[^\s/:@]{0,256}+:([^\s/]{1,256})@",
         r"""://[^\s/:@\[]{0,256}+:(?![0-9]*+[/?#])([^\s@"']{1,256}+)@""",  # a slash, unless it follows a port
+        r":([^\s@]{1,256}+)@tcp\(",  # the connection string of Go's MySQL driver
+        r"AccountKey=([\w+/=]++)",
+        r"""curl [^\n]{0,256}?(?<= )(?:-u|--user) ++["']?[^\s:]{1,256}+:([^\s"']++)""",
         r"(-----BEGIN [A-Z ]{0,20}PRIVATE KEY[A-Z ]{0,6}-----.*?(?:-----END [A-Z ]{0,40}-----|\Z))",
         r"(?<![\w-])(eyJ[\w-]{8,}+\.[\w-]{4,}+\.[\w-]*+|A[KS]IA[A-Z0-9]{16}\b"
         r"|(?:gh[pousr]_|github_pat_|glpat-|xox[abprs]-|[sr]k_live_)[\w-]{16,}+)",
@@ -57,7 +65,8 @@ _FORMS = [
 # In lower case, a text with a secret has one of these.
 SIGNS = (
     *b"pass pwd secret token authorization cookie key identified bearer :// :\\ eyj akia asia".split(),
-    *b"ghp_ gho_ ghu_ ghs_ ghr_ github_pat_ glpat- xox k_live_".split(),
+    *b"ghp_ gho_ ghu_ ghs_ ghr_ github_pat_ glpat- xox k_live_ @tcp(".split(),
+    b"curl ",
 )
 
 
@@ -104,6 +113,8 @@ def _value_after(word: re.Match[str], text: str) -> Span | None:
         return value_span(text, gap.end())
     if (gap := _IN_PAIR.match(text, end)) and _BEFORE_PAIR.search(before):  # a header as a tuple of Python
         return value_span(text, gap.end())
+    if gap := _VALUE_OF_NAME.match(text, end):  # a variable of Kubernetes or ECS
+        return value_span(text, gap.end(), in_json=True)
     if _BEFORE_ELEMENT.search(before) and (element := _ELEMENT.match(text, end)):
         return element.span(element.lastindex or 0)
     # SQL. Not for the others, because of messages such as: unexpected token '<'
@@ -121,6 +132,8 @@ def _assigned(word: str, before: str, sign: re.Match[str], text: str) -> Span | 
     if not is_bare(text, start):
         return value_span(text, start, in_json=bool(sign["quote"]))
     end = value_span(text, start)[1]
+    if whole := _WRAPPED.match(text, start) or _YAML_BLOCK.match(text, start):
+        end = max(end, whole.end())
     if name == "cookie" and (cookies := _COOKIES.match(text, start)):
         return start, max(end, cookies.end())
     is_header = (name, sign["sign"]) == ("authorization", ":")

@@ -172,3 +172,9 @@ def test_a_level_equals_its_other_spellings_but_no_other_grade(
 def test_a_flattened_object_is_a_field(condition: str) -> None:
     values = [{"user.email": "ann@example.com"}, {"username": "bob"}]
     assert one_by_one(chain_of("Keep", {"condition": condition}), values) == values[:1]
+
+
+@pytest.mark.parametrize("start", ["2026-01-01", "2026-01-01T00:00:00Z", "2026-01-01 01:00:00+01:00"])
+def test_a_time_in_milliseconds_is_compared_with_one_in_text(start: str) -> None:
+    before, after = {"timestamp": 1_767_225_599_999}, {"timestamp": 1_767_225_600_000}
+    assert as_batch(chain_of("Keep", {"condition": f"timestamp >= '{start}'"}), [before, after]) == [after]

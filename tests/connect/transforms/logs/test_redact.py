@@ -51,6 +51,11 @@ FOUND = {
         "user%5Bpassword%5D=«x»&a=1 SECRET_KEY=«y» password_confirmation=«z» password2=«z» password_policy=long",
         "pg://ann:«a/b»@db/x http://db:80/@ann http://[::1]/a@b [('Authorization', '«Basic x»')] ['token', 'id']",
         "\x1b[3mpassword\x1b[0m\x1b[2m=\x1b[0m«x» n=1",
+        """password=«Some("a) b")» n=1 token: «Optional[a b]», secret=«SecretStr('a b')» pwd=«Ab(c» n=2""",
+        "db:\n  token: «|\n    a b\n\n    c»\n  port: 1",
+        "dial ann:«p:w»@tcp(db:3306)/shop AccountName=a;AccountKey=«a/b==»; curl -s -u ann:«x» https://example.com",
+        '[{"name": "DB_PASSWORD", "value": "«x»"}, {"name": "PORT", "value": "1"}, {"name": "token"}, {"value": "a"}]',
+        'env {"name":"DB_PASSWORD","value":"«a b»"},{"name":"PORT","value":"1"}',
         "password:\n  Enter it again",
         'Authorization: «Digest username="ann", response="6629"» ok',
         "Server=db;Pwd=«two words»;User=ann DB_PASS=«x» dbPass=«y» bypass=no PWD=/root OLDPWD=/ --- PASS: TestA",
@@ -87,6 +92,12 @@ def test_all_types_are_searched_and_kept() -> None:
     assert repr(value) == before
     assert redacted({MAIL: 1, "bob@example.com": 2}) == {X: 1, f"{X}2": 2}
     assert redacted({"db": {"Password": ["x", 5]}, "n": 5}, patterns="secret") == {"db": {"Password": [X, 0]}, "n": 5}
+
+
+def test_the_value_of_a_variable_with_a_secret_name_is_masked() -> None:
+    port = {"name": "PORT", "value": "1"}
+    value = {"env": [{"name": "DB_PASSWORD", "value": "x"}, port]}
+    assert redacted(value, patterns="secret") == {"env": [{"name": "DB_PASSWORD", "value": X}, port]}
 
 
 def test_all_that_belongs_to_a_secret_field_is_masked() -> None:

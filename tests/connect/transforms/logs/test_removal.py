@@ -299,3 +299,13 @@ def test_an_unparsed_line_that_may_keep_a_removed_value_causes_a_warning(caplog:
     for line, warnings in (("42,a", 0), ("42,a,b", 1), ("43,a,b", 1)):
         one_by_one(chain, [line])
         assert caplog.text.count("may still have the values of pin") == warnings
+
+
+@pytest.mark.parametrize("step", [("DropFields", {"fields": "*"}), ("Redact", {"patterns": "card"})])
+def test_an_exception_covers_the_flattened_parts_of_its_object(step: tuple[str, dict[str, str]]) -> None:
+    value = log("paid", **{"order.id": 4111111111111111})
+    assert on_each_path([(step[0], step[1] | {"except": "timestamp,severity,message,order"})], value) == [value] * 3
+
+
+def test_a_flattened_part_that_is_named_goes_despite_an_exception_for_its_object() -> None:
+    assert without("order.card", log("", **{"order.card": 1}), **{"except": "order"}) == log("")
