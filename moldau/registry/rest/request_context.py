@@ -26,7 +26,7 @@ class RegistryRequest(NamedTuple):
     """A request, its caller and the current state. `context`: the schema context in the path, or the default one.
 
     `tenant`: the one whose schemas `view` has. `is_shared`: `view` has only those of another tenant's topic.
-    `shared_subjects` lists the subjects of the shared topics that the caller may read.
+    `shared_views` returns this request as such a one, for each shared topic that the caller may read.
     """
 
     request: RestRequest
@@ -35,7 +35,7 @@ class RegistryRequest(NamedTuple):
     context: str
     tenant: TenantKey | None = None
     is_shared: bool = False
-    shared_subjects: Callable[[], list[str]] = list
+    shared_views: Callable[[], list[RegistryRequest]] = list
 
     @property
     def state(self) -> RegistryState:

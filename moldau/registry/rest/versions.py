@@ -20,9 +20,19 @@ def subjects(asked: RegistryRequest) -> Any:
     found = asked.state.subjects(prefix, deleted=asked.flag("deleted") or only_deleted)
     if only_deleted:
         found = [each for each in found if asked.state.latest(each) is None]
-    elif shared := [each for each in asked.shared_subjects() if matches(each, prefix)]:
+    elif shared := _shared_subjects(asked, prefix):
         found = sorted({*found, *shared})
     return asked.page(_readable(asked, found))
+
+
+def _shared_subjects(asked: RegistryRequest, prefix: str) -> dict[str, RegistryRequest]:
+    """The subjects of shared topics, each with its view. The caller's own subject of the same name hides one."""
+    return {
+        name: view
+        for view in asked.shared_views()
+        for name in view.state.subjects("")
+        if matches(name, prefix) and not asked.state.versions(name, deleted=True)
+    }
 
 
 def _prefix(asked: RegistryRequest, default: str) -> str:
@@ -45,15 +55,17 @@ def schemas(asked: RegistryRequest) -> Any:
     aliases = asked.state.aliases() if asked.flag("aliases") else {}
     aliases = {name: visible for name, others in aliases.items() if (visible := _readable(asked, others))}
     meant = [name for name, others in aliases.items() if any(matches(each, prefix) for each in others)]
-    names = sorted({*asked.state.subjects(prefix, deleted=deleted), *meant})
+    shared = _shared_subjects(asked, prefix)
+    names = sorted({*asked.state.subjects(prefix, deleted=deleted), *meant, *shared})
     found: list[SchemaVersion] = []
     for name in _readable(asked, names):
-        versions = asked.state.versions(name, deleted=deleted)
+        versions = shared.get(name, asked).state.versions(name, deleted=deleted)
         found += versions[-1:] if only_latest else versions
     if rule_type:
         found = [each for each in found if data_contracts.has_rule(each.rule_set, rule_type)]
     return [
-        {**version_json(each, asked), **({"aliases": aliases[each.subject]} if each.subject in aliases else {})}
+        version_json(each, shared.get(each.subject, asked))
+        | ({"aliases": aliases[each.subject]} if each.subject in aliases else {})
         for each in asked.page(found)
     ]
 

@@ -86,7 +86,7 @@ class _Reader:
             topic, *origins = topics.split(TOPIC_SEPARATOR)
             return self._of_dead_letter(topic, origins[:ORIGINS_MAX]) if origins else self._of_record(topic)
         named = None if own.state.versions(subject, deleted=True) else self._shared(topic_named_by(subject) or "")
-        return named or own._replace(shared_subjects=self._subjects)
+        return named or own._replace(shared_views=self._shared_views)
 
     def _by_id(self, topic: str) -> RegistryRequest:
         """An id or a GUID may mean different schemas in different tenants: the owner of the record's topic decides."""
@@ -248,9 +248,8 @@ class _Reader:
         }
         return self._readable(sorted(names))
 
-    def _subjects(self) -> list[str]:
-        shared = self._readable(sorted(self._tenant.shares) if self._tenant else [])
-        return [name for each in shared for name in each.state.subjects("")]
+    def _shared_views(self) -> list[RegistryRequest]:
+        return list(self._readable(sorted(self._tenant.shares) if self._tenant else []))
 
     def _readable(self, topics: list[str]) -> Iterator[RegistryRequest]:
         allowed = self._own.caller.with_topics(str).allowed(AclOperation.READ, topics)

@@ -197,6 +197,9 @@ def test_the_reader_of_a_shared_topic_decodes_it_and_nothing_else(served: Served
     assert "cents" in reader.version(reference.subject, reference.version).text
     assert reader.schema_by_guid(_guid(served, "owner/admin", "orders-value")).references == (reference,)
     assert reader.subjects() == ["money", "theirs-value"]
+    listed = reader.request("GET", "/schemas")
+    assert [each["subject"] for each in listed] == ["money", "theirs-value"]
+    assert listed[1] == reader.request("GET", "/subjects/theirs-value/versions/1")
     assert reader.uses(shared) == [("theirs-value", 1)]
     for path in (
         f"/schemas/ids/{private}",
