@@ -44,6 +44,7 @@ MAX_LINE_BYTES = 1 << 19
 _READ_BYTES = 1 << 17  # bytes per read, unless a line is longer: data that fits the CPU cache splits twice as fast
 _POLL_BYTES = 1 << 24  # bytes that one call returns, roughly, however many files have more
 _IDLE_MS = 60_000
+_DELETED_IDLE_MS = 1_000  # for the last line of a deleted file, which a stop would lose
 _HEADER_LINES = 32  # for the titles above a header, and some rows to compare it with
 _EDGE_BYTES = 1 << 16  # where a file's first or last line is looked for
 MAX_OPEN_FILES = 500  # that are open at once
@@ -204,6 +205,11 @@ class FileFollower:
         names = sorted(name for name in self._generations.closed_changes if name not in busy)
         self._generations.closed_changes.difference_update(names)
         return [(name, self._positions[name], name in self._generations.closed) for name in names]
+
+    def unread_deleted(self) -> list[tuple[str, int]]:
+        """Return the key and the number of unread bytes of each file that only this follower can still read."""
+        unfinished = (tracker for tracker in self._open.values() if tracker.stat.size > tracker.offset)
+        return [(file.key, file.stat.size - file.offset) for file in unfinished if self._sources.is_deleted(file)]
 
     def close(self) -> None:
         self._trackers.close()
@@ -755,7 +761,11 @@ class FileFollower:
         has_last_line = tracker.stat.size > tracker.offset
         if self._once:
             return not (has_last_line and self._last_line_ms and self._age_ms(tracker) < self._last_line_ms)
-        return self._now_ms - tracker.active_ms >= (self._last_line_ms if has_last_line else _IDLE_MS)
+        wait_ms = self._last_line_ms if has_last_line else _IDLE_MS
+        # If another file has its name, the rest of the line may still arrive in a rotation that rsync copies.
+        if has_last_line and tracker.key not in self._matched and self._sources.is_deleted(tracker):
+            wait_ms = min(wait_ms, _DELETED_IDLE_MS)
+        return self._now_ms - tracker.active_ms >= wait_ms
 
     def _age_ms(self, tracker: TrackedFile) -> int:
         return self._now_ms - tracker.stat.modified_ns // 1_000_000

@@ -53,6 +53,10 @@ _SPLIT_LINE = (
     "%s: a line of %s has continued after it was read, so it is split into two records. "
     "To wait longer for a line end, raise last.line.wait.ms."
 )
+_UNREAD_AT_STOP = (
+    "%s: %s was deleted or replaced, and its last %d bytes were not read before the stop. They are lost unless a copy "
+    "has them. If its last line has no line end, lower last.line.wait.ms."
+)
 _REREAD = (
     "%s: %s begins like the file that it replaced, but is read from its start, so lines may be repeated. "
     "If it is a copy, rename it into place when it is complete, or raise files.copy.wait.ms."
@@ -149,6 +153,8 @@ class FileSource(FileSettings, SourceConnector):
 
     def stop(self) -> None:
         if self._follower is not None:
+            for key, size in self._follower.unread_deleted():
+                logger.warning(_UNREAD_AT_STOP, self.name, printable(key), size)
             self._follower.close()
 
     def _paths(self) -> list[str]:

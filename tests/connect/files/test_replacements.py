@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from moldau.connect import Positions
 from moldau.connect.files.file_system import OsLogFiles
 from moldau.connect.files.follower import FileFollower
 from moldau.connect.files.positions import FilePosition
@@ -125,3 +126,24 @@ def test_the_source_counts_and_names_a_file_that_it_reads_again(
         topics.run(source)
     assert (len(topics.records), source.counts["reread_files"]) == (150, 1)
     assert f"{log} begins like the file that it replaced" in caplog.text
+
+
+def test_the_last_line_of_a_deleted_file_does_not_wait_a_minute(followed: Followed) -> None:
+    followed.log.write_text(f"{text(100)}last")
+    assert followed.read() + followed.read(2000) == []
+    followed.log.unlink()
+    assert followed.read() == ["last"]
+
+
+def test_a_stop_reports_the_waiting_last_line_of_a_replaced_file(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    log, source = tmp_path / "app.log", FileSource("c", {"file": f"{tmp_path}/app.log", "topic": "t"})
+    log.write_text("whole\nlast")
+    source.start(Positions())
+    assert source.poll(0) is not None
+    (tmp_path / "next").write_text("other\n")
+    (tmp_path / "next").rename(log)
+    assert source.poll(0) is not None
+    source.stop()
+    assert f"{log} was deleted or replaced, and its last 4 bytes were not read" in caplog.text
