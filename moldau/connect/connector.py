@@ -163,6 +163,7 @@ class SinkConnector(Connector, ABC):
     # Set by the worker.
     skips_bad_records = True  # False: the first bad record fails the task, so BadRecords need not name the others
     has_dead_letter_topic = False  # whether the records that it skips are kept
+    reads_one_topic = False  # whether a partition and an offset identify a record
     topic_ids: Mapping[str, str] = {}  # by name, before `open`: a stored offset is valid only for the same id
 
     @abstractmethod

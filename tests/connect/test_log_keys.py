@@ -17,10 +17,13 @@ from moldau.connect.web.elasticsearch import ElasticsearchSink
 from moldau.worker.backoff import Backoff
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.fake_search import FakeSearch
+from tests.support.apps.log_transforms import settings_of
 from tests.support.apps.web_server import Delivery, records_of
 
 ONLY_NUMBER = {"transforms": "t", "transforms.t.type": "ReplaceField$Value", "transforms.t.include": "n"}
 RENAME = {"transforms": "t", "transforms.t.type": "RenameFields", "transforms.t.renames": "severity:level"}
+HASH = settings_of("Redact", {"regex.name": "/.+", "mode": "hash", "hash.secret": "sixteen characters"})
+PLAIN = {"parser": "json", "parser.log.fields": "false"}
 PARSED = {"parser": "json"}
 LINE = {"timestamp": 1_700_000_000_000, "severity": "info", "message": "hello", "host": "web1"}
 
@@ -38,6 +41,8 @@ def search() -> Iterator[FakeSearch]:
         pytest.param(PARSED | RENAME, {}, id="the source renames"),
         pytest.param(PARSED | ONLY_NUMBER | {"producer.override.linger.ms": "1"}, {}, id="librdkafka produces"),
         pytest.param(PARSED, ONLY_NUMBER, id="the sink drops"),
+        pytest.param(PLAIN | HASH, {}, id="the source hashes the key"),
+        pytest.param(PLAIN, HASH, id="the sink hashes the key"),
         pytest.param({"value.converter": "StringConverter"}, {}, id="only the sink parses"),
     ],
 )

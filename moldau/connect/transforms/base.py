@@ -90,6 +90,7 @@ class Transform(_Configured, ABC):
         self.on_key = on_key  # whether its type ends with $Key
         self.counts: Counter[str] = Counter()  # exported as the task's counters `transforms.NAME.COUNTER`
         self.masked_keys: set[str] = set()  # what it has made of the keys of a log source in this batch
+        self.redacted_keys: dict[str, str] = {}  # and of other keys, which may also be a log source's
         self.prepare()
 
     @abstractmethod

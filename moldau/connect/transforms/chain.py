@@ -83,6 +83,7 @@ class Chain:
         self.steps = steps
         self.counts: Counter[str] = Counter() if counts is None else counts
         self.masked_keys: set[str] = set()  # what the last batch's steps made of the keys of a log source
+        self.redacted_keys: dict[str, str] = {}  # and of other keys, in the order of the steps
         self._first_batch_s: float | None = None
         self._warns_of_unparsed = bool(self.removed_by_name)
         self._masks_copies = any(step.transform.masks_copies for step in steps)
@@ -122,6 +123,7 @@ class Chain:
     def apply(self, records: list[Record]) -> Transformed:
         """Transform records, which it may change."""
         self.masked_keys.clear()
+        self.redacted_keys.clear()
         if not self._masks_copies:
             return self._apply(self.steps, records)
         results: list[Record] = []
@@ -152,6 +154,7 @@ class Chain:
         """The records after the leading steps that take them as a whole, and what the other steps made of those."""
         given, done = len(records), 0
         self.masked_keys.clear()
+        self.redacted_keys.clear()
         if self._masks_copies and records:  # a source parses all of its lines or none
             self._announce(_enters_as_log(Record(records.topic, records.values[0])))
         while done < len(self.steps):
@@ -197,6 +200,8 @@ class Chain:
             step.transform.counts.clear()
             self.masked_keys |= step.transform.masked_keys
             step.transform.masked_keys.clear()
+            self.redacted_keys |= step.transform.redacted_keys
+            step.transform.redacted_keys.clear()
         if self._warns_of_unparsed:
             self._warn_of_unparsed_lines()
 

@@ -139,6 +139,7 @@ class SinkTask:
         self._task.equip(sink)
         sink.skips_bad_records = self._settings.tolerance == "all"
         sink.has_dead_letter_topic = self._settings.dead_letters is not None
+        sink.reads_one_topic = len(self._settings.topics) == 1
         self._config.key_converter.exact_numbers = self._config.value_converter.exact_numbers = sink.exact_numbers
         self._sink = self._task.connector = sink
         self._delivery = SinkDelivery(sink, self._task, self._dead, self._target, self._tracer)

@@ -94,8 +94,12 @@ class SourceConversion:
             return self._counted(_Transformed(records, range(len(records)), ()), log_headers)
         if self._pending is None or self._pending[0] is not records:
             self._pending = records, self._transformed(records)
-        if log_headers.origin_keys and self._chain.masked_keys:  # a masked key is no id either
-            log_headers = log_headers._replace(origin_keys=log_headers.origin_keys | self._chain.masked_keys)
+        if log_headers.origin_keys and (self._chain.masked_keys or self._chain.redacted_keys):
+            keys = {*log_headers.origin_keys, *self._chain.masked_keys}  # a masked or hashed key is no id either
+            for before, after in self._chain.redacted_keys.items():
+                if before in keys:
+                    keys.add(after)
+            log_headers = log_headers._replace(origin_keys=keys)
         result = self._counted(self._pending[1], log_headers)
         self._pending = None
         return result

@@ -10,6 +10,7 @@ import threading
 from abc import abstractmethod
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import replace
 from functools import partial
 from operator import attrgetter
 from typing import TypeVar
@@ -107,7 +108,7 @@ class BaseSqlSink(SinkConnector):
         return problems
 
     def start(self) -> None:
-        self._options = options = self._sink_options()
+        self._options = options = replace(self._sink_options(), reads_one_topic=self.reads_one_topic)
         self._database = self._open_database()
         self._database.statement_rows = options.statement_rows
         is_changed = options.is_written or options.field_types or "${source." in options.table_format

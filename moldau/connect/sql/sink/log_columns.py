@@ -86,19 +86,35 @@ class LogColumns:
         if self._options.requires_log_columns:
             return False
         table = self._tables.get(name)
-        return bool(self._misfitting(table, fields, values_of)) or self._share_a_column(table, fields)
+        is_renamed = self._share_a_column(table, fields) or _stored_apart(table, fields)
+        return bool(is_renamed or self._misfitting(table, fields, values_of))
 
-    def adapted(self, name: TableName, change: RowChange, record: SinkRecord) -> RowChange:
-        """Return a log record's row without what its table cannot store, and with a column for each field."""
-        row = change.fields
-        if row is None or not is_log_record(record):
-            return change
-        table = self._tables.get(name)
-        misfits = self._misfitting(table, row, lambda field: [row[field]]).difference(change.key)
+    def adapted(self, name: TableName, changes: Sequence[RowChange], records: Sequence[SinkRecord]) -> list[RowChange]:
+        """Return the changes, those of log records without what the table cannot store and with a column per field."""
+        table, result = self._tables.get(name), list(changes)
+        rows: dict[int, dict[str, Any]] = {}
+        names: dict[str, str] = {}  # for the whole batch: a field keeps its column in a row without its namesake
+        for index, (change, record) in enumerate(zip(changes, records, strict=True)):
+            if change.fields is not None and is_log_record(record):
+                rows[index] = row = self._storable(name, table, change.fields, change.key)
+                names |= _stored_apart(table, row)
+                if self._share_a_column(table, row):
+                    distinct = self._distinct_names(table, list(row), change.key)
+                    names |= {field: column for field, column in distinct.items() if column != field}
+        for index, row in rows.items():
+            key = changes[index].key
+            own = {field: names[field] for field in row if field in names and field not in key}
+            if not row.keys().isdisjoint(own.values()) or self._share_a_column(table, list(map(own.get, row, row))):
+                own = self._distinct_names(table, list(row), key)
+            result[index] = RowChange({own.get(field, field): value for field, value in row.items()}, key)
+        return result
+
+    def _storable(
+        self, name: TableName, table: SqlTable | None, row: Mapping[str, Any], keys: Collection[str]
+    ) -> dict[str, Any]:
+        misfits = self._misfitting(table, row, lambda field: [row[field]]).difference(keys)
         self.misfits.update((name, field) for field in misfits if row[field] is not None)
-        fields = [field for field in row if field not in misfits]
-        names = self._distinct_names(table, fields, change.key) if self._share_a_column(table, fields) else {}
-        return RowChange({names.get(field, field): row[field] for field in fields}, change.key)
+        return {field: value for field, value in row.items() if field not in misfits}
 
     def _misfitting(self, table: SqlTable | None, fields: Collection[str], values_of: _ValuesOf) -> set[str]:
         """The fields that can have no writable column, and the repeated ones whose column is meant for other data."""
@@ -134,9 +150,9 @@ class LogColumns:
     def _distinct_names(self, table: SqlTable | None, fields: Sequence[str], keys: Collection[str]) -> dict[str, str]:
         """Of names such as `Message` and `message`, all but one get underscores."""
 
-        def rank(field: str) -> tuple[bool, ...]:
+        def rank(field: str) -> tuple[bool | str, ...]:
             is_exact = table is not None and table.column(field) == field
-            return field not in keys, field in REPEATED_FIELDS, field not in COMMON, not is_exact
+            return field not in keys, field in REPEATED_FIELDS, field not in COMMON, not is_exact, field.swapcase()
 
         names: dict[str, str] = {}
         taken: set[str] = set()
@@ -147,3 +163,11 @@ class LogColumns:
             names[field] = free
             taken.add(self._column(table, free))
         return names
+
+
+def _stored_apart(table: SqlTable | None, fields: Iterable[str]) -> dict[str, str]:
+    """The fields such as `ID` that earlier records have given a column `ID_` beside `id`, with those columns."""
+    if table is None:
+        return {}
+    inexact = (field for field in fields if field not in table.columns and table.column(field) is not None)
+    return {field: f"{field}_" for field in inexact if f"{field}_" in table.columns}

@@ -41,7 +41,9 @@ def key_of(options: SinkOptions, record: SinkRecord) -> Mapping[str, Any]:
     if mode == "none":
         return {}
     if mode == "kafka":
-        return dict(zip(names or _KAFKA_COLUMNS, (record.topic, record.partition, record.offset), strict=True))
+        # A router may give two topics one name. With one topic, the routed name stays: existing rows have it.
+        topic = record.topic if options.reads_one_topic else record.original_topic or record.topic
+        return dict(zip(names or _KAFKA_COLUMNS, (topic, record.partition, record.offset), strict=True))
     part, which = (record.key, "key") if mode == "record_key" else (record.value, "value")
     if part is None:
         raise ValueError(f"it has no {which}, from which {options.names.pk_mode} takes the primary key")

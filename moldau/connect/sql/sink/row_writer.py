@@ -75,7 +75,7 @@ class RowWriter:
         known = list(schemas.values())
         written, fields = _written(changes)
         if not captured and self.logs.needs_adapting(name, fields, lambda field: [row.get(field) for row in written]):
-            changes = [self.logs.adapted(name, *pair) for pair in zip(changes, records, strict=True)]
+            changes = self.logs.adapted(name, changes, records)
             written, fields = _written(changes)
         fill = partial(self._fill, known) if captured else None
         required = fields if captured else self.logs.required(name, fields, keys, written, records)

@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 
 from moldau.connect.encoded_records import JsonValues
+from moldau.connect.log_keys import log_header
 from moldau.connect.patterns import Match, Pattern
 from moldau.connect.records import SameKeyRecords, Schema, Texts
 from moldau.connect.settings import BadSettings, Secret, Setting
@@ -112,6 +113,9 @@ class Redact(MasksCopies, LogTransform):
                 self._redact(record)
             if record.key is key:
                 record.key = self._key(key, counts, 1)
+                if record.headers and record.key is not key and type(key) is str:
+                    mark = log_header(key)
+                    record.headers = [log_header(record.key) if header == mark else header for header in record.headers]
             record.value_schema = self._schema(record.value_schema, record.value, value)
             record.key_schema = self._schema(record.key_schema, record.key, key)
         return record
@@ -279,6 +283,8 @@ class Redact(MasksCopies, LogTransform):
         if not self._redacts_keys and not self._has_warned:
             logger.warning("Redact left a match in a record's key; set mode=hash, or keys to true or false")
             self._has_warned = True
+        if self._redacts_keys and type(key) is str:
+            self.redacted_keys[key] = clean
         return clean if self._redacts_keys else key
 
     def _schema(self, schema: Schema | None, data: Any, before: Any) -> Schema | None:

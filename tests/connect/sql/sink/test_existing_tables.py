@@ -123,6 +123,28 @@ def test_fields_of_a_log_record_that_differ_only_in_case_get_a_column_each(sqlit
     assert sqlite.sql("SELECT message, message_, level, level_ FROM t") == [("a", "m", "x", "info")] * 2
 
 
+def test_names_that_differ_only_in_case_keep_their_columns_in_any_order_and_alone(sqlite: Target) -> None:
+    with started(sqlite.url, CREATES) as sink:
+        sink.put(records(LINE | {"ID": 10}, LINE | {"ID": 20, "id": 2}, LINE | {"id": 3, "ID": 30}))
+        sink.put(records(LINE | {"ID": 40}))
+    assert sqlite.sql("SELECT id, ID_ FROM t") == [(None, 10), (2, 20), (3, 30), (None, 40)]
+
+
+@pytest.mark.parametrize(("topics", "stored"), [(["api", "web"], ["api", "web"]), (["web"], ["t"])])
+def test_routed_records_of_two_topics_do_not_replace_each_other(
+    sqlite: Target, topics: list[str], stored: list[str]
+) -> None:
+    sink = SqlSink("c", {"connection.url": sqlite.url, "pk.mode": "kafka", "insert.mode": "upsert"} | CREATES)
+    sink.reads_one_topic = len(topics) == 1
+    try:
+        sink.start()
+        sink.open([TopicPartition(topic, 0) for topic in topics])
+        sink.put([SinkRecord("t", 0, 0, None, LINE, original_topic=topic) for topic in topics])
+    finally:
+        sink.stop()
+    assert sqlite.sql("SELECT __connect_topic FROM t ORDER BY 1") == [(topic,) for topic in stored]
+
+
 def test_records_with_a_name_in_different_cases_share_a_new_column(sqlite: Target) -> None:
     with started(sqlite.url, CREATES) as sink:
         sink.put(records({"Host": "a"}, {"host": "b"}))
