@@ -511,7 +511,11 @@ class QuorumDriver(QuorumReplica):
 
     def _check_voters(self) -> None:
         voters, me = self.voters, self.me
-        if voters.is_alone(me) or (self.host.links is not None and (self.nodes.voters or self.nodes.bootstrap)):
+        others = [voter for voter in voters.voters if voter.key.id != me.id]
+        # The first node of a grown cluster has no addresses in its settings, but its log has them.
+        has_grown = bool(others and self.nodes.endpoints) and all(voter.endpoints for voter in others)
+        knows_others = has_grown or self.nodes.voters or self.nodes.bootstrap
+        if voters.is_alone(me) or (self.host.links is not None and knows_others):
             return
         if voters.ids != (me.id,):
             raise StorageError(

@@ -15,9 +15,10 @@ from moldau.core.quorum import quorum_state, snapshot
 from moldau.core.quorum.config import QuorumConfig
 from moldau.core.quorum.driver import QuorumDriver
 from moldau.core.quorum.entries import ControlType, LogEntry, control_batch, read_entries
+from moldau.core.quorum.environment import QuorumNodes
 from moldau.core.quorum.quorum_state import ElectionState
 from moldau.core.quorum.snapshot import SnapshotId
-from moldau.core.quorum.voters import ReplicaKey, Voter, VoterSet, to_record
+from moldau.core.quorum.voters import ReplicaKey, Voter, VoterEndpoint, VoterSet, to_record
 from tests.support.metadata.manual_log import DIRECTORY, Node
 
 
@@ -300,6 +301,21 @@ def test_a_quorum_of_others_is_not_joined() -> None:
     node = with_voters(lambda node: VoterSet((Voter(node.me), Voter(ReplicaKey(2, bytes(16))))))
     with pytest.raises(StorageError, match="a metadata quorum of nodes 1, 2"):
         leading(node)
+
+
+def test_the_first_node_of_a_grown_quorum_finds_the_others_in_its_log() -> None:
+    other = Voter(ReplicaKey(2, b"2" * 16), (VoterEndpoint("CONTROLLER", "two", 9093),))
+    node = with_voters(lambda node: VoterSet((Voter(node.me), other)))
+
+    def load(*listeners: VoterEndpoint) -> QuorumDriver:
+        host, nodes = node.host._replace(links=cast(Any, object())), QuorumNodes(endpoints=listeners)
+        quorum = QuorumDriver(cast(PartitionLog, node.log), DIRECTORY, host, node.me, node.config, nodes)
+        quorum.load(Machine())
+        return quorum
+
+    assert load(VoterEndpoint("CONTROLLER", "one", 9093)).voters.ids == (1, 2)
+    with pytest.raises(StorageError, match="a metadata quorum of nodes 1, 2"):
+        load()  # without a controller listener, the others could not reach it
 
 
 def test_the_vote_of_another_directory_is_not_used() -> None:
