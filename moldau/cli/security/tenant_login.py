@@ -105,18 +105,26 @@ def login_file(connection: Connection, path: str, user: str, address: str | None
             {each.name: each.value or "" for each in describe_broker_configs(brokers, node)}
             for node in sorted(brokers.nodes())
         ]
-        hosts = [host for _, (host, _) in sorted(brokers.nodes().items())]
+        addresses = [address for _, address in sorted(brokers.nodes().items())]
     own = connection.settings.get("security.protocol", "").upper()
     if address is not None:
         protocol, bootstrap = _parse_address(address)
     elif own in SASL_PROTOCOLS:
-        protocol, bootstrap = own, connection.bootstrap
+        protocol, bootstrap = own, _with_all_brokers(connection.bootstrap, addresses)
     else:
-        protocol, bootstrap = _sasl_listener(configs, hosts)
+        protocol, bootstrap = _sasl_listener(configs, [host for host, _ in addresses])
     tls = _trust(connection) if protocol == "SASL_SSL" else {}
     return LoginFile(
         Path(path), user, bootstrap, protocol, _mechanism(connection, protocol, bootstrap, configs[0]), tls
     )
+
+
+def _with_all_brokers(bootstrap: str, brokers: list[tuple[str, int]]) -> str:
+    """New connections begin at a bootstrap server, so a login with one address would depend on that broker."""
+    if len(brokers) < 2:
+        return bootstrap
+    given = [split_address(server) for server in bootstrap.split(",")]
+    return ",".join(_server(*address) for address in dict.fromkeys([*given, *brokers]))
 
 
 def _parse_address(address: str) -> tuple[str, str]:

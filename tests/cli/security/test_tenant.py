@@ -16,10 +16,12 @@ from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.cli.platform.platform_file import parse_platform
 from moldau.cli.platform.resources import apply_resources
+from moldau.cli.security import tenant_login
 from moldau.client.admin import tenant_deletion, tenants, users
 from moldau.client.admin.admin_client import Admin
-from moldau.client.config import Connection
+from moldau.client.config import Connection, split_address
 from moldau.client.errors import Unreachable
+from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ConfigError
 from tests.support.brokers.ports import free_port
 from tests.support.clients.group_members import wait_until
@@ -156,6 +158,19 @@ def test_save_overwrites_nothing_and_creates_nothing_if_it_cannot_write(moldau: 
     assert "tenant blue already exists" in moldau("tenant create blue --save new", Exit.ERROR)
     assert "blue/admin already exists" in moldau("tenant alter blue --save new", Exit.ERROR)
     assert moldau.json("tenant alter blue --save new --user second")["admins"] == ["User:admin", "User:second"]
+
+
+def test_a_saved_login_names_every_broker(moldau: Shell, site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    first, second = split_address(site.root.bootstrap), ("127.0.0.1", free_port())
+
+    class TwoBrokers(BrokerPool):
+        def nodes(self) -> dict[int, tuple[str, int]]:
+            return {1: first, 2: second}
+
+    monkeypatch.setattr(tenant_login, "BrokerPool", TwoBrokers)
+    monkeypatch.setattr(tenant_login, "describe_broker_configs", lambda *_: [])
+    moldau("tenant create red --save red.properties")
+    assert f"bootstrap.servers={site.root.bootstrap},127.0.0.1:{second[1]}\n" in Path("red.properties").read_text()
 
 
 def test_a_rerun_completes_an_interrupted_creation(moldau: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
