@@ -1,6 +1,7 @@
 """Puts the records that `moldau log records` prints back into their partitions, with their timestamps.
 
-Such a line has the field `restore`, with the partition count of the backed-up topic. The first also has its settings.
+Such a line has the field `restore`, with the partition count of the backed-up topic. The first also has its settings
+and its replication factor.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from confluent_kafka import KafkaException
 from moldau.cli.common.errors import CliError
 from moldau.cli.common.output import message
 from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.replication_factor import FACTOR_REJECTED
 from moldau.client.config import Connection
 from moldau.client.producer.batch_limit import DEFAULT_BYTES
 from moldau.core.base.errors import MoldauError
@@ -31,12 +33,13 @@ _DELIVERY_MS = 60_000  # a record ages until the broker checks its timestamp
 
 
 class RecordOrigin(NamedTuple):
-    """Where a record was. `partitions` and `configs` are its topic's."""
+    """Where a record was. `partitions`, `configs` and `replicas` (0 if unknown) are its topic's."""
 
     partition: int
     timestamp: int
     partitions: int
     configs: Mapping[str, str]
+    replicas: int
 
 
 def origin_of(item: Mapping[str, Any]) -> RecordOrigin | None:
@@ -44,7 +47,8 @@ def origin_of(item: Mapping[str, Any]) -> RecordOrigin | None:
     restore = item.get("restore")
     if not isinstance(restore, dict) or "partitions" not in restore:
         return None
-    origin = RecordOrigin(item["partition"], item["timestamp"], restore["partitions"], dict(restore.get("configs", {})))
+    configs, replicas = dict(restore.get("configs", {})), int(restore.get("replicas", 0))
+    origin = RecordOrigin(item["partition"], item["timestamp"], restore["partitions"], configs, replicas)
     if any(type(number) is not int for number in origin[:3]) or not 0 <= origin.partition < origin.partitions:
         raise ValueError("not a partition and a timestamp")
     return origin
@@ -54,7 +58,13 @@ def create_as_backed_up(connection: Connection, topic: str, first: RecordOrigin)
     """Some settings can be given only at creation. False, after a warning, if the cluster rejects the topic."""
     try:
         cluster = Admin(connection)
-        cluster.create_topic(topic, first.partitions, -1, _restored_configs(first))
+        replicas = first.replicas if first.replicas > 1 else -1  # the cluster's default is no worse than one
+        try:
+            cluster.create_topic(topic, first.partitions, replicas, _restored_configs(first))
+        except KafkaException as error:
+            if replicas < 0 or error.args[0].code() not in FACTOR_REJECTED:
+                raise
+            cluster.create_topic(topic, first.partitions, -1, _restored_configs(first))  # `RestoreTarget` warns
         cluster.new_topics([topic])
     except (KafkaException, MoldauError) as error:
         reason = error.args[0].str() if isinstance(error, KafkaException) else error
@@ -84,6 +94,12 @@ class RestoreTarget:
         if is_automatic:
             self._recreate(first)
         self.partitions = self._partition_count()
+        if first.replicas > (replicas := self._cluster.new_topics([topic])[0].replication_factor):
+            message(
+                f"warning: topic {topic} has replication factor {replicas}, and the backed-up one had "
+                f"{first.replicas}. To raise it: moldau reassign plan --topic {topic} "
+                f"--replication-factor {first.replicas}"
+            )
         if existed and self._has_records():
             message(
                 f"warning: topic {topic} is not empty. The restored records are appended, also those that it already "

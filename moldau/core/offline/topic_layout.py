@@ -14,14 +14,21 @@ from moldau.core.metadata import record_serde
 from moldau.core.metadata.formatter import METADATA_DIRECTORY
 from moldau.core.metadata.image.metadata_image import ResourceType
 from moldau.core.offline.verify_repair import batches_of
-from moldau.core.protocol.stored.metadata import ConfigRecord, PartitionRecord, RemoveTopicRecord, TopicRecord
+from moldau.core.protocol.stored.metadata import (
+    ConfigRecord,
+    PartitionChangeRecord,
+    PartitionRecord,
+    RemoveTopicRecord,
+    TopicRecord,
+)
 
 
 class TopicLayout(NamedTuple):
-    """`configs`: the settings that the topic overrides."""
+    """`configs`: the settings that the topic overrides. `replicas`: its replication factor, or 0 if unknown."""
 
     partitions: int
     configs: dict[str, str]
+    replicas: int = 0
 
 
 def topic_layout(topic: str, roots: Iterable[str]) -> TopicLayout | None:
@@ -35,21 +42,25 @@ def _read(topic: str, directory: Path) -> tuple[int, TopicLayout]:
     """The last offset that was read, and the layout at that offset."""
     topic_id, partitions, end = b"", 0, -1
     configs: dict[str, str] = {}
+    replicas: dict[int, int] = {}
     try:
         for end, value in _values(directory):  # noqa: B007 - the last one is returned
             match record_serde.decode(value):
                 case TopicRecord() as record if record.name == topic:
                     topic_id = record.topic_id
                 case RemoveTopicRecord() as record if record.topic_id == topic_id:
-                    topic_id, partitions, configs = b"", 0, {}
+                    topic_id, partitions, configs, replicas = b"", 0, {}, {}
                 case PartitionRecord() as record if record.topic_id == topic_id:
                     partitions = max(partitions, record.partition_id + 1)
+                    replicas[record.partition_id] = len(record.replicas)
+                case PartitionChangeRecord() as record if record.topic_id == topic_id and record.replicas:
+                    replicas[record.partition_id] = len(record.replicas)
                 case ConfigRecord(resource_type=ResourceType.TOPIC) as record if record.resource_name == topic:
                     configs.pop(record.name, None)
                     configs.update({} if record.value is None else {record.name: record.value})
     except (CorruptData, OSError):
         pass  # a live or damaged log: what came before still holds
-    return end, TopicLayout(partitions, configs)
+    return end, TopicLayout(partitions, configs, min(replicas.values(), default=0))  # a reassignment adds some
 
 
 def _values(directory: Path) -> Iterator[tuple[int, bytes]]:

@@ -7,12 +7,16 @@ import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from confluent_kafka import Producer
 
+from moldau.cli.broker import log_tools
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
+from moldau.client.admin.admin_client import Admin
+from moldau.core.offline.topic_reader import stored_layout
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.cli.commands import Commands
 
@@ -121,6 +125,18 @@ def test_a_limit_on_timestamps_does_not_reject_restored_records(moldau: Commands
     assert "topic again is not empty" in warnings
     assert "get the current time" in warnings
     assert len(records(moldau, "again")) == 16
+
+
+def test_the_replication_factor_is_asked_for_and_a_lower_one_is_reported(
+    moldau: Commands, restore: Callable[..., str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    layout = stored_layout("prices", [str(tmp_path / "data")])
+    assert layout.replicas == 1
+    monkeypatch.setattr(log_tools, "stored_layout", lambda *_: layout._replace(replicas=3))
+    with patch.object(Admin, "create_topic", autospec=True, side_effect=Admin.create_topic) as create:
+        assert "has replication factor 1, and the backed-up one had 3" in restore("again")
+    assert [call.args[3] for call in create.call_args_list] == [3, -1]
+    assert records(moldau, "again") == records(moldau, "prices")
 
 
 @pytest.mark.usefixtures("moldau")
