@@ -65,7 +65,9 @@ def shop(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Mon
 
 
 @pytest.mark.slow
-def test_the_lag_of_a_subscription_leaves_out_transaction_markers(shop: Shop, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_lag_of_a_subscription_leaves_out_transaction_markers(
+    shop: Shop, capsys: pytest.CaptureFixture[str]
+) -> None:
     async def note_in_both_partitions(transaction: Any) -> None:
         for stream in "abcd":
             await transaction.append(stream, [Noted()])
