@@ -90,6 +90,11 @@ _AFTER_CHANNEL = re.compile(rb"[\w-]++(?:\.[a-z][\w-]*+)*\.([A-Z]++):")
 _BETWEEN_PARTS = re.compile(
     rb"\||\]\[|/(?<=[A-Z]{4}.)|\[(?<=[A-Z]{4}.)"
 )  # a|ERROR|b, [17][error], ERROR/MainProcess, ERRO[0001]
+# A level after context such as [traceId=ab] or user=ann, or after the prefix of PostgreSQL on RDS.
+_AFTER_CONTEXT = re.compile(
+    rb'(?:(?:[\d\[][^\s"]*+|UTC|(?!msg=|message=)[\w.-]++=[^\s"]*+) ++)*?(?:\S*:\[\d++\]:)?'
+    rb"(?:(DEBUG|INFO|WARN|WARNING|ERROR|FATAL)|\[(debug|info|warn|warning|error)\]):? "
+)
 _PROCESS_FIELDS = (b"pid=", b"tid=", b"class=", b"jid=")  # Sidekiq writes them before the level
 _AROUND = b"[](){}<>|:,;.\"'=*"
 _BRACKETS = b"[](){}<>:*"
@@ -135,6 +140,8 @@ def _severity(line: bytes, *, guess: bool) -> str:
             return level
     if (status := (_STATUS if guess else _OWN_STATUS).search(line)) is not None:
         return _BY_STATUS.get(status[1], INFO)
+    if tokens and (context := _AFTER_CONTEXT.match(head)) is not None:
+        return _LEVELS[(context[1] or context[2]).lower()]
     return _by_prose(tokens) if guess else PLAIN
 
 

@@ -67,3 +67,20 @@ def test_the_summary_still_judges_by_words() -> None:
 @pytest.mark.parametrize(("line", "severity"), [("<191>x", "debug"), ("<3>x", "error"), ("<999>x", "plain")])
 def test_a_priority_is_at_most_191(line: str, severity: str) -> None:
     assert parser_of({"parser": "auto"}).value(line, {}, 0)["severity"] == severity
+
+
+@pytest.mark.parametrize(
+    ("line", "severity"),
+    [
+        ("2026-03-01 08:00:00.123 [worker] [traceId=9f] WARN shop.Stock - low", "warning"),
+        ("2026-03-01T08:00:00.123Z trace_id=9f span_id=1 ERROR 1 --- [worker] shop.Stock : none", "error"),
+        ("08:00:00.123 request_id=9f [info] Sent 200", "info"),
+        ("2026-03-01 08:00:00 UTC [7]: [1-1] user=bob,db=shop FATAL:  no such role", "critical"),
+        ("2026-03-01 08:00:00 UTC:10.0.0.1(40000):bob@shop:[7]:ERROR:  syntax", "error"),
+        ("2026-03-01 08:00:00 user=bob saw ERROR on the page", "plain"),
+        ("2026-03-01 08:00:00 user=bob msg=no ERROR today", "plain"),
+        ('2026-03-01 08:00:00 user=bob text="an ERROR today"', "plain"),
+    ],
+)
+def test_a_level_may_follow_context_fields(line: str, severity: str) -> None:
+    assert parser_of({"parser": "auto"}).value(line, {}, 0)["severity"] == severity
