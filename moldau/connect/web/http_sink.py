@@ -9,13 +9,16 @@ from urllib.parse import quote
 
 from moldau.client.net.http_client import BaseUrl, HttpResponse, basic_authorization
 from moldau.connect.records import SinkRecord
+from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.settings import BadSettings, Secret, Setting
-from moldau.connect.web.base import Invalid, Item, Limits, WebSink, json_line
+from moldau.connect.web.base import Invalid, Item, Limits, WebSink, is_web_page, json_line
 from moldau.connect.web.endpoint import Endpoint, parse_url
 from moldau.connect.web.settings import header_value, secret_text
 
 _URL = re.compile(r"(https?://[^/?#]+)([^#]*)", re.IGNORECASE)
 _VARIABLE = re.compile(r"\$\{([^}]*)\}")
+_DOCUMENT = re.compile(rb"<(?:!doctype\s+html|html|form)\b", re.IGNORECASE)  # many servers call a plain "ok" HTML
+_PASSWORD_INPUT = re.compile(rb"""\btype\s*=\s*["']?password\b""", re.IGNORECASE)
 _CONTENT_TYPES = {"json": "application/json", "ndjson": "application/x-ndjson", "string": "text/plain; charset=utf-8"}
 
 
@@ -141,7 +144,21 @@ class HttpSink(UrlSink):
         return is_long_key or super().blames_records(response)
 
     def accepted(self, items: list[Item], response: HttpResponse) -> tuple[list[Item], str | None]:
-        """A multi-status has a result for each record, but in a form that only its server defines."""
+        """A multi-status has a result for each record, but in a form that only its server defines.
+
+        A web page may come from a proxy that has not passed the records on. A login page certainly does.
+        """
+        if is_web_page(response) and _DOCUMENT.search(response.body):
+            if _PASSWORD_INPUT.search(response.body):
+                raise ConnectorTaskFailed(
+                    f"{self.endpoint.name} responds with a login page, so it has not taken the records: check the "
+                    "credentials, or the proxy in front of it. No record was skipped"
+                )
+            self.counts["web_page_responses"] += 1
+            self.reminders.warn(
+                "%s: %s responds with a web page; if that is a proxy's, %d records may not have arrived",
+                *(self.name, self.endpoint.name, len(items)),
+            )
         if response.status == HTTPStatus.MULTI_STATUS:
             self.counts["multi_status_responses"] += 1
             self.reminders.warn(

@@ -164,6 +164,21 @@ def test_a_multi_status_is_reported(server: WebServer, caplog: pytest.LogCapture
     assert "may have rejected some of 2 records" in caplog.text
 
 
+HTML = {"Content-Type": "text/html; charset=utf-8"}
+
+
+def test_a_login_page_acknowledges_nothing(server: WebServer) -> None:
+    server.script = [Reply(200, b'<html><form><input name="p" type="password"></form></html>', HTML)]
+    with pytest.raises(ConnectorTaskFailed, match="responds with a login page"):
+        Delivery(sink(server)).run(records_of(1, 2))
+
+
+@pytest.mark.parametrize(("body", "reported"), [(b"<!DOCTYPE html><title>Portal</title>", 1), (b"ok", 0)])
+def test_another_web_page_is_reported(server: WebServer, body: bytes, reported: int) -> None:
+    server.script = [Reply(200, body, HTML)]
+    assert Delivery(sink(server)).run(records_of(1, 2)).sink.counts.get("web_page_responses", 0) == reported
+
+
 def test_max_retries(server: WebServer) -> None:
     server.respond = lambda _: Reply(500)
     with pytest.raises(ConnectorTaskFailed, match=r"max\.retries=2"):
