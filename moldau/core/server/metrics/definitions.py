@@ -53,7 +53,7 @@ GLOBAL_PARTITIONS = _gauge("kafka_controller_kafkacontroller_globalpartitioncoun
 OFFLINE_PARTITIONS = _gauge("kafka_controller_kafkacontroller_offlinepartitionscount", "Partitions without a leader.")
 UNCLEAN_ELECTIONS = _counter(
     "kafka_controller_controllerstats_uncleanleaderelections_total",
-    "Elections of a leader that was not in sync.",
+    "Elections of a leader that may lack records.",
 )
 OFFLINE_DIRECTORIES = _gauge("kafka_log_logmanager_offlinelogdirectorycount", "Log directories that failed.")
 AT_MIN_ISR = _gauge(
