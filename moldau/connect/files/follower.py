@@ -113,6 +113,7 @@ class FileFollower:
         self._watched = watched
         self.left_out: dict[str, str] = {}  # what is not read, and why
         self.split_lines: dict[str, bool] = {}  # files of which a line was returned too early, and whether that is sure
+        self.long_lines: set[str] = set()  # files of which a line was returned in pieces
         self.reread: list[str] = []  # files that are read from their start although they begin like their predecessor
         self._last_line_ms = (0 if once else _IDLE_MS) if last_line_ms is None else last_line_ms
         self._checksums = checksums
@@ -656,6 +657,7 @@ class FileFollower:
         if end := self._end_of_cr_lines(tracker, handle, data):
             return self._block_of(tracker, handle, data[:end], "\r")
         if len(data) == MAX_LINE_BYTES:
+            self.long_lines.add(tracker.path)
             if len(feed) == 1:
                 data = data[: boundary_before(data.decode("latin-1"), len(data))]
             return self._block_of(tracker, handle, data[: whole_characters(data, tracker.encoding)])

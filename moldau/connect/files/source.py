@@ -57,6 +57,10 @@ _UNREAD_AT_STOP = (
     "%s: %s was deleted or replaced, and its last %d bytes were not read before the stop. They are lost unless a copy "
     "has them. If its last line has no line end, lower last.line.wait.ms."
 )
+_LONG_LINE = (
+    "%s: a line of %s exceeds 512 KiB, so it becomes several records. Each is parsed and filtered on its own: "
+    "a condition on the severity or another field may keep only the first"
+)
 _REREAD = (
     "%s: %s begins like the file that it replaced, but is read from its start, so lines may be repeated. "
     "If it is a copy, rename it into place when it is complete, or raise files.copy.wait.ms."
@@ -98,6 +102,7 @@ class FileSource(FileSettings, SourceConnector):
         self._skipping_since_ms = now_ms if self._skips_all else stored.skipping_since_ms
         self._left_out: set[str] = set()
         self._oversized: set[str] = set()  # files that were warned about
+        self._long_lines: set[str] = set()
         self._split: set[tuple[str, bool]] = set()  # likewise
         self._gap: str | None = None  # that was warned about
         self._look_s = self._scan_all_s = 0.0  # the earliest times for the next scan, and for the next full one
@@ -317,6 +322,10 @@ class FileSource(FileSettings, SourceConnector):
             if (path, is_sure) not in self._split:
                 self._split.add((path, is_sure))
                 logger.warning(_SPLIT_LINE if is_sure else _OPEN_LINE, self.name, printable(path))
+        while self._follower.long_lines:
+            if (path := self._follower.long_lines.pop()) not in self._long_lines:
+                self._long_lines.add(path)
+                logger.warning(_LONG_LINE, self.name, printable(path))
         while self._follower.reread:
             self.counts["reread_files"] += 1
             logger.warning(_REREAD, self.name, printable(self._follower.reread.pop()))

@@ -147,3 +147,12 @@ def test_a_private_key_that_is_logged_line_by_line() -> None:
     lines = [f"key {begin}", "MIIEow+/", "QUJD==", end, "QUJD", begin, "it was cut off", "QUJD"]
     results = one_by_one(chain_of("Redact", {"patterns": "secret"}), lines)
     assert results == ["key [REDACTED]", *["[REDACTED]"] * 3, "QUJD", "[REDACTED]", *lines[-2:]]
+
+
+@pytest.mark.parametrize(("words", "warnings"), [(MAX_LINE_BYTES, 1), (100, 0)])
+def test_a_source_warns_once_that_filters_see_the_pieces_of_a_long_line(
+    words: int, warnings: int, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    (tmp_path / "a").write_text("2026-01-05 10:11:12 ERROR " + "x " * words + "\n")
+    written(tmp_path / "a", {"parser": "auto"}, settings_of("Keep", {"condition": "severity >= 'error'"}))
+    assert caplog.text.count("Each is parsed and filtered on its own") == warnings
