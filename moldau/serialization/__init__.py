@@ -20,6 +20,7 @@ Import from the modules. None of them imports Protobuf or jsonschema before a sc
     schemas.values                         the Python types of values, and the two types that Python lacks
     wire_format.frame(data, headers), prefix(id)
                                            the schema id in a record
+    copy_origin.OriginMarker(connection)   the header for a byte copy of another tenant's record
 
 For people (CLI and console), with JSON values in place of Python values:
 

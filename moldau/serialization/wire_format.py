@@ -21,11 +21,13 @@ from moldau.serialization.schemas.errors import SchemaError
 BY_ID, BY_GUID = 0, 1  # the first byte
 ID_BYTES, GUID_BYTES = 5, 17  # including the first byte
 KEY_HEADER, VALUE_HEADER = "__key_schema_id", "__value_schema_id"
-ORIGIN_HEADERS = ("__connect.errors.topic", "__streams.errors.topic")  # where a dead letter was copied from
+UNIQUE_IDS_FROM = 1_000_000  # lower ids are imported, so they can mean another schema in another tenant
+ORIGIN_HEADER = "moldau.schema.origin"  # NAME@ID of the topic that the bytes were copied from
+ORIGIN_HEADERS = (ORIGIN_HEADER, "__connect.errors.topic", "__streams.errors.topic")  # Kafka's have only the name
 ORIGINS_MAX = 4
-TOPIC_SEPARATOR = ","  # no topic has it in its name
+TOPIC_SEPARATOR, TOPIC_ID_SEPARATOR = ",", "@"  # no topic has them in its name
 TO_WRITE = "*"  # after a topic that is named for a lookup: the record is yet to be written, so it need not exist
-_TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}")
+_TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}(@[A-Za-z0-9_-]{22})?")
 
 Headers = Mapping[str, bytes | str | None] | Iterable[tuple[str, bytes | str | None]]
 
@@ -63,7 +65,7 @@ def frame(data: bytes, headers: Headers | None = None, *, is_key: bool = False) 
 def schema_topics(topic: str, headers: Headers | None) -> str:
     """What to name as `topic` when a record's schema is looked up: its topic, then its origins, the latest first.
 
-    A dead letter keeps its bytes, so its id may be one of the tenant whose shared topic it came from.
+    A byte copy, such as a dead letter, may have an id of the tenant whose shared topic it came from.
     """
     if not headers or not topic:
         return topic
@@ -72,8 +74,10 @@ def schema_topics(topic: str, headers: Headers | None) -> str:
     if not values:
         return topic
     names = (value.decode("latin-1") if isinstance(value, bytes) else value for value in reversed(values))
-    origins = list(dict.fromkeys(filter(_TOPIC.fullmatch, names)))
-    return TOPIC_SEPARATOR.join([topic, *origins[:ORIGINS_MAX]])
+    origins: dict[str, str] = {}  # by name: the latest header counts, and ours follows Kafka's
+    for origin in filter(_TOPIC.fullmatch, names):
+        origins.setdefault(origin.partition(TOPIC_ID_SEPARATOR)[0], origin)
+    return TOPIC_SEPARATOR.join([topic, *origins.values()][: ORIGINS_MAX + 1])
 
 
 def _split_schema_id(data: bytes) -> SchemaFrame | None:

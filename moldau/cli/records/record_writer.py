@@ -22,6 +22,7 @@ from moldau.client.errors import NotFound
 from moldau.client.net.tls_renewal import TlsWatch
 from moldau.client.producer.batch_limit import batch_settings
 from moldau.core.base.errors import MoldauError
+from moldau.serialization.copy_origin import OriginMarker
 from moldau.serialization.schemas import exact_json
 from moldau.serialization.wire_format import header_name
 
@@ -75,9 +76,12 @@ class InvalidLine(ValueError):
 
 
 class InputLineParser:
-    """Parses lines into records. Line numbers in errors continue across calls."""
+    """Parses lines into records. Line numbers in errors continue across calls.
 
-    def __init__(self, shape: ProduceOptions) -> None:
+    `origins` marks the records that `consume` has printed as bytes, from a topic other than `topic`.
+    """
+
+    def __init__(self, shape: ProduceOptions, topic: str = "", origins: OriginMarker | None = None) -> None:
         if shape.key_separator == "":
             raise CliError("--key-separator is empty", code=Exit.USAGE, hint="-K : splits lines at their first colon")
         self._key = shape.key.encode() if shape.key is not None else None
@@ -85,6 +89,8 @@ class InputLineParser:
         self._headers = list(shape.headers) or None
         self._tombstones = shape.tombstones
         self._lines = 0
+        self._topic = topic
+        self._origins = None if shape.encode_value and shape.encode_value.has_schema else origins
         self._encode_key, self._encode_value = shape.encode_key, shape.encode_value
         # Readers prefer a schema id in a header to the one before the data, so it must not outlive its bytes.
         self._stale_headers = {
@@ -144,6 +150,8 @@ class InputLineParser:
             if self._stale_headers:
                 headers = [header for header in headers if header[0] not in self._stale_headers]
             key, value = _content(item, "key", self._encode_key), _content(item, "value", self._encode_value)
+            if self._origins is not None and isinstance(source := item.get("topic"), str) and source != self._topic:
+                headers += self._origins.added_headers(source, key, value, headers)
             if key is None:
                 key = _encoded(self._key, "key", self._encode_key)
             return key, value, headers + (self._headers or []) or None, origin_of(item)
@@ -168,7 +176,7 @@ class CliProducer:
         self._warnings = ClientErrorPrinter()
         self._trouble = FailureWatch(connection)
         self._acknowledgements = AckMonitor(self._trouble, connection.timeout_s)
-        self._parser = InputLineParser(shape)
+        self._parser = InputLineParser(shape, topic, OriginMarker(connection))
         self._connection = connection
         self._topic = topic
         self._is_new_topic = False

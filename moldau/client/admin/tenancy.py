@@ -10,7 +10,8 @@ from moldau.client.admin.features import describe_features
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.list_config_resources import ListConfigResourcesRequest, ListConfigResourcesResponse
-from moldau.security.tenants.settings import ID, TENANT_RESOURCE, TENANT_VERSION
+from moldau.security.tenants.settings import ID, SHARE, TENANT_RESOURCE, TENANT_VERSION
+from moldau.security.tenants.tenant import NAME_SEPARATOR
 
 
 def own_tenant(brokers: BrokerPool) -> str:
@@ -25,6 +26,21 @@ def own_tenant(brokers: BrokerPool) -> str:
     if result.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
         return names[0]
     return names[0] if [each.value for each in result.configs] == [brokers.metadata().cluster_id] else ""
+
+
+def may_be_foreign(brokers: BrokerPool, topic: str) -> bool:
+    """Whether a topic belongs to a tenant other than the user's, or the user may not find that out.
+
+    Raises Unreachable, LoginFailed.
+    """
+    names = visible_tenants(brokers)
+    if names == []:
+        return False
+    if own := own_tenant(brokers):
+        (result,) = describe_configs(brokers.any, TENANT_RESOURCE, [own], [SHARE + topic])
+        return bool(result.error_code or result.configs)
+    prefix, separator, _ = topic.partition(NAME_SEPARATOR)
+    return bool(separator) and (names is None or prefix in names)
 
 
 def visible_tenants(brokers: BrokerPool) -> list[str] | None:

@@ -18,10 +18,11 @@ from typing import Any, NamedTuple
 from moldau.registry import subjects
 from moldau.registry.store.records import SchemasRecord, encode, parse_value
 from moldau.registry.subjects import DEFAULT_CONTEXT, QualifiedSubject
+from moldau.serialization.wire_format import UNIQUE_IDS_FROM
 
 MARK = ".__tenant."
 RECORD_OVERHEAD = 512  # bytes that a record counts beyond its key and value
-IDS_FROM, IDS_UNTIL = 1_000_000, 2_000_000_000
+IDS_FROM, IDS_UNTIL = UNIQUE_IDS_FROM, 2_000_000_000
 
 _MARK = MARK.encode()
 _CONTEXT = re.compile(r"\.__tenant\.([a-z0-9-]+)\.([\w-]+)(\..+)?", re.ASCII | re.DOTALL)

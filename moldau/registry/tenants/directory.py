@@ -17,6 +17,7 @@ from moldau.client.config import Connection
 from moldau.client.errors import Unreachable, raise_for_error
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
+from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from moldau.registry.errors import RegistryError, store_error
 from moldau.security.tenants.settings import TENANT_RESOURCE, tenant_from
 from moldau.security.tenants.tenant import Tenant
@@ -58,6 +59,12 @@ class TenantDirectory:
         """False also if the registry may not describe the topic."""
         (topic,) = self._reconnecting(lambda: topic_metadata(self._pool(), stored_name)).topics
         return topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+
+    def topic_with_id(self, topic_id: bytes) -> str | None:
+        """Its stored name: empty if it was deleted, and None if the registry may not describe it."""
+        request = MetadataRequest([MetadataRequestTopic(topic_id=topic_id, name=None)], allow_auto_topic_creation=False)
+        (topic,) = self._reconnecting(lambda: self._pool().any.ask(request, MetadataResponse)).topics
+        return "" if topic.error_code == ErrorCode.UNKNOWN_TOPIC_ID else topic.name or None
 
     def all(self) -> list[Tenant]:
         found = [each.tenant for each in self._asking(lambda: list_tenants(self._connection))]

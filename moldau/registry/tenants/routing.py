@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from itertools import chain, islice
 from urllib.parse import urlsplit
 
+from moldau.core.base.ids import uuid_from_text
 from moldau.registry import subjects
 from moldau.registry.errors import AMBIGUOUS_ID, RegistryError
 from moldau.registry.rest.request_context import RegistryRequest
@@ -24,7 +25,7 @@ from moldau.registry.tenants.directory import TenantDirectory
 from moldau.registry.tenants.shared_topics import SchemaContent, content_of, shared_state, topic_named_by
 from moldau.security.acl import AclOperation
 from moldau.security.tenants.tenant import NAME_SEPARATOR, Tenant, some_of, tenant_name_problem
-from moldau.serialization.wire_format import ORIGINS_MAX, TO_WRITE, TOPIC_SEPARATOR
+from moldau.serialization.wire_format import ORIGINS_MAX, TO_WRITE, TOPIC_ID_SEPARATOR, TOPIC_SEPARATOR
 
 ID_DIGITS_MAX = 10
 FORBIDDEN, NOT_FOUND = 403, 404
@@ -84,7 +85,7 @@ class _Reader:
             if topics.endswith(TO_WRITE):
                 return self._by_id(topics.removesuffix(TO_WRITE))
             topic, *origins = topics.split(TOPIC_SEPARATOR)
-            return self._of_dead_letter(topic, origins[:ORIGINS_MAX]) if origins else self._of_record(topic)
+            return self._of_copy(topic, origins[:ORIGINS_MAX]) if origins else self._of_record(topic)
         named = None if own.state.versions(subject, deleted=True) else self._shared(topic_named_by(subject) or "")
         return named or own._replace(shared_views=self._shared_views)
 
@@ -105,16 +106,20 @@ class _Reader:
         tenant, chosen = self._tenant, self._by_id(topic)
         if tenant is None or not topic or topic in tenant.shares or self._is_unique():
             return chosen
-        mine = _content(chosen)
-        if mine is None or self._has_subject_with_id(topic):
+        if self._has_subject_with_id(topic) or not self._is_disputed(chosen):
             return chosen
-        states = list(self._whole.state.tenants.values())
-        is_disputed = any(content_of(state, version) != mine for state in states for version in self._wanted(state))
-        if is_disputed and self._directory.lacks_topic(tenant.stored_name(topic)):
+        if self._directory.lacks_topic(tenant.stored_name(topic)):
             raise RegistryError(40403, f"Schema {self._id()} not found: topic {topic[:249]} does not exist")
         return chosen
 
-    def _of_dead_letter(self, topic: str, origins: list[str]) -> RegistryRequest:
+    def _is_disputed(self, chosen: RegistryRequest) -> bool:
+        """Whether any tenant means another schema by the id than this response would."""
+        content, states = _content(chosen), list(self._whole.state.tenants.values())
+        return content is not None and any(
+            content_of(state, version) != content for state in states for version in self._wanted(state)
+        )
+
+    def _of_copy(self, topic: str, origins: list[str]) -> RegistryRequest:
         """The origin decides, unless the record was serialized again on its way, which keeps its headers too."""
         own, source = self._own, topic
         for origin in origins:
@@ -125,7 +130,7 @@ class _Reader:
         # A subject that is named after a record may be in use in any of the caller's topics.
         may_be_own = self._owner(topic) is None and any(not topic_named_by(mine.subject) for mine in _resolved(own))
         if may_be_own and source != topic and _content(chosen) != _content(own):
-            raise self._ambiguous([topic, source], "Its record is a dead letter: decode the original instead")
+            raise self._ambiguous([topic, source], "Its record is a copy: decode the original instead")
         return chosen
 
     def _has_subject_with_id(self, topic: str) -> bool:
@@ -134,12 +139,22 @@ class _Reader:
         return any(topic_named_by(version.subject) == topic for version in self._wanted(self._own.state))
 
     def _callers_name(self, origin: str, topic: str) -> str:
-        """`origin` is a name in the tenant that owns `topic`. Raises RegistryError if the caller has none for it."""
+        """The caller's name for the origin of a record of `topic`. Raises RegistryError if it has none that is safe.
+
+        The origin's id decides. Without one, its name counts, which is one in the tenant that owns `topic`.
+        """
+        origin, _, topic_id = origin.partition(TOPIC_ID_SEPARATOR)
         name, local_name = self._stored(topic)
-        writer = self._directory.named(name) if local_name and not tenant_name_problem(name) else None
-        if writer is None:
-            return topic if self._tenant is not None and local_name else origin
-        stored = writer.shares.get(origin) or writer.stored_name(origin)
+        stored = self._topic_with_id(topic_id)
+        if stored == "":
+            if not self._is_unique() and self._is_disputed(self._by_id(topic)):
+                raise RegistryError(40403, f"Schema {self._id()} not found: its record's origin {origin} was deleted")
+            return topic
+        if stored is None:
+            writer = self._directory.named(name) if local_name and not tenant_name_problem(name) else None
+            if writer is None:
+                return topic if self._tenant is not None and local_name else origin
+            stored = writer.stored_topic(origin)
         if self._tenant is None:
             return stored
         owner, _, owners_name = stored.partition(NAME_SEPARATOR)
@@ -147,8 +162,16 @@ class _Reader:
             return owners_name
         alias = next((alias for alias, shared in self._tenant.shares.items() if shared == stored), None)
         if alias is None and owner != name and not self._is_unique():
-            raise RegistryError(40403, f"Schema {self._id()} not found: {origin} is not shared with your tenant")
+            reason = f"the topic that its record was copied from as {origin} is not shared with your tenant"
+            raise RegistryError(40403, f"Schema {self._id()} not found: {reason}")
         return alias or topic
+
+    def _topic_with_id(self, text: str) -> str | None:
+        try:
+            topic_id = uuid_from_text(text)
+        except ValueError:
+            return None
+        return self._directory.topic_with_id(topic_id)
 
     def _in_foreign_topic(self, topic: str, owner: RegistryState) -> RegistryRequest:
         """A request with the owner's schema, or one that does not find it."""

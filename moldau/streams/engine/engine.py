@@ -13,6 +13,7 @@ from functools import partial
 import numpy as np
 import polars as pl
 
+from moldau.serialization.copy_origin import OriginMarker
 from moldau.streams.columnar.batch import HEADERS, KEY
 from moldau.streams.columnar.records import RecordColumns, from_lists
 from moldau.streams.columnar.serde import ValueSerde
@@ -72,6 +73,7 @@ class StreamEngine:
         self.write = write
         self.dropped: Counter[str] = Counter()
         self.recent_drops = RecentDrops()
+        self.origins: OriginMarker | None = None  # for dead letters; a worker sets it
         self.fed: Counter[str] = Counter()  # records, by topic
         self.tables: dict[tuple[str, int], TablePartition] = {}
         self.join_tables = JoinTables(plan, partitions, self.formats, self.memory, write)
@@ -332,7 +334,8 @@ class StreamEngine:
         return table
 
     def _policy(self, root: Step) -> ErrorPolicy:
-        return ErrorPolicy(self.plan.stream_of(root), self.write, self.dropped, self.clock, self.recent_drops)
+        source = self.plan.stream_of(root)
+        return ErrorPolicy(source, self.write, self.dropped, self.clock, self.recent_drops, self.origins)
 
     def _drop(self, reason: str, record: tuple[str, int, int]) -> None:
         self.dropped[reason] += 1

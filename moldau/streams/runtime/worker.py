@@ -24,6 +24,7 @@ from moldau.client.errors import TlsFailed, Unreachable
 from moldau.client.pipeline.model import PipelineError
 from moldau.client.producer.batch_limit import batch_settings
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
+from moldau.serialization.copy_origin import OriginMarker
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.engine.engine import Partition, StreamEngine
 from moldau.streams.engine.recent_drops import RecentDrops
@@ -190,6 +191,7 @@ class StreamWorker:
                 )
                 engine.clock.budget, engine.clock.user_loop = self._budget, self._user_loop
                 engine.formats.topic_exists = RouteTargets(self.connection).exists
+                engine.origins = OriginMarker(self.connection, ids)
                 engine.fed.update(session.fed)
                 engine.dropped.update(session.dropped)
                 engine.recent_drops = self.recent_drops

@@ -17,8 +17,10 @@ from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 
+from moldau.cli.records.formatters import as_json
 from moldau.cli.records.key_value_formats import OutputDecoder
 from moldau.cli.records.record_reader import CliConsumer
+from moldau.cli.records.record_writer import CliProducer, ProduceOptions
 from moldau.client.admin import tenants
 from moldau.client.admin.acls import create_acls
 from moldau.client.admin.admin_client import Admin
@@ -31,6 +33,7 @@ from moldau.registry.rest.request_context import ACCEPT_UNKNOWN_HEADER
 from moldau.registry.server import RegistryServer, RegistrySettings
 from moldau.registry.tenants.decisions import TenantSchemaLimits
 from moldau.security import acl_text
+from moldau.serialization.copy_origin import OriginMarker
 from moldau.serialization.errors import InvalidData
 from moldau.serialization.registry_client import RegistryClient, RegistryRejected, SchemaReference
 from moldau.serialization.schema_cache import SchemaCache, wait_for_registry
@@ -573,3 +576,90 @@ def test_an_imported_id_can_be_written_to_a_topic_that_is_yet_to_be_created(serv
     colliding_payments(served)
     writing = SchemaCache(SerializerSettings(schema_id=1, recheck_ms=0), [served.client("blue/admin")])
     assert wait_for_registry(partial(RegistrySerializer(writing, "AVRO", "new", None), OF_BLUE)) == PAYMENT
+
+
+def first_record(connection: Connection, topic: str) -> Any:
+    with CliConsumer(connection, [topic], start="start", stop=False, count=1, group=None, partitions=()) as reader:
+        return next(reader.batches())[0]
+
+
+def decoded_copy(served: Served, user: str = "blue/admin", topic: str = "dlq") -> Any:
+    """The value of the topic's first record, or why there is none."""
+    copy = first_record(served.site.connection(user), topic)
+    result = SchemaDecoder(served.client(user)).decode(copy.value(), copy.headers(), topic=topic)
+    assert result is not None
+    return result.problem or result.value
+
+
+def copy_by_commands(connection: Connection, source: str, target: str) -> None:
+    producer = CliProducer(connection, target, ProduceOptions(form="ndjson"))
+    producer.write([msgspec.json.encode(as_json(first_record(connection, source)))])
+    producer.finish()
+
+
+def copy_by_console(served: Served, _: Path) -> None:
+    with Web({"here": served.site.connection("blue/admin")}, ConsoleOptions()) as web:
+        log_in(web, "blue/admin", PASSWORD)
+        assert web.post("/topics/red-pay/resend", {"partition": "0", "offset": "0", "to": "dlq"}).status == 200
+
+
+def copy_by_sink(served: Served, folder: Path) -> None:
+    """The default dead letters, without Kafka Connect's headers."""
+    sink = {"name": "out", "connector.class": "FileStreamSink", "topics": "red-pay", "file": str(folder / "out")}
+    sink |= {"value.converter": "JsonConverter", "errors.tolerance": "all", "errors.deadletterqueue.topic.name": "dlq"}
+    with worker_of(served.site, "blue", folder, {"key.converter": "StringConverter"}) as worker:
+        worker.await_ready()
+        assert worker.put(sink) == 201
+        first_record(served.site.connection("blue/admin"), "dlq")
+
+
+def copy_by_stream_program(served: Served, _: Path) -> None:
+    app = App("json")
+    app.stream("red-pay", value=Payment, errors="skip", dead_letters="dlq").to("out")
+    StreamWorker(app.plan(), served.site.connection("blue/admin"), ShutdownFlag(), once=True).run()
+
+
+def copy_by_produce(served: Served, _: Path) -> None:
+    copy_by_commands(served.site.connection("blue/admin"), "red-pay", "dlq")
+
+
+@pytest.mark.parametrize("copy", [copy_by_console, copy_by_sink, copy_by_stream_program, copy_by_produce])
+def test_a_byte_copy_keeps_its_owners_schema_when_the_shares_name_is_reused(
+    served: Served, tmp_path: Path, copy: Callable[[Served, Path], None]
+) -> None:
+    colliding_payments(served)
+    served.topic("blue", "dlq")
+    copy(served, tmp_path)
+    assert decoded_copy(served) == OF_RED
+    move_share_to_green(served)
+    assert "is not shared with your tenant" in decoded_copy(served)
+    assert decoded_copy(served, "root", "blue.dlq") == OF_RED
+    tenants.share_topic(served.site.root, "red", "pay", "blue", "renamed")
+    assert decoded_copy(served) == OF_RED
+    Admin(served.site.connection("red/admin")).delete_topic("pay")
+    assert "red-pay was deleted" in decoded_copy(served)
+
+
+def test_a_copy_of_a_copy_keeps_its_owners_schema(served: Served) -> None:
+    blue = colliding_payments(served)
+    for source, target in (("red-pay", "dlq"), ("dlq", "second")):
+        served.topic("blue", target)
+        copy_by_commands(blue, source, target)
+    assert decoded_copy(served, topic="second") == OF_RED
+
+
+def test_only_imported_ids_of_other_tenants_topics_are_marked(served: Served) -> None:
+    blue, root = OriginMarker(colliding_payments(served)), OriginMarker(served.site.root)
+    assert blue.added_headers("red-pay", PAYMENT, None, [])
+    assert root.added_headers("red.pay", None, PAYMENT, [])
+    assert not blue.added_headers("pay", None, PAYMENT, [])
+    assert not blue.added_headers("red-pay", b"key", b"\0\1\0\0\0 has a unique id", [])
+
+
+def test_a_record_that_was_serialized_again_is_copied_with_its_new_schema(served: Served) -> None:
+    marker = OriginMarker(colliding_payments(served))
+    headers = marker.added_headers("red-pay", None, PAYMENT, [])
+    headers += marker.added_headers("pay", None, PAYMENT, headers)
+    result = SchemaDecoder(served.client("blue/admin")).decode(PAYMENT, headers, topic="dlq")
+    assert result is not None
+    assert result.value == OF_BLUE

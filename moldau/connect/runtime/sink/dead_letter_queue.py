@@ -21,6 +21,7 @@ from moldau.client.pipeline.model import RecordPosition
 from moldau.client.producer.batch_limit import batch_settings
 from moldau.connect.runtime.config import ConnectorConfig, SinkSettings
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, WorkerTask
+from moldau.serialization.copy_origin import OriginMarker
 from moldau.worker.failures import caused_by, reported_error
 
 logger = logging.getLogger("moldau.connect")
@@ -50,12 +51,18 @@ class DeadLetterQueue:
     """The error handler and dead letter queue of one task."""
 
     def __init__(
-        self, config: ConnectorConfig, settings: SinkSettings, connection: Connection, task: WorkerTask
+        self,
+        config: ConnectorConfig,
+        settings: SinkSettings,
+        connection: Connection,
+        task: WorkerTask,
+        origins: OriginMarker,
     ) -> None:
         self._config = config
         self._settings = settings
         self._connection = connection
         self._task = task
+        self._origins = origins
         self._producer: Producer | None = None
         self._rejected: list[KafkaError] = []
 
@@ -149,4 +156,4 @@ class DeadLetterQueue:
                 "exception.message": failure.why,
             }
             headers += [(f"__connect.errors.{name}", str(value).encode()) for name, value in context.items()]
-        return headers
+        return headers + self._origins.added_headers(message.topic() or "", message.key(), message.value(), headers)

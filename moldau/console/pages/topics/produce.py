@@ -24,6 +24,7 @@ from moldau.console.records.record_view import format_titles
 from moldau.console.records.subject_names import topic_of
 from moldau.console.services import registry
 from moldau.core.base.errors import MoldauError
+from moldau.serialization.copy_origin import OriginMarker
 from moldau.serialization.schemas import exact_json
 from moldau.serialization.schemas.errors import SchemaError
 from moldau.serialization.wire_format import frame, header_name
@@ -188,7 +189,10 @@ def resend(context: PageContext) -> Response:
     with context.login.brokers() as brokers:
         describe_topic(brokers, topic)  # fail here: a producer would auto-create a missing topic
     headers = [(name, _bytes(content)) for name, content in record.headers]
-    sent = produce_form.send(context.login.connection, topic, _bytes(record.key), _bytes(record.value), headers)
+    connection, key, value = context.login.connection, _bytes(record.key), _bytes(record.value)
+    if topic != record.topic:
+        headers += OriginMarker(connection).added_headers(record.topic, key, value, headers)
+    sent = produce_form.send(connection, topic, key, value, headers)
     return _done(context, topic, sent)
 
 
