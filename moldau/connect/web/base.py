@@ -8,7 +8,6 @@ meanwhile and is never blocked by a silent server. A record leaves the queue onl
 from __future__ import annotations
 
 import math
-import random
 import re
 import threading
 import time
@@ -26,6 +25,7 @@ from moldau.connect.batching import BatchingSink, Reject, TargetUnavailable
 from moldau.connect.converters.base import ConversionFailed
 from moldau.connect.converters.json_payloads import to_json
 from moldau.connect.records import Offsets, Schema, SinkRecord, TopicPartition
+from moldau.connect.retries import RetryPolicy
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.settings import Setting
 from moldau.connect.web.endpoint import Endpoint, NoResponse, retry_after_s
@@ -243,11 +243,8 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         self._sizes: list[int] = []  # of the next requests, the first one last: the parts of one that was split
         self._sent: list[Item] = []
         self._response: Future[HttpResponse] | None = None
-        self._failures = 0  # in a row
+        self._retries = RetryPolicy(max(self.backoff_ms, 1), self.backoff_max_ms, self.max_retries)
         self._rejections = 0  # of single records, since a request succeeded
-        self._why = ""  # of the last failure, until a request succeeds
-        self._retry_s = 0.0
-        self._not_before_s = 0.0  # the server's Retry-After, which also holds at a stop
         self._fatal = None
         self._is_committed = False  # all before the failure
 
@@ -280,8 +277,8 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
 
     def _report_waiting(self, has_backlog: bool) -> None:
         """Keep the worker from reading more. Raises TargetUnavailable."""
-        if self._why:
-            raise TargetUnavailable(self._why, max(self._retry_s - time.monotonic(), _SLICE_S))
+        if self._retries.error:
+            raise TargetUnavailable(str(self._retries.error), max(self._retries.left_s, _SLICE_S))
         if has_backlog:
             raise TargetUnavailable(f"{self.endpoint.name} takes records more slowly than they come", 0)
 
@@ -289,15 +286,15 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         """Send what is due, until a request fails. Wait for a response only if another request is ready."""
         deadline = time.monotonic() + longest_s
         if draining:
-            self._retry_s = self._not_before_s
+            self._retries.due_s = self._retries.allowed_s  # a stop skips the backoff, but not the server's Retry-After
         while not self._is_failing():
             now_s = time.monotonic()
-            is_urgent = draining or bool(self._why or self._sizes) or self._is_full()
+            is_urgent = draining or bool(self._retries.error or self._sizes) or self._is_full()
             if self._response is not None:
                 if not self._await(self._response, deadline if is_urgent else now_s):
                     return
                 self._finish(self._response)
-            elif not self._queue or now_s < self._retry_s or now_s > deadline:
+            elif not self._queue or self._retries.left_s or now_s > deadline:
                 return
             elif is_urgent or now_s >= self._linger_until_s:
                 self._begin()
@@ -338,11 +335,11 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         try:
             left, why = self._read(items, future.result())
             if why is None or len(left) < len(items):
-                self._failures, self._why = 0, ""
+                self._retries.reset()
             if why is not None:
                 self._wait(TargetUnavailable(why))
         except TargetUnavailable as error:
-            if isinstance(error, NoResponse) and self._failures and len(items) > 1:
+            if isinstance(error, NoResponse) and self._retries.error and len(items) > 1:
                 self.split(items)
             else:
                 self._sizes.append(len(items))  # the same request, which a server can recognize
@@ -374,14 +371,8 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         return items, None
 
     def _wait(self, error: TargetUnavailable) -> None:
-        if self._failures == self.max_retries:
-            self._fatal = ConnectorTaskFailed(
-                f"{error}, after max.retries={self.max_retries}; without that setting the sink keeps retrying"
-            )
-            return
-        self.counts["retried_requests"] += 1
-        longest_ms = min(self.backoff_ms << min(self._failures, 30), max(self.backoff_max_ms, self.backoff_ms))
-        now_s = time.monotonic()
-        self._failures, self._why = self._failures + 1, str(error)
-        self._not_before_s = now_s + (error.retry_after_s or 0)
-        self._retry_s = max(self._not_before_s, now_s + max(random.uniform(0.5, 1) * longest_ms, 1) / 1000)
+        if self._retries.failed(error):
+            self.counts["retried_requests"] += 1
+        else:
+            advice = "without that setting the sink keeps retrying"
+            self.fail_after_commit(f"{error}, after max.retries={self.max_retries}; {advice}")

@@ -12,9 +12,9 @@ from confluent_kafka import Message
 from moldau.connect.batching import BatchingSink, Reject, TargetUnavailable
 from moldau.connect.connector import BadRecords, SinkConnector
 from moldau.connect.records import Offsets, SinkRecord, TopicPartition
+from moldau.connect.runtime.outage import Outage
 from moldau.connect.runtime.sink.dead_letter_queue import DeadLetterQueue, Failure, FailureStage
 from moldau.connect.runtime.sink.sink_conversion import SinkBatch
-from moldau.connect.runtime.sink.target_outage import TargetOutage
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, WorkerTask
 from moldau.worker.tracing import HEADER, Tracer
 from moldau.worker.user_code import require_sync
@@ -39,7 +39,7 @@ class SinkDelivery:
     """The sink's `put`, for one run of a task."""
 
     def __init__(
-        self, sink: SinkConnector, task: WorkerTask, dead: DeadLetterQueue, target: TargetOutage, tracer: Tracer | None
+        self, sink: SinkConnector, task: WorkerTask, dead: DeadLetterQueue, target: Outage, tracer: Tracer | None
     ) -> None:
         self.written: dict[TopicPartition, int] = {}  # offsets after the records that the sink has accepted
         self.unsent: deque[_Batch] = deque()  # only while the target is unavailable

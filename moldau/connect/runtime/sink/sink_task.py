@@ -29,15 +29,15 @@ from moldau.connect.connector import SinkConnector
 from moldau.connect.records import TopicPartition
 from moldau.connect.runtime.acls import require_sink_rights
 from moldau.connect.runtime.config import MAX_POLL_RECORDS, ConnectorConfig, SinkSettings
-from moldau.connect.runtime.registry_outage import RegistryOutage
+from moldau.connect.runtime.outage import Outage, RegistryOutage
 from moldau.connect.runtime.sink.dead_letter_queue import DeadLetterQueue
 from moldau.connect.runtime.sink.deleted_records import DeletedRecords
 from moldau.connect.runtime.sink.sink_conversion import SinkConversion
 from moldau.connect.runtime.sink.sink_delivery import SinkDelivery
-from moldau.connect.runtime.sink.target_outage import TargetOutage
 from moldau.connect.runtime.sink.topic_ids import SinkTopicIds
 from moldau.connect.runtime.tasks import CertificatesRenewed, ConnectorTaskFailed, TaskState, WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
+from moldau.serialization.copy_origin import OriginMarker
 from moldau.serialization.errors import RegistryUnavailable
 from moldau.worker.tracing import Tracer
 
@@ -107,10 +107,11 @@ class SinkTask:
         self._connection = replace(connection, settings={**connection.settings, **client})
         self._certificates = TlsWatch(self._connection.settings, {**connection.settings, **config.dead_letter_client})
         self._tls_errors = TlsErrorLog()
-        self._dead = DeadLetterQueue(config, self._settings, connection, task)
+        self._origins = OriginMarker(self._connection)
+        self._dead = DeadLetterQueue(config, self._settings, connection, task, self._origins)
         self._deleted = DeletedRecords(config.name, task.counts)
         self._unopened: list[TopicPartition] = []  # assigned, but `open` found the target unavailable
-        self._target = TargetOutage(task, _ONCE_SILENCE_S)
+        self._target = Outage(task, _ONCE_SILENCE_S)
         self._commit_due_s = 0.0
         self._committed: dict[TopicPartition, int] = {}
         self._at_end: set[TopicPartition] = set()
@@ -122,7 +123,6 @@ class SinkTask:
         self._topic_ids = SinkTopicIds(self._cluster)
         self._outage = RegistryOutage(task, worker)
         self._held: list[Message] = []  # read, but not converted because the schema registry is unavailable
-        self._held_until_s = 0.0
         self._paused: set[TopicPartition] = set()
         self._assignments = 0  # how many it has had
         self._is_joining = True  # it waits for an assignment, so having no partitions is not the end for --once
@@ -195,10 +195,10 @@ class SinkTask:
             else:
                 self._target.end()
                 return True
-            while (self._target.left_s or self._task.is_paused) and not self._task.stopping.is_requested:
+            while (self._target.retries.left_s or self._task.is_paused) and not self._task.stopping.is_requested:
                 if self._task.is_paused:
                     self._task.working(TaskState.PAUSED)
-                time.sleep(min(self._target.left_s or _POLL_S, _POLL_S))
+                time.sleep(min(self._target.retries.left_s or _POLL_S, _POLL_S))
         return False
 
     def _work(self) -> None:
@@ -248,7 +248,7 @@ class SinkTask:
                 self._pause_or_resume()
             is_paused = self._task.state is TaskState.PAUSED
             if self._target.is_brief and not is_paused:
-                time.sleep(min(self._target.left_s, _POLL_S))
+                time.sleep(min(self._target.retries.left_s, _POLL_S))
                 messages = []
             else:
                 self._pause_while_waiting()
@@ -256,7 +256,7 @@ class SinkTask:
             if messages or self._held:
                 self._put_or_hold(messages)
             self._chain.warn_of_missing_fields(is_last_call=False)
-            if not is_paused and not self._target.left_s:
+            if not is_paused and not self._target.retries.left_s:
                 self._do_what_is_due()
             if messages or self._held or self._target.is_on or is_paused:
                 read_s = time.monotonic()
@@ -323,14 +323,15 @@ class SinkTask:
         """Hold the messages while the schema registry is unavailable."""
         if self._held:
             self._held += messages
-            if self._task.state is TaskState.PAUSED or time.monotonic() < self._held_until_s:
+            if self._task.state is TaskState.PAUSED or self._outage.retries.left_s:
                 return
             messages, self._held = self._held, []
         try:
             self._check_topic_ids()
             self._put(messages)
         except RegistryUnavailable as error:
-            self._held, self._held_until_s = messages, time.monotonic() + self._outage.failed(error)
+            self._outage.conversion_failed(error)
+            self._held = messages
             return
         self._outage.end()
 
@@ -447,6 +448,7 @@ class SinkTask:
             places = [TopicPartition(each.topic, each.partition) for each in partitions]
             self._topic_ids.assign({place.topic for place in places})
             self._sink.topic_ids = self._topic_ids.ids
+            self._origins.use_topic_ids(self._topic_ids.ids)
             if self._task.once and places:
                 ends = self._cluster.offsets(places, latest=True)
                 self._ends = {TopicPartition(*place): offset for place, offset in ends.items()}

@@ -31,7 +31,7 @@ from moldau.connect.runtime.acls import require_source_rights
 from moldau.connect.runtime.config import ConnectorConfig, SourceSettings
 from moldau.connect.runtime.offsets.offset_store import SourceOffsetStore, ensure_offsets_topic
 from moldau.connect.runtime.offsets.offsets_topic import offsets_topic
-from moldau.connect.runtime.registry_outage import RegistryOutage
+from moldau.connect.runtime.outage import RegistryOutage
 from moldau.connect.runtime.source.source_conversion import SourceConversion
 from moldau.connect.runtime.source.topic_creation import TopicCreation
 from moldau.connect.runtime.tasks import CertificatesRenewed, ConnectorTaskFailed, TaskFenced, TaskState, WorkerTask
@@ -317,7 +317,8 @@ class SourceTask:
                 converted = self._converted(records)
             except RegistryUnavailable as error:
                 self._commit(source)  # an open transaction would block readers, and time out
-                if self._task.stopping.wait(self._outage.failed(error)):
+                self._outage.conversion_failed(error)
+                if self._task.stopping.wait(self._outage.retries.left_s):
                     return None
                 if self._task.is_paused:
                     self._pause()

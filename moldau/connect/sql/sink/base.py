@@ -17,9 +17,11 @@ from typing import TypeVar
 
 import sqlalchemy as sa
 
+from moldau.connect.batching import TargetUnavailable
 from moldau.connect.connector import BadRecords, SinkConnector
 from moldau.connect.log_records import OmissionWarnings
 from moldau.connect.records import Offsets, RowRecords, SinkRecord, TopicPartition
+from moldau.connect.retries import RetryPolicy
 from moldau.connect.settings import Setting
 from moldau.connect.sql.database import Database, TableChanged, TableName
 from moldau.connect.sql.sink.batch_writer import BatchWriter
@@ -153,7 +155,7 @@ class BaseSqlSink(SinkConnector):
         self._offsets.require_current(records)
         self._writer.tables.begin_batch()
         after = _after(records)
-        retries = iter(range(self._options.retries))
+        retries = RetryPolicy(self._options.retry_backoff_ms, self._options.retry_backoff_ms, self._options.retries)
 
         def write_again() -> None:
             self._send(records, after)
@@ -173,18 +175,20 @@ class BaseSqlSink(SinkConnector):
         assert self._database is not None, "start comes first"
         return self._database
 
-    def _with_retries(self, step: Callable[[], None], again: Callable[[], None], retries: Iterator[int]) -> None:
+    def _with_retries(self, step: Callable[[], None], again: Callable[[], None], retries: RetryPolicy) -> None:
         """Retry after a deadlock, or a change of the table. Any other error fails the task, which is restarted."""
         while True:
             try:
                 return step()
             except Exception as error:
                 is_stale = isinstance(error, TableChanged)
-                if not (is_stale or self._db.is_transient(_of_driver(error))) or next(retries, None) is None:
+                if not (is_stale or self._db.is_transient(_of_driver(error))):
                     raise
-                logger.warning("%s writes a batch again: %s", self.name, self._reason(error))
+                if not retries.failed(TargetUnavailable(self._reason(error), 0 if is_stale else None), obeys=True):
+                    raise
+                logger.warning("%s writes a batch again: %s", self.name, retries.error)
                 self.counts["retried_batches"] += 1
-                if self.interrupted.wait(0 if is_stale else self._options.retry_backoff_ms / 1000):
+                if self.interrupted.wait(retries.left_s):
                     raise
                 step = again
 

@@ -1,0 +1,42 @@
+"""When a sink repeats a call that failed, and how often.
+
+A failure is one of three kinds. `TargetUnavailable` is repeated by this policy and skips no record. `BadRecords` is
+not repeated, and is subject to errors.tolerance. Anything else fails the task, as do retries that are used up.
+"""
+
+from __future__ import annotations
+
+import time
+
+from moldau.connect.batching import TargetUnavailable
+from moldau.worker.backoff import Backoff
+
+
+class RetryPolicy:
+    """Waits double from `first_ms` to `longest_ms`, with jitter that stays between the two."""
+
+    def __init__(self, first_ms: int = 100, longest_ms: int = 10_000, max_retries: int | None = None) -> None:
+        self._first_s = first_ms / 1000
+        self._backoff = Backoff(self._first_s, max(first_ms, longest_ms) / 1000)
+        self._max_retries = max_retries
+        self.reset()
+
+    @property
+    def left_s(self) -> float:
+        """The seconds until the next attempt."""
+        return max(0.0, self.due_s - time.monotonic())
+
+    def failed(self, error: TargetUnavailable, *, obeys: bool = False) -> bool:
+        """Schedule a retry, or return False. The error's wait is the minimum; with `obeys` it replaces the backoff."""
+        if self._backoff.tries == self._max_retries:
+            return False
+        wait_s, now_s = min(max(self._backoff.failed(), self._first_s), self._backoff.longest_s), time.monotonic()
+        self.error, self.allowed_s = error, now_s + (error.retry_after_s or 0)
+        self.due_s = max(self.allowed_s, now_s if obeys and error.retry_after_s is not None else now_s + wait_s)
+        return True
+
+    def reset(self) -> None:
+        """End a series of failures."""
+        self._backoff.succeeded()
+        self.error: TargetUnavailable | None = None  # the last of the series
+        self.due_s = self.allowed_s = 0.0  # when the retry is due, and the earliest time that the target allows

@@ -1,0 +1,82 @@
+"""What a task reports while its target or the schema registry is unavailable, and how long --once waits."""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+
+from moldau.connect.batching import TargetUnavailable
+from moldau.connect.retries import RetryPolicy
+from moldau.connect.runtime.tasks import ConnectorTaskFailed, WorkerTask
+from moldau.connect.runtime.worker_settings import WorkerSettings
+from moldau.serialization.errors import RegistryUnavailable
+
+logger = logging.getLogger("moldau.connect")
+
+_REMINDER_S = 60.0
+_REGISTRY_RETRY_S = (0.05, 1.0)  # the converter has its own backoff: an early call sends no request
+
+
+class Outage:
+    """The task stays RUNNING, and its `trace` says why no records move."""
+
+    subject, brief_s = "the target", 1.0
+
+    def __init__(self, task: WorkerTask, once_timeout_s: float) -> None:
+        self.failures = 0
+        self.retries = RetryPolicy()
+        self._task = task
+        self._longest_s = once_timeout_s if task.once else math.inf
+        self._limit = f"{once_timeout_s:.0f} s"
+        self._since_s = self._failing_s = 0.0
+        self._logged_s = -math.inf
+
+    @property
+    def is_on(self) -> bool:
+        return self.retries.error is not None
+
+    @property
+    def is_brief(self) -> bool:
+        """Too short so far to log it, or to pause the partitions, which discards what the consumer has fetched."""
+        return self.is_on and max(self.retries.due_s, time.monotonic()) - self._since_s < self.brief_s
+
+    def failed(self, error: TargetUnavailable) -> None:
+        """Raises ConnectorTaskFailed when --once has waited too long."""
+        now_s, task = time.monotonic(), self._task
+        if not self.is_on:
+            self._since_s = self._failing_s = now_s
+        self.failures += 1
+        why = task.redactor.without_known(str(error))
+        if error.retry_after_s == 0:  # it is only slow, so --once waits for it
+            self._failing_s = now_s
+        if now_s - self._failing_s >= self._longest_s:
+            advice = "No record was skipped; run again when it is back"
+            raise ConnectorTaskFailed(f"{self.subject} is still unavailable after {self._limit}: {why}. {advice}")
+        self.retries.failed(error, obeys=True)
+        self.retries.due_s = min(self.retries.due_s, self._failing_s + self._longest_s)
+        task.waiting(f"waiting for {self.subject}: {why}")
+        if not self.is_brief and now_s - self._logged_s >= _REMINDER_S:
+            self._logged_s = now_s
+            logger.warning("%s is %s", task.name, task.trace)
+
+    def end(self) -> None:
+        if self.is_on:
+            if self._logged_s >= self._since_s:
+                logger.info("%s continues after %.0f s", self._task.name, time.monotonic() - self._since_s)
+            self.retries.reset()
+            self._task.working(self._task.state)
+
+
+class RegistryOutage(Outage):
+    """The converters wait for the schema registry."""
+
+    subject, brief_s = "the schema registry", 0.0
+
+    def __init__(self, task: WorkerTask, worker: WorkerSettings) -> None:
+        super().__init__(task, worker.registry_wait_ms / 1000)
+        self._limit = f"{WorkerSettings.registry_wait_ms.name}={worker.registry_wait_ms}"
+
+    def conversion_failed(self, error: RegistryUnavailable) -> None:
+        shortest_s, longest_s = _REGISTRY_RETRY_S
+        self.failed(TargetUnavailable(str(error), min(max(error.retry_after_s, shortest_s), longest_s)))
