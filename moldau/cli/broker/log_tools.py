@@ -47,12 +47,12 @@ def dump(output: str, paths: tuple[str, ...], records: bool) -> None:
 @click.argument("topic")
 @click.argument("paths", metavar="DIRECTORY...", nargs=-1, required=True, type=click.Path(exists=True, file_okay=False))
 @click.option("--as-new", is_flag=True, help="Let `produce` choose partitions by key, and set new timestamps.")
-def records(topic: str, paths: tuple[str, ...], as_new: bool) -> None:
+def records(topic: str, paths: tuple[str, ...], as_new: bool) -> int:
     """Print a topic's records from data directories or backups.
 
     Prints the committed records as `consume --output ndjson` does, with a field `restore` that makes `produce` keep
     their partitions and timestamps. For a cluster, give the directories of all nodes: the newest copy of each
-    partition is used.
+    partition is used. Exits with 6 if records are missing because of damage.
 
     \b
     Example: recover a deleted topic
@@ -63,17 +63,25 @@ def records(topic: str, paths: tuple[str, ...], as_new: bool) -> None:
         listed = ", ".join(map(str, missing[:_LISTED_MAX])) + (", ..." if len(missing) > _LISTED_MAX else "")
         message(
             f"warning: {len(missing)} of the {layout.partitions} partitions of {topic} are not in these directories "
-            f"({listed}). Unless they were never written to, their records are missing: "
-            "give the directories of all nodes"
+            f"({listed}). Any records in them are missing: give all log directories of all nodes"
         )
     restore = None if as_new else layout._asdict()
-    for batch in topic_records(topic, paths, message):
+    problems: list[str] = []
+
+    def complain(problem: str) -> None:
+        problems.append(problem)
+        message(problem)
+
+    for batch in topic_records(topic, paths, complain):
         lines = []
         for record in map(as_json, batch):
             lines.append(msgspec.json.encode(record if restore is None else {**record, "restore": restore}) + b"\n")
             restore = restore and {"partitions": restore["partitions"]}  # the settings are needed only once
         sys.stdout.buffer.writelines(lines)
         sys.stdout.buffer.flush()
+    if problems:
+        message(f"error: records of {topic} are missing because of damage; try another backup or another replica's")
+    return Exit.CHECK_FAILED if problems else Exit.OK
 
 
 @log.command()

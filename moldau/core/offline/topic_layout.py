@@ -5,11 +5,16 @@ The partitions' own directories do not tell the count: empty partitions have non
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData
+from moldau.core.base.ids import ZERO_UUID
+from moldau.core.log.file_names import META_FILE
+from moldau.core.log.recovery.checkpoint_files import MetaProperties, decode_meta_properties
 from moldau.core.metadata import record_serde
 from moldau.core.metadata.formatter import METADATA_DIRECTORY
 from moldau.core.metadata.image.metadata_image import ResourceType
@@ -22,6 +27,8 @@ from moldau.core.protocol.stored.metadata import (
     TopicRecord,
 )
 
+_PLACEMENT = ("replicas", "isr", "directories")
+
 
 class TopicLayout(NamedTuple):
     """`configs`: the settings that the topic overrides. `replicas`: its replication factor, or 0 if unknown."""
@@ -31,36 +38,65 @@ class TopicLayout(NamedTuple):
     replicas: int = 0
 
 
+class _StoredTopic(NamedTuple):
+    end: int  # the last offset of the metadata that was read
+    configs: dict[str, str]
+    partitions: dict[int, PartitionRecord]  # with their later changes
+
+
 def topic_layout(topic: str, roots: Iterable[str]) -> TopicLayout | None:
     """The layout in the newest copy of the metadata that has the topic; None if there is none."""
+    stored = _newest(topic, roots)
+    if stored is None:
+        return None
+    replicas = min(len(partition.replicas) for partition in stored.partitions.values())  # a reassignment adds some
+    return TopicLayout(max(stored.partitions) + 1, stored.configs, replicas)
+
+
+def held_partitions(topic: str, roots: Sequence[str]) -> set[int]:
+    """The partitions that have an in-sync replica in one of these log directories."""
+    stored = _newest(topic, roots)
+    owners: list[MetaProperties] = []
+    for root in roots:
+        with suppress(CorruptData, OSError):
+            owners.append(decode_meta_properties(Path(root, META_FILE).read_bytes()))
+    partitions = stored.partitions.values() if stored else ()
+    return {partition.partition_id for partition in partitions if any(_holds(owner, partition) for owner in owners)}
+
+
+def _holds(owner: MetaProperties, partition: PartitionRecord) -> bool:
+    directory = dict(zip(partition.replicas, partition.directories, strict=False)).get(owner.node_id, ZERO_UUID)
+    is_assigned = any(directory[:8])  # the reserved ids, such as UNASSIGNED, begin with zeros
+    return owner.node_id in partition.isr and (directory == owner.directory_id or not is_assigned)
+
+
+def _newest(topic: str, roots: Iterable[str]) -> _StoredTopic | None:
     copies = (_read(topic, Path(root, METADATA_DIRECTORY)) for root in roots)
-    known = [(end, layout) for end, layout in copies if layout.partitions]
-    return max(known, key=lambda copy: copy[0])[1] if known else None
+    return max((copy for copy in copies if copy.partitions), key=lambda copy: copy.end, default=None)
 
 
-def _read(topic: str, directory: Path) -> tuple[int, TopicLayout]:
-    """The last offset that was read, and the layout at that offset."""
-    topic_id, partitions, end = b"", 0, -1
+def _read(topic: str, directory: Path) -> _StoredTopic:
+    topic_id, end = b"", -1
     configs: dict[str, str] = {}
-    replicas: dict[int, int] = {}
+    partitions: dict[int, PartitionRecord] = {}
     try:
         for end, value in _values(directory):  # noqa: B007 - the last one is returned
             match record_serde.decode(value):
                 case TopicRecord() as record if record.name == topic:
                     topic_id = record.topic_id
                 case RemoveTopicRecord() as record if record.topic_id == topic_id:
-                    topic_id, partitions, configs, replicas = b"", 0, {}, {}
+                    topic_id, configs, partitions = b"", {}, {}
                 case PartitionRecord() as record if record.topic_id == topic_id:
-                    partitions = max(partitions, record.partition_id + 1)
-                    replicas[record.partition_id] = len(record.replicas)
-                case PartitionChangeRecord() as record if record.topic_id == topic_id and record.replicas:
-                    replicas[record.partition_id] = len(record.replicas)
+                    partitions[record.partition_id] = record
+                case PartitionChangeRecord() as record if record.topic_id == topic_id:
+                    changes = {name: new for name in _PLACEMENT if (new := getattr(record, name)) is not None}
+                    partitions[record.partition_id] = replace(partitions[record.partition_id], **changes)
                 case ConfigRecord(resource_type=ResourceType.TOPIC) as record if record.resource_name == topic:
                     configs.pop(record.name, None)
                     configs.update({} if record.value is None else {record.name: record.value})
     except (CorruptData, OSError):
         pass  # a live or damaged log: what came before still holds
-    return end, TopicLayout(partitions, configs, min(replicas.values(), default=0))  # a reassignment adds some
+    return _StoredTopic(end, configs, partitions)
 
 
 def _values(directory: Path) -> Iterator[tuple[int, bytes]]:

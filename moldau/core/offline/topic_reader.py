@@ -1,7 +1,7 @@
 """Reads a topic's records from log directories and backups, without a broker.
 
-Of several replicas of a partition, the one with the highest end offset is read. Deleted records and those of aborted or
-open transactions are skipped. Only one batch is in memory at a time.
+Of several replicas of a partition, the one that reaches furthest without damage is read. Deleted records and those of
+aborted or open transactions are skipped. Only one batch is in memory at a time.
 """
 
 from __future__ import annotations
@@ -9,13 +9,21 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
+from itertools import zip_longest
 from typing import NamedTuple
 
 from moldau.core.base.errors import StorageError
 from moldau.core.base.files import Files, OsFiles
 from moldau.core.base.options import LONG_MAX
 from moldau.core.log.cleaner.transaction_metadata import ABORT, marker_type
-from moldau.core.log.file_names import LOG_SUFFIX, START_OFFSETS_FILE, parse_partition_directory, segment_file
+from moldau.core.log.file_names import (
+    CLEANER_OFFSETS_FILE,
+    LOG_SUFFIX,
+    RECOVERY_POINTS_FILE,
+    START_OFFSETS_FILE,
+    parse_partition_directory,
+    segment_file,
+)
 from moldau.core.log.log_dirs.startup import read_offsets
 from moldau.core.log.segments.batch_scan import (
     ATTRIBUTES,
@@ -25,11 +33,15 @@ from moldau.core.log.segments.batch_scan import (
     BatchHeader,
     BatchScan,
 )
-from moldau.core.offline.topic_layout import TopicLayout, topic_layout
+from moldau.core.log.segments.damage import load_damage
+from moldau.core.log.segments.preallocation import is_preallocated
+from moldau.core.offline.topic_layout import TopicLayout, held_partitions, topic_layout
 from moldau.core.offline.verify_repair import segments_of
 from moldau.core.protocol.batch import CONTROL, HEADER_SIZE, TRANSACTIONAL, Headers, Record, RecordBatch
 
 ProblemCallback = Callable[[str], None]
+
+_CHECKPOINTS = (START_OFFSETS_FILE, RECOVERY_POINTS_FILE, CLEANER_OFFSETS_FILE)
 
 
 class OfflineMessage(NamedTuple):
@@ -63,8 +75,18 @@ class OfflineMessage(NamedTuple):
 
 class _ReplicaFiles(NamedTuple):
     path: str
-    start: int  # records below it were deleted
     segments: list[int]
+    start: int  # records below it were deleted
+    synced: int  # the log reached at least so far
+    cleaned: int  # offsets below it may have been compacted
+
+
+class _Reach(NamedTuple):
+    """How much a replica has. The greatest is the best."""
+
+    intact_end: int
+    end: int
+    is_intact: bool
 
 
 class _LazyBatch(NamedTuple):
@@ -73,11 +95,17 @@ class _LazyBatch(NamedTuple):
 
 
 def topic_records(topic: str, directories: Sequence[str], complain: ProblemCallback) -> Iterator[list[OfflineMessage]]:
-    """The records, batch by batch and partition by partition. Raises StorageError if the topic is not found."""
+    """The records, batch by batch and partition by partition. Raises StorageError if the topic is not found.
+
+    `complain` is called for each damage that costs records.
+    """
     files = OsFiles()
-    for partition, found in sorted(_copies(files, topic, directories).items()):
-        copy = found[0] if len(found) == 1 else max(found, key=lambda each: _end(files, each))
-        for records in _committed(files, copy, complain):
+    layout = topic_layout(topic, _roots(directories))
+    is_compacted = layout is None or "compact" in layout.configs.get("cleanup.policy", "")
+    for partition, copies in sorted(_copies(files, topic, directories).items()):
+        if is_compacted:  # the cleaner's checkpoint follows its work, so a backup may have an older one
+            copies = [copy._replace(cleaned=LONG_MAX) for copy in copies]
+        for records in _committed(files, _best(files, copies, complain), complain):
             yield [OfflineMessage(topic, partition, record) for record in records]
 
 
@@ -89,19 +117,27 @@ def stored_layout(topic: str, directories: Sequence[str]) -> TopicLayout:
 
 
 def missing_partitions(topic: str, directories: Sequence[str], count: int) -> list[int]:
-    """Those of `count` partitions that no directory has files of, including any that were never written to."""
-    present = {parse_partition_directory(name) for root in _roots(directories) for name in os.listdir(root)}
-    return [partition for partition in range(count) if (topic, partition) not in present]
+    """Those of `count` partitions whose records may be in other directories than these.
+
+    A partition gets its files with its first record. So without files, it is empty if one of these would have them.
+    """
+    files, roots = OsFiles(), list(_roots(directories))
+    present = {parse_partition_directory(name) for root in roots for name in os.listdir(root)}
+    written = {key for root in roots for key, end in read_offsets(files, root, RECOVERY_POINTS_FILE).items() if end}
+    held = held_partitions(topic, roots)
+    absent = (partition for partition in range(count) if (topic, partition) not in present)
+    return [partition for partition in absent if partition not in held or (topic, partition) in written]
 
 
 def _copies(files: Files, topic: str, directories: Sequence[str]) -> dict[int, list[_ReplicaFiles]]:
     copies: dict[int, list[_ReplicaFiles]] = {}
     for root in _roots(directories):
-        starts = read_offsets(files, root, START_OFFSETS_FILE)
+        checkpoints = [read_offsets(files, root, name) for name in _CHECKPOINTS]
         for name in os.listdir(root):
             key = parse_partition_directory(name)
             if key is not None and key[0] == topic and (segments := segments_of(f"{root}/{name}")):
-                copies.setdefault(key[1], []).append(_ReplicaFiles(f"{root}/{name}", starts.get(key, 0), segments))
+                start, synced, cleaned = (offsets.get(key, 0) for offsets in checkpoints)
+                copies.setdefault(key[1], []).append(_ReplicaFiles(f"{root}/{name}", segments, start, synced, cleaned))
     if not copies:
         raise StorageError(f"{', '.join(directories)}: there are no records of the topic {topic}")
     return copies
@@ -114,11 +150,27 @@ def _roots(directories: Sequence[str]) -> Iterator[str]:
         yield from (f"{path}/{name}" for name in sorted(os.listdir(path)) if name.isdecimal())
 
 
-def _end(files: Files, copy: _ReplicaFiles) -> int:
-    end = copy.segments[-1]
-    for batch in _batches(files, copy._replace(segments=copy.segments[-1:]), lambda _: None):
+def _best(files: Files, copies: Sequence[_ReplicaFiles], complain: ProblemCallback) -> _ReplicaFiles:
+    """The replica that reaches furthest without damage."""
+    if len(copies) == 1:
+        return copies[0]
+    reaches = [_reach(files, copy) for copy in copies]
+    best = reaches.index(max(reaches))
+    for copy, reach in zip(copies, reaches, strict=True):
+        if reach.end > reaches[best].end:
+            complain(f"{copy.path}: it is damaged, and no other replica has its records from {reaches[best].end} on")
+    return copies[best]
+
+
+def _reach(files: Files, copy: _ReplicaFiles) -> _Reach:
+    problems: list[str] = []
+    end = intact_end = copy.segments[0]
+    for batch in _batches(files, copy, problems.append):
         end = batch.header[BASE_OFFSET] + batch.header[LAST_OFFSET_DELTA] + 1
-    return end
+        if not problems:
+            intact_end = end
+    end = max(end, copy.segments[-1], copy.synced)
+    return _Reach(intact_end if problems else end, end, not problems)
 
 
 def _committed(files: Files, copy: _ReplicaFiles, complain: ProblemCallback) -> Iterator[list[Record]]:
@@ -155,17 +207,27 @@ def _not_committed(files: Files, copy: _ReplicaFiles) -> dict[int, list[tuple[in
 
 
 def _batches(files: Files, copy: _ReplicaFiles, complain: ProblemCallback) -> Iterator[_LazyBatch]:
+    if (damage := load_damage(files, copy.path)) is not None and not damage.expired(copy.start):
+        complain(f"{copy.path}: {damage.reason}")
     next_offset = 0
-    for base in copy.segments:
+    for base, following in zip_longest(copy.segments, copy.segments[1:]):
+        if following is not None and following <= copy.start:
+            continue  # all its records were deleted
         path = f"{copy.path}/{segment_file(base, LOG_SUFFIX)}"
         handle = files.open_read(path)
         try:
-            scan = BatchScan(files, handle, 0, files.size(handle), check=True, next_offset=max(base, next_offset))
-            for position, size, header in scan:
-                yield _LazyBatch(header, partial(_read, files, handle, size, position))
+            size = files.size(handle)
+            scan = BatchScan(files, handle, 0, size, check=True, next_offset=max(base, next_offset))
+            for position, length, header in scan:
+                yield _LazyBatch(header, partial(_read, files, handle, length, position))
             next_offset = scan.next_offset
-            if scan.problem is not None:
+            if scan.problem is not None and not is_preallocated(files, handle, scan.position, size):
                 complain(f"{path}: {scan.problem} (position {scan.position}): later records in the file are skipped")
+            elif following is None and next_offset < copy.synced:
+                complain(f"{copy.path}: offsets {next_offset} to {copy.synced - 1} are missing")
+            elif following is not None and size and max(next_offset, copy.cleaned) < following:
+                # Only compaction leaves gaps, and a repair, which puts an empty segment there.
+                complain(f"{copy.path}: offsets {next_offset} to {following - 1} are missing")
         finally:
             files.close(handle)
 

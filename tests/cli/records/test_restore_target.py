@@ -144,6 +144,21 @@ def test_partitions_that_no_directory_has_are_reported(tmp_path: Path, capfd: py
     for name in ("__cluster_metadata-0", "prices-0", "prices-2"):
         shutil.copytree(tmp_path / "data" / name, tmp_path / "one" / name)
     assert run(["log", "records", "prices", str(tmp_path / "data")]) == Exit.OK
-    assert "these directories (4). Unless they were never written to" in capfd.readouterr().err
+    assert not capfd.readouterr().err, "partition 4 was never written to"
     assert run(["log", "records", "prices", str(tmp_path / "one")]) == Exit.OK
     assert "3 of the 5 partitions of prices are not in these directories (1, 3, 4)" in capfd.readouterr().err
+
+
+@pytest.mark.usefixtures("moldau")
+def test_damage_fails_the_command_and_preallocated_space_does_not(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    shutil.copytree(tmp_path / "data" / "prices-0", tmp_path / "one" / "prices-0")
+    segment = tmp_path / "one" / "prices-0" / f"{0:020}.log"
+    content = segment.read_bytes().rstrip(b"\0")
+    segment.write_bytes(content + bytes(4096))
+    assert run(["log", "records", "prices", str(tmp_path / "one")]) == Exit.OK
+    assert not capfd.readouterr().err
+    segment.write_bytes(content[:-2])
+    assert run(["log", "records", "prices", str(tmp_path / "one")]) == Exit.CHECK_FAILED
+    assert "missing because of damage" in capfd.readouterr().err

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 from pathlib import Path
 
@@ -11,7 +12,7 @@ from confluent_kafka import Producer
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.core.base.errors import StorageError
-from moldau.core.offline.topic_reader import topic_records
+from moldau.core.offline.topic_reader import missing_partitions, topic_records
 from tests.support.brokers.in_process import InProcessBroker
 
 
@@ -63,3 +64,42 @@ def test_only_what_a_consumer_would_get(tmp_path: Path) -> None:
     segment.write_bytes(segment.read_bytes()[:-3])
     assert values(complaints, tmp_path / "data") == expected[:-1]
     assert "ends within a batch" in complaints[0]
+
+
+@pytest.fixture
+def stopped(tmp_path: Path) -> Path:
+    """A stopped node with three segments of one record each in orders-0, and none in orders-1."""
+    with InProcessBroker(tmp_path / "data") as broker:
+        bootstrap = f"127.0.0.1:{broker.port}"
+        Admin(Connection.build(bootstrap, "")).create_topic("orders", 2, 1, {"segment.bytes": "1048576"})
+        producer = Producer({"bootstrap.servers": bootstrap})
+        for letter in "abc":
+            producer.produce("orders", letter * 600_000, partition=0)
+            assert producer.flush(30) == 0
+    return tmp_path / "data"
+
+
+@pytest.mark.parametrize("base", [1, 2])
+def test_a_missing_segment_is_reported(stopped: Path, base: int) -> None:
+    (stopped / "orders-0" / f"{base:020}.log").unlink()
+    complaints: list[str] = []
+    assert len(values(complaints, stopped)) == 2
+    assert complaints == [f"{stopped}/orders-0: offsets {base} to {base} are missing"]
+
+
+def test_an_intact_replica_is_preferred_to_one_with_a_damaged_older_segment(stopped: Path, tmp_path: Path) -> None:
+    shutil.copytree(stopped, tmp_path / "intact")
+    segment = stopped / "orders-0" / f"{0:020}.log"
+    segment.write_bytes(segment.read_bytes().replace(b"aaaa", b"aaab", 1))
+    complaints: list[str] = []
+    assert [value[0] for value in values(complaints, stopped, tmp_path / "intact")] == ["a", "b", "c"]
+    assert complaints == []
+
+
+def test_a_partition_without_files_is_missing_only_if_it_had_records_or_is_elsewhere(stopped: Path) -> None:
+    assert missing_partitions("orders", [str(stopped)], 2) == []
+    shutil.rmtree(stopped / "orders-0")
+    assert missing_partitions("orders", [str(stopped)], 2) == [0]
+    meta = stopped / "meta.properties"
+    meta.write_text(re.sub(r"node.id=\d+", "node.id=77", meta.read_text()))
+    assert missing_partitions("orders", [str(stopped)], 2) == [0, 1]
