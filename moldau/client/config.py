@@ -10,13 +10,14 @@ import socket
 import time
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from moldau.client.errors import InvalidAddress, NotListening
+from moldau.client.net.known_brokers import KnownBrokers
 from moldau.client.net.tls_files import follow_inline_pem, with_current_pem
-from moldau.core.base.errors import ConfigError
+from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.core.base.properties import decode_properties, parse_properties
 from moldau.security.sasl.jaas import jaas_options
 from moldau.security.tenants.tenant import USER_SEPARATOR, tenant_name_problem
@@ -26,8 +27,11 @@ if TYPE_CHECKING:
     from confluent_kafka import Consumer, KafkaException, Producer
     from confluent_kafka.admin import AdminClient
 
+    from moldau.core.protocol.messages.metadata import MetadataResponse
+
 DEFAULT_HOST = "localhost"
 DEFAULT_PORT = 9092
+_LEARN_S = 2.0
 
 # librdkafka writes its own log lines to stderr; failures reach the user as errors instead. 0 is "emergencies only".
 _QUIET = {"log_level": "0"}
@@ -85,11 +89,15 @@ _JAVA_LOGIN_PREFIX = "sasl.login."  # how Java clients refresh their credentials
 
 @dataclass(frozen=True, slots=True)
 class Connection:
-    """How to reach a cluster. `settings` are librdkafka's and include `bootstrap.servers`."""
+    """How to reach a cluster. `settings` are librdkafka's and include `bootstrap.servers`.
+
+    While no bootstrap server responds, the other brokers that this connection or a copy of it has seen are used.
+    """
 
     bootstrap: str
     settings: Mapping[str, str]
     timeout_s: float = 10.0
+    known: KnownBrokers = field(default_factory=KnownBrokers, compare=False, repr=False)
 
     @classmethod
     def build(
@@ -124,17 +132,41 @@ class Connection:
     def with_settings(self, overrides: Mapping[str, str]) -> Connection:
         """With other client settings, which may name other servers."""
         servers = overrides.get("bootstrap.servers", self.bootstrap)
-        return Connection(servers, {**self.settings, **overrides}, self.timeout_s)
+        return replace(self, bootstrap=servers, settings={**self.settings, **overrides})
+
+    @property
+    def fallback_servers(self) -> list[str]:
+        """The known brokers that are not bootstrap servers."""
+        given = [server.strip() for server in self.bootstrap.split(",")]
+        return [server for server in self.known.of(self.bootstrap) if server not in given]
+
+    def learn_brokers(self, response: MetadataResponse) -> None:
+        """Remember the brokers in a response of this cluster."""
+        self.known.learn(self.bootstrap, ((node.host, node.port) for node in response.brokers))
 
     def check(self) -> None:
-        """Check that a bootstrap server accepts a connection and, if they are configured, TLS and the login.
+        """Check that a broker accepts a connection and, if they are configured, TLS and the login.
 
         This fails at once, whereas librdkafka retries until the caller's timeout. Raises NotListening, LoginFailed,
         KafkaError, Unreachable.
         """
+        address = self._listening_address()
+        if self.settings.get("security.protocol", "plaintext").lower() != "plaintext":
+            from moldau.client.net.broker_connection import try_login
+
+            try_login(address, self.timeout_s, self.settings)
+
+    def _listening_address(self) -> tuple[str, int]:
+        try:
+            return self._first_listening(self.bootstrap.split(","))
+        except NotListening:
+            with suppress(NotListening):
+                return self._first_listening(self.fallback_servers)
+            raise
+
+    def _first_listening(self, servers: list[str]) -> tuple[str, int]:
         reasons = []
         deadline = time.monotonic() + self.timeout_s
-        servers = self.bootstrap.split(",")
         for left, server in zip(range(len(servers), 0, -1), servers, strict=True):
             address = split_address(server)
             try:
@@ -143,12 +175,23 @@ class Connection:
             except OSError as error:
                 reasons.append(f"{server.strip()}: {error.strerror or error}")
                 continue
-            if self.settings.get("security.protocol", "plaintext").lower() != "plaintext":
-                from moldau.client.net.broker_connection import try_login
-
-                try_login(address, self.timeout_s, self.settings)
-            return
+            return address
         raise NotListening(f"no broker answers at {'; '.join(reasons)}")
+
+    def _ask_for_brokers(self) -> None:
+        """librdkafka forgets its brokers when all are down, and then tries only those that it was created with."""
+        from moldau.client.net.authentication import can_log_in
+        from moldau.client.net.broker_connection import BrokerConnection
+        from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
+
+        if self.known.is_fresh(self.bootstrap) or not can_log_in(self.settings):
+            return
+        client_id, timeout_s = self.settings.get("client.id", "moldau"), min(self.timeout_s, _LEARN_S)
+        with (
+            suppress(MoldauError, OSError),  # the consumer reports what is wrong
+            BrokerConnection(self._listening_address(), client_id, timeout_s, self.settings) as link,
+        ):
+            self.learn_brokers(link.ask(MetadataRequest(topics=[]), MetadataResponse))
 
     def admin(self, extra: Mapping[str, Any] | None = None) -> AdminClient:
         """`extra`: the caller's settings and callbacks. The user's settings override them."""
@@ -186,11 +229,14 @@ class Connection:
         from confluent_kafka import Consumer
 
         self.check()
+        self._ask_for_brokers()
         return Consumer(self._settings(extra))
 
     def _settings(self, extra: Mapping[str, Any]) -> dict[str, Any]:
         """Adds a callback for a given or file-based access token: librdkafka accepts one in no other way."""
         settings: dict[str, Any] = {**extra, **with_current_pem(self.settings)}
+        if fallbacks := self.fallback_servers:
+            settings["bootstrap.servers"] = ",".join([self.bootstrap, *fallbacks])
         if settings.get("security.protocol", "").lower().endswith("ssl"):
             from moldau.client.net.tls_renewal import TlsErrorLog
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Self
 
 from moldau.client.config import Connection, split_address
@@ -34,7 +35,7 @@ class BrokerPool:
 
     @property
     def any(self) -> BrokerConnection:
-        """A connection to the first bootstrap server that responds. Raises Unreachable."""
+        """A connection to the first bootstrap server that responds, else to a known broker. Raises Unreachable."""
         if self._first is None or self._first.is_broken:
             self._first = self._connect_to_bootstrap()
         return self._first
@@ -44,14 +45,22 @@ class BrokerPool:
         self._metadata = None
 
     def _connect_to_bootstrap(self) -> BrokerConnection:
-        servers = self._connection.bootstrap.split(",")
+        try:
+            return self._connect_to_first(self._connection.bootstrap.split(","))
+        except Unreachable:
+            if fallbacks := self._connection.fallback_servers:
+                with suppress(Unreachable):
+                    return self._connect_to_first(fallbacks)
+            raise
+
+    def _connect_to_first(self, servers: list[str]) -> BrokerConnection:
         # A silent server must leave time for the others.
         share_s = self._connection.timeout_s / len(servers)
         problems: list[Unreachable] = []
         for server in servers:
             try:
                 link = self._link(split_address(server), share_s)
-                if len(servers) > 1:
+                if len(servers) > 1 or self._connection.fallback_servers:
                     link.probe(share_s)  # a frozen process or a proxy without a broker also accepts connections
                 return link
             except Unreachable as error:
@@ -77,6 +86,7 @@ class BrokerPool:
         """Brokers and controller; no topics."""
         if self._metadata is None:
             self._metadata = self.any.ask(MetadataRequest(topics=[]), MetadataResponse)
+            self._connection.learn_brokers(self._metadata)
         return self._metadata
 
     def _link(self, address: tuple[str, int], connect_s: float) -> BrokerConnection:

@@ -37,6 +37,7 @@ class LeaderCache:
             [MetadataRequestTopic(name=topic) for topic in topics], allow_auto_topic_creation=create
         )
         response = self._ask_any(request)
+        self._connection.learn_brokers(response)
         nodes = {node.node_id: (node.host, node.port) for node in response.brokers}
         self._by_key.clear()
         self.partitions.clear()
@@ -81,7 +82,8 @@ class LeaderCache:
         """Uses a new connection: those to the leaders may have requests in flight."""
         problem: Unreachable | None = None
         known = {leader.address: None for leader in self._by_key.values()}
-        for address in [*map(split_address, self._connection.bootstrap.split(",")), *known]:
+        servers = [*self._connection.bootstrap.split(","), *self._connection.fallback_servers]
+        for address in dict.fromkeys([*map(split_address, servers), *known]):
             try:
                 with self._connect(address) as link:
                     return link.ask(request, MetadataResponse)

@@ -32,7 +32,7 @@ def accepted_mechanisms(connection: Connection, client_id: str) -> tuple[str, ..
     A SASL listener responds to a handshake for an empty mechanism with its list. Raises Unreachable.
     """
     problems: list[str] = []
-    for server in connection.bootstrap.split(","):
+    for server in [*connection.bootstrap.split(","), *connection.fallback_servers]:
         address = split_address(server)
         try:
             with BrokerConnection(address, client_id, connection.timeout_s, connection.settings) as link:
