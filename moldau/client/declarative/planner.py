@@ -70,6 +70,10 @@ def plan(
             change, problem = PlannedChange(DELETE, key, None, text) if key in current else None, ""
         elif key not in current:
             change, problem = _created(key, value)
+        elif key.kind == SHARE and key in made and value != current[key]:
+            # The cluster does not move a name in one step.
+            changes.append(PlannedChange(DELETE, key, None, f"{key} (was {current[key]})"))
+            change, problem = _created(key, value)
         else:
             change, problem = _changed(key, value, current[key], new_passwords=new_passwords)
         changes += [change] if change else []
@@ -156,7 +160,10 @@ def _changed(
             f"{key} is being deleted: run `moldau tenant delete {key.name}` to finish" if there.deleting else "",
         )
     if key.kind == SHARE and value != there:
-        return None, f"{key} is {there}, not {value}: end it with `moldau tenant unshare` first, or use another name"
+        return None, (
+            f"{key} is {there}, not {value}: --prune moves a share that apply has created. Otherwise end it with "
+            "`moldau tenant unshare` first, or use another name"
+        )
     if key.kind == USER:
         known = isinstance(value, PasswordSource) and value.known
         return (PlannedChange(CHANGE, key, value, f"{key}: the password") if new_passwords and known else None), ""

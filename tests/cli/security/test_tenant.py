@@ -250,6 +250,20 @@ def test_a_failure_says_that_the_address_of_a_saved_login_was_overridden(
     assert f"{nobody} comes from MOLDAU_BOOTSTRAP" in moldau("user list --timeout 0.2", Exit.TIMEOUT)
 
 
+def test_prune_moves_the_name_of_a_share_that_apply_has_created(moldau: Shell, site: Site) -> None:
+    file = Path("cluster.toml")
+    declared = '[topics."red.a"]\n[topics."red.b"]\n[tenants.red]\nshares = [{topic = "a", with = "blue", as = "in"}]'
+    file.write_text(declared)
+    moldau("apply -f cluster.toml --yes")
+    file.write_text(declared.replace('"a"', '"b"'))
+    assert "--prune moves" in moldau("apply -f cluster.toml --yes", Exit.ERROR)
+    assert "- share blue in (was red.a)" in moldau("apply -f cluster.toml --prune --yes")
+    assert tenants.describe_tenant(site.root, "blue").tenant.shares == {"in": "red.b"}
+    file.write_text(declared.replace("shares =", "#"))
+    moldau("apply -f cluster.toml --prune --yes")
+    assert tenants.describe_tenant(site.root, "blue").tenant.shares == {}
+
+
 def test_apply_creates_exports_and_prunes_tenants(moldau: Shell, site: Site) -> None:
     file = Path("cluster.toml")
     file.write_text(DECLARED)
