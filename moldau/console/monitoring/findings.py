@@ -151,14 +151,18 @@ def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int) -> I
         name = lag.group.name
         page: tuple[tuple[str, ...], dict[str, str]] = (("groups", "show"), {"group": name})
         seconds, members = lag.seconds(now_ms) or 0.0, len(lag.group.members)
-        if not members:
-            if lag.records:
-                unused.append((name, name))
-            continue
         if lag.lost:
             text = f"Group {name} lost up to {lag.lost} records: retention deleted them before they were read"
-            step = "Increase the topic's retention, or add members to the group."
-            yield HealthFinding(Severity.PROBLEM, text, step, *page)
+            if members:
+                step = "Increase the topic's retention, or add members to the group."
+                yield HealthFinding(Severity.PROBLEM, text, step, *page)
+            else:
+                step = "Start its consumers or connectors before it loses more, or delete the group if it is unused."
+                yield HealthFinding(Severity.WARNING, text, step, *page)
+        if not members:
+            if lag.records and not lag.lost:
+                unused.append((name, name))
+            continue
         series = trends.of(name)
         if seconds < BEHIND_S or series.direction(0) is TrendDirection.FALLING:
             continue

@@ -101,6 +101,12 @@ def test_groups_are_judged_by_where_they_go() -> None:
     assert lost == [(Severity.PROBLEM, "Group g lost up to 300 records: retention deleted them before they were read")]
 
 
+def test_lost_records_of_a_group_without_members_are_a_warning() -> None:
+    ((severity, text),) = found(groups=(group(members=0, start=400),))
+    assert severity is Severity.WARNING
+    assert "lost up to 300 records" in text
+
+
 def test_connectors() -> None:
     tasks = (TaskStatus(0, "RUNNING", "w"), TaskStatus(1, "FAILED", "w", "no"))
     connectors = [
