@@ -166,7 +166,10 @@ def earliest_watermarks(reports: Sequence[ProgramReport]) -> list[TopologyStep]:
 
 
 class ProjectionReport(msgspec.Struct, frozen=True):
-    """`position`: the next offset of each partition; empty until the checkpoint is read. `rate`: events per second."""
+    """`position`: the next offset of each partition; empty until the checkpoint is read. `rate`: events per second.
+
+    `lag`: the events after `position`; an upper bound unless `is_lag_exact`.
+    """
 
     name: str = ""
     state: NodeState = NodeState.STARTING
@@ -177,3 +180,4 @@ class ProjectionReport(msgspec.Struct, frozen=True):
     rate: float | None = None
     events: int = 0
     errors: list[PipelineError] = []
+    is_lag_exact: bool = False

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Iterator, Sequence
+from typing import NamedTuple
 
 from msgspec import structs
 
@@ -13,6 +14,8 @@ from moldau.client.pipeline.rates import RateTracker
 from moldau.client.pipeline.reports import STATUS_PATH, ProjectionReport
 from moldau.core.base.errors import MoldauError
 from moldau.core.base.prometheus import Gauges, Sample
+from moldau.core.protocol.event_records import RECEIPT_PREFIX
+from moldau.eventstore.logs.log import EventLog
 from moldau.eventstore.store import Store
 from moldau.security.acl import AclOperation
 from moldau.worker.access import FORBIDDEN, any_user, anyone, metrics_route
@@ -20,6 +23,17 @@ from moldau.worker.failures import LastFailure, readable_errors, reported_error
 from moldau.worker.rest import RestError, RestRequest, RestRoute, route
 
 _END_EVERY_S = 1.0
+_COUNTED_OFFSETS_MAX = 5000  # counting reads the backlog a second time, which must not slow down a rebuild
+_COUNTED_PAGES_MAX = 8
+
+
+class _Backlog(NamedTuple):
+    """The events between two positions; an upper bound unless `is_exact`."""
+
+    position: Sequence[int] = ()
+    end: Sequence[int] = ()
+    events: int = 0
+    is_exact: bool = False
 
 
 class ProjectionStatus:
@@ -28,7 +42,7 @@ class ProjectionStatus:
     def __init__(self, name: str, topic: str, tables: Sequence[str]) -> None:
         self._described = ProjectionReport(name, topic=topic, tables=list(tables))
         self._position: Sequence[int] = ()
-        self._end: Sequence[int] = ()
+        self._backlog = _Backlog()
         self._events = 0
         self._rate: float | None = None
         self._retried: PipelineError | None = None
@@ -46,21 +60,30 @@ class ProjectionStatus:
         """Keep lag and rate current until cancelled. The projection itself learns the end only as fast as it reads."""
         rates = RateTracker()
         while True:
-            try:
-                self._end = (await store.end()).offsets
-            except MoldauError:
-                self._end = ()
+            await self.measure_lag(store)
             self._rate = rates.rate("events", self._events, time.monotonic())
             await asyncio.sleep(_END_EVERY_S)
 
+    async def measure_lag(self, store: Store) -> None:
+        """Look up the end of the topic, and count the events before it that are not projected yet."""
+        try:
+            end, position = (await store.end()).offsets, self._position
+            if (position, end) != self._backlog[:2]:
+                self._backlog = await _backlog(store.parts.log, position, end)
+        except MoldauError:
+            self._backlog = _Backlog()
+
     def report(self) -> ProjectionReport:
-        position, end, retried = self._position, self._end, self._retried
-        is_known = bool(position) and len(position) == len(end)
+        position, backlog, retried = self._position, self._backlog, self._retried
+        lag = _offsets_between(position, backlog.end)
+        if lag is not None and backlog.position:
+            lag = min(lag, backlog.events)  # the checkpoint may have advanced since the count
         return structs.replace(
             self._described,
             state=NodeState.RUNNING if position and not retried else NodeState.STARTING,
             position=list(position),
-            lag=sum(max(0, last - at) for at, last in zip(position, end, strict=True)) if is_known else None,
+            lag=lag,
+            is_lag_exact=lag == 0 or (backlog.is_exact and backlog.position == position),
             rate=self._rate,
             events=self._events,
             errors=[retried] if retried else [],
@@ -102,8 +125,32 @@ class ProjectionStatus:
         metrics = Gauges()
         for name, text, read in (
             ("events", "Events that were read and committed since the process began.", lambda report: report.events),
-            ("lag", "Offsets between the checkpoint and the end of the topic.", lambda report: report.lag),
+            ("lag", "Events after the checkpoint; an upper bound in a large backlog.", lambda report: report.lag),
             ("running", "1 while the projection runs.", lambda report: int(report.state is NodeState.RUNNING)),
         ):
             metrics.add(f"moldau_projection_{name}", text, of(read))
         return metrics
+
+
+def _offsets_between(position: Sequence[int], end: Sequence[int]) -> int | None:
+    if not position or len(position) != len(end):
+        return None
+    return sum(max(0, last - at) for at, last in zip(position, end, strict=True))
+
+
+async def _backlog(log: EventLog, position: Sequence[int], end: Sequence[int]) -> _Backlog:
+    """Receipts, transaction markers and aborted events have offsets too. Offsets that are not read count as events."""
+    offsets = _offsets_between(position, end)
+    if offsets is None:
+        return _Backlog(end=end)
+    events, reached = 0, list(position)
+    pages_left = _COUNTED_PAGES_MAX + len(end) if offsets <= _COUNTED_OFFSETS_MAX else 0
+    for partition, last in enumerate(end):
+        while reached[partition] < last and pages_left:
+            page, pages_left = await log.fetch(partition, reached[partition]), pages_left - 1
+            if page.next_offset <= reached[partition]:
+                break  # an open transaction
+            events += sum(event.offset < last and not event.stream.startswith(RECEIPT_PREFIX) for event in page.events)
+            reached[partition] = page.next_offset
+    unread = _offsets_between(reached, end) or 0
+    return _Backlog(position, end, events + unread, not unread)

@@ -57,6 +57,25 @@ def test_transactions_are_waited_for_and_leave_no_lag(run: Run, tmp_path: Path) 
     run(case)
 
 
+def test_the_lag_counts_events_and_not_receipts_or_markers(run: Run, tmp_path: Path) -> None:
+    async def deposit(transaction: Transaction) -> None:
+        for account in "abcd":
+            await transaction.append(account, [Deposited(1)])
+
+    async def case(logs: Callable[[], EventLog]) -> None:
+        async with Store("accounts", EVENTS, log=logs()) as store:
+            for account in "abcd":
+                await store.append(account, [Opened(account)])
+            status = ProjectionStatus("balances", "accounts", [])
+            await BALANCES.run(store, f"sqlite:///{tmp_path}/view.db", once=True, status=status)
+            await store.atomically(deposit, id="first")
+            assert len([event async for event in store.read_all()]) == 8  # it waits for the commit markers
+            await status.measure_lag(store)
+            assert (status.report().lag, status.report().is_lag_exact) == (4, True)
+
+    run(case)
+
+
 def test_the_end_includes_commits_whose_markers_are_late(tmp_path: Path) -> None:
     class LateMarkers(MemoryLog):
         blocked_fetches = 3
