@@ -19,6 +19,7 @@ class RetryPolicy:
         self._first_s = first_ms / 1000
         self._backoff = Backoff(self._first_s, max(first_ms, longest_ms) / 1000)
         self._max_retries = max_retries
+        self.error: TargetUnavailable | None  # the last failure of the series
         self.reset()
 
     @property
@@ -38,5 +39,5 @@ class RetryPolicy:
     def reset(self) -> None:
         """End a series of failures."""
         self._backoff.succeeded()
-        self.error: TargetUnavailable | None = None  # the last of the series
+        self.error = None
         self.due_s = self.allowed_s = 0.0  # when the retry is due, and the earliest time that the target allows
