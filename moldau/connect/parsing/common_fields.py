@@ -40,6 +40,7 @@ ALL_LEVELS = (*_LEVELS, *_OTHER_LEVELS)
 _LEVEL_NAMES = frozenset(ALL_LEVELS)
 # What a record has in one of these fields is also in a common field. Earlier releases removed them.
 REPEATED_FIELDS = frozenset((*_TIMES, *_LEVELS, *_MESSAGES)) - COMMON
+SOURCE_OF = {name: names[0] for names in (_TIMES, _LEVELS, _MESSAGES) for name in names}  # which common field
 _ALL_MESSAGES = (*_MESSAGES, *_OTHER_MESSAGES)
 _DOUBTFUL_TIMES = ("t", "date")  # in data, these often mean something else than the time of the line
 _YEAR_2001_MS = 10**12  # before it, a number is more likely a duration or an id

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import re
 import time
 import warnings
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import datetime, timedelta
 from typing import Any, ClassVar, NamedTuple
@@ -228,6 +229,28 @@ class Database(ABC):
         """The columns that may be NULL."""
         found = sa.inspect(self.connection).get_columns(name.table, name.schema)
         return frozenset(column["name"] for column in found if column["nullable"]) - set(self.primary_key(name))
+
+    def constrained(self, table: SqlTable, columns: Collection[str]) -> dict[str, str | None]:
+        """Those of these columns that have a default or admit only some values, with the text of their defaults."""
+        rules, result = self._rules(table.name), {}
+        for described in sa.inspect(self.connection).get_columns(table.name.table, table.name.schema):
+            if (column := described["name"]) not in columns:
+                continue
+            default = str(described.get("default") or "").partition("::")[0].strip("('\")")
+            default = "" if default.upper() == "NULL" else default
+            is_listed = isinstance(described["type"], sa.Enum) or hasattr(described["type"], "constraint_name")
+            if default or is_listed or re.search(rf"\b{re.escape(column)}\b", rules, re.IGNORECASE):
+                result[column] = default or None
+        return result
+
+    def _rules(self, name: TableName) -> str:
+        """A text with the table's checks, and the columns of its foreign keys."""
+        inspector = sa.inspect(self.connection)
+        reads_checks = type(self._engine.dialect).get_check_constraints is not sa.Dialect.get_check_constraints
+        described = inspector.get_check_constraints(name.table, name.schema) if reads_checks else []
+        checks = [check["sqltext"] for check in described]
+        keys = inspector.get_foreign_keys(name.table, name.schema)
+        return " ".join([*checks, *(column for key in keys for column in key["constrained_columns"])])
 
     def primary_key(self, name: TableName) -> list[str]:
         return sa.inspect(self.connection).get_pk_constraint(name.table, name.schema)["constrained_columns"]

@@ -150,6 +150,10 @@ class MySQLWrites(Database):
     def _definition(self, name: TableName) -> str:
         return _COUNTER.sub("", self.query(f"SHOW CREATE TABLE {self.quote(name)}")[0][1])
 
+    def _rules(self, name: TableName) -> str:
+        # SQLAlchemy does not read the checks that MariaDB keeps with a column.
+        return " ".join(re.findall(r"CHECK \(.*|FOREIGN KEY \([^)]*", self._definition(name)))
+
     def own_type(self, column: TypeEngine[Any]) -> TypeEngine[Any]:
         if isinstance(column, sa.DateTime):
             return mysql.DATETIME(fsp=6)  # TIMESTAMP ends in 2038

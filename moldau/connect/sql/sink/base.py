@@ -110,17 +110,22 @@ class BaseSqlSink(SinkConnector):
         return problems
 
     def start(self) -> None:
-        self._options = options = replace(self._sink_options(), reads_one_topic=self.reads_one_topic)
+        options = self._sink_options()
         self._database = self._open_database()
         self._database.statement_rows = options.statement_rows
         is_changed = options.is_written or options.field_types or "${source." in options.table_format
         self.takes_rows = options.pk_mode == "none" and not is_changed  # the values are the rows
         self._offsets = SinkOffsetsTable(self._database, self.name)
+        options = self._options = replace(options, reads_one_topic=self.reads_one_topic, is_new=self._offsets.is_new())
         may_round = self.rounding == "allow" or (self.rounding == "auto" and self._offsets.rounds())
         self._writer = BatchWriter(self._database, options, self.name, may_round=may_round)
         self._warnings = dict(_WARNINGS)
         self._omissions = OmissionWarnings(f"add the column, or set {options.names.evolves}")
         self._misfits = OmissionWarnings("rename the field, or change the column", "cannot store some values of")
+        self._kept_out = OmissionWarnings(
+            "to store it, set moldau.log.columns.required=true",
+            "has a column with a default or a constraint in place of",
+        )
         self._rounded_columns: set[tuple[TableName, str]] = set()
 
     def interrupt(self) -> None:
@@ -222,11 +227,14 @@ class BaseSqlSink(SinkConnector):
             if warning := self._warnings.pop(name, None):
                 logger.warning("%s %s", self.name, warning)
         self._report_changed_values()
+        if self._writer.rows.logs.own.has_met_constraint:
+            self._offsets.note_age(is_new=self._options.is_new)
 
     def _report_changed_values(self) -> None:
         for warnings, omitted in (
             (self._omissions, self._writer.rows.omitted),
             (self._misfits, self._writer.rows.logs.misfits),
+            (self._kept_out, self._writer.rows.logs.kept_out),
         ):
             for (table, field), count in (+omitted).items():
                 self.counts["omitted_log_fields"] += count

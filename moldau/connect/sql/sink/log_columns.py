@@ -11,12 +11,13 @@ from typing import Any
 
 import sqlalchemy as sa
 
-from moldau.connect.log_records import has_log_fields, is_log_record
+from moldau.connect.log_records import has_log_fields, is_log_record, may_hold_line
 from moldau.connect.parsing.common_fields import REPEATED_FIELDS
 from moldau.connect.parsing.parsed_line import COMMON
 from moldau.connect.records import SinkRecord
 from moldau.connect.sql.database import Database, SqlTable, TableName
 from moldau.connect.sql.sink.options import SinkOptions
+from moldau.connect.sql.sink.own_columns import OwnColumns
 from moldau.connect.sql.sink.statement_groups import RowChange
 from moldau.connect.sql.sink.tables import TargetTables
 from moldau.connect.sql.values import ValueChanged, in_zone
@@ -30,6 +31,8 @@ class LogColumns:
 
     def __init__(self, database: Database, options: SinkOptions, tables: TargetTables, *, may_round: bool) -> None:
         self.misfits: Counter[tuple[TableName, str]] = Counter()  # the values that the table cannot store
+        self.kept_out: Counter[tuple[TableName, str]] = Counter()  # of columns that are the table's own
+        self.own = OwnColumns(database, is_new_sink=options.is_new)
         self._may_round = may_round
         self._db = database
         self._options = options
@@ -81,13 +84,16 @@ class LogColumns:
         key = {field: value for field, value in change.key.items() if field not in outside}
         return RowChange(change.fields, key) if set(map(table.column, key)) == table.primary_key else change
 
-    def needs_adapting(self, name: TableName, fields: Collection[str], values_of: _ValuesOf) -> bool:
+    def needs_adapting(
+        self, name: TableName, fields: Collection[str], values_of: _ValuesOf, records: Sequence[SinkRecord]
+    ) -> bool:
         """Return whether `adapted` may change a row of this batch."""
         if self._options.requires_log_columns:
             return False
         table = self._tables.get(name)
         is_renamed = self._share_a_column(table, fields) or _stored_apart(table, fields)
-        return bool(is_renamed or self._misfitting(table, fields, values_of))
+        has_own = (may_hold_line(fields) or is_log_record(records[0])) and self._own_fields(table, fields)
+        return bool(has_own or is_renamed or self._misfitting(table, fields, values_of))
 
     def adapted(self, name: TableName, changes: Sequence[RowChange], records: Sequence[SinkRecord]) -> list[RowChange]:
         """Return the changes, those of log records without what the table cannot store and with a column per field."""
@@ -114,7 +120,14 @@ class LogColumns:
     ) -> dict[str, Any]:
         misfits = self._misfitting(table, row, lambda field: [row[field]]).difference(keys)
         self.misfits.update((name, field) for field in misfits if row[field] is not None)
-        return {field: value for field, value in row.items() if field not in misfits}
+        own = self._own_fields(table, row).difference(keys, misfits)
+        kept_out = [field for field in own if self.own.is_repeated(field, row)]
+        self.kept_out.update((name, field) for field in kept_out)
+        return {field: value for field, value in row.items() if field not in misfits and field not in kept_out}
+
+    def _own_fields(self, table: SqlTable | None, fields: Collection[str]) -> frozenset[str]:
+        """The fields whose column is the table's own. A field that a setting names is meant for its column."""
+        return self.own.fields(table, fields).difference(self._options.whitelist, self._options.field_types)
 
     def _misfitting(self, table: SqlTable | None, fields: Collection[str], values_of: _ValuesOf) -> set[str]:
         """The fields that can have no writable column, and the repeated ones whose column is meant for other data."""

@@ -8,12 +8,16 @@ column.
 
 Those releases also let columns round values. Their sinks keep doing so: when the column is added, each gets a row with
 the topic `moldau:rounds`, which is no valid topic name.
+
+A sink that meets a constrained column such as `level` (see `own_columns`) notes its age in a row with the topic
+`moldau:new`: 1 if it had no offsets at its start, and otherwise 0.
 """
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 
 import sqlalchemy as sa
 from sqlalchemy.dialects import mysql
@@ -25,6 +29,7 @@ logger = logging.getLogger("moldau.connect")
 
 _NAME = TableName(None, OFFSETS_TABLE)
 _ROUNDS = "moldau:rounds"
+_IS_NEW = TopicPartition("moldau:new", 0)
 # MySQL's default collations would take the topics Orders and orders for one.
 _TEXT = sa.String(250).with_variant(mysql.VARCHAR(250, charset="utf8mb4", collation="utf8mb4_bin"), "mysql", "mariadb")
 _TABLE = sa.Table(
@@ -65,6 +70,7 @@ class SinkOffsetsTable:
         self._ids: Mapping[str, str] = {}
         self._opened: set[TopicPartition] = set()
         self._reopened: set[TopicPartition] = set()  # since the last batch
+        self._is_age_noted = False
         self._create_table()
         self._has_ids = self._has_id_column() or self._add_id_column()
 
@@ -105,6 +111,21 @@ class SinkOffsetsTable:
         with self._db.transaction():
             topics = self._db.connection.scalars(rows).all()
         return _ROUNDS in topics if self._has_ids else bool(topics)
+
+    def is_new(self) -> bool:
+        """Whether no earlier release has run the connector. Call it before the first batch."""
+        rows = sa.select(_TABLE.c.topic, _TABLE.c.next_offset).where(_TABLE.c.connector == self._connector)
+        with self._db.transaction():
+            offsets = {topic: offset for topic, offset in self._db.connection.execute(rows)}  # noqa: C416
+        self._is_age_noted = _IS_NEW.topic in offsets
+        return bool(offsets.get(_IS_NEW.topic, not offsets))
+
+    def note_age(self, *, is_new: bool) -> None:
+        """Store the result of `is_new`, which the offsets no longer show after a batch or a reset."""
+        if not self._is_age_noted:
+            with suppress(sa.exc.IntegrityError), self._db.transaction():  # another task was first
+                self._insert(_IS_NEW, int(is_new), None)
+            self._is_age_noted = True
 
     def open(self, partitions: Sequence[TopicPartition], topic_ids: Mapping[str, str]) -> Offsets:
         """The stored offsets of these partitions; 0 where the offset is that of another topic of the same name."""
@@ -193,7 +214,8 @@ class SinkOffsetsTable:
         """Set or delete offsets; None deletes all."""
         with self._db.transaction():
             if offsets is None:
-                mine = _TABLE.delete().where(_TABLE.c.connector == self._connector, _TABLE.c.topic != _ROUNDS)
+                is_offset = _TABLE.c.topic.not_in([_ROUNDS, _IS_NEW.topic])
+                mine = _TABLE.delete().where(_TABLE.c.connector == self._connector, is_offset)
                 self._db.connection.execute(mine)
                 return
             for place, offset in offsets.items():

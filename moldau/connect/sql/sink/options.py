@@ -45,6 +45,7 @@ class SinkOptions:
     field_types: Mapping[str, Schema] = field(default_factory=dict)  # they override the records' schemas
     adds_log_columns: bool = False  # whether the fields of log records get columns even without `evolves`
     requires_log_columns: bool = False  # whether a log record with a field that has no column is rejected
+    is_new: bool = True  # whether no earlier release has run the sink
     reads_one_topic: bool = False
     replaces_nulls: bool = False
     hides_values: bool = False  # whether errors must not show the values of records

@@ -51,7 +51,9 @@ class RowWriter:
         def types_of(missing: Sequence[str]) -> Types:
             return self._types([], list(values()), False, missing)
 
-        if self.logs.needs_adapting(name, fields, lambda field: list(map(itemgetter(fields.index(field)), rows))):
+        if self.logs.needs_adapting(
+            name, fields, lambda field: list(map(itemgetter(fields.index(field)), rows)), records
+        ):
             self.write(name, list(records))
             return
         required = self.logs.required(name, fields, (), values(), records)
@@ -74,7 +76,9 @@ class RowWriter:
         schemas = {each: field_schemas(options, record, changes[0].key) for each, record in samples.items()}
         known = list(schemas.values())
         written, fields = _written(changes)
-        if not captured and self.logs.needs_adapting(name, fields, lambda field: [row.get(field) for row in written]):
+        if not captured and self.logs.needs_adapting(
+            name, fields, lambda field: [row.get(field) for row in written], records
+        ):
             changes = self.logs.adapted(name, changes, records)
             written, fields = _written(changes)
         fill = partial(self._fill, known) if captured else None

@@ -115,6 +115,84 @@ def test_a_field_of_a_log_record_is_left_out_of_a_generated_column(target: Targe
     assert (target.sql("SELECT level FROM t"), sink.counts["omitted_log_fields"]) == ([("INFO",)], 1)
 
 
+PRECISE = LINE | {"timestamp": 1_767_607_872_123, "time": "2026-01-05T10:11:12.123456Z", "level": "INFO"}
+
+
+def with_columns(columns: str) -> str:
+    return f"{LOG_TABLE.removesuffix(')')}, {columns})"
+
+
+def as_left_by_bfc23334(target: Target, *stored: dict[str, Any]) -> None:
+    with started(target.url) as sink:
+        sink.put(records(*stored))
+    target.sql("DELETE FROM moldau_connect_offsets WHERE topic <> 't'")
+
+
+@batches
+@pytest.mark.parametrize(
+    ("columns", "field"),
+    [
+        ("level varchar(9) DEFAULT 'info'", "level"),
+        ("level varchar(9) CHECK (level IN ('gold', 'silver'))", "level"),
+        ("\"time\" timestamp(6) DEFAULT '2000-01-01 00:00:00'", "time"),
+    ],
+)
+def test_a_gained_field_stays_out_of_the_own_column_of_an_older_sink(
+    target: Target, batch: Any, columns: str, field: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    target.sql(with_columns(columns))
+    as_left_by_bfc23334(target, LINE)
+    for _ in range(2):  # also after a reset
+        with started(target.url) as sink:
+            sink.put(batch(LINE | {name: PRECISE[name] for name in ("timestamp", field)}))
+            sink.change_offsets(None)
+        assert sink.counts["omitted_log_fields"] == 1
+    before, *after = target.sql(f'SELECT "{field}" FROM t')
+    assert after == [before] * 2
+    assert f"a default or a constraint in place of the field '{field}'" in caplog.text
+
+
+def test_an_older_sink_keeps_writing_what_it_has_written_to_a_column_with_a_default(target: Target) -> None:
+    target.sql(
+        with_columns(
+            "level varchar(9) DEFAULT 'none', \"time\" timestamp(6) DEFAULT CURRENT_TIMESTAMP, t int DEFAULT 0"
+        )
+    )
+    as_left_by_bfc23334(target, PRECISE)
+    with started(target.url) as sink:
+        sink.put(records(PRECISE | {"t": 25}))
+    assert target.sql('SELECT count(DISTINCT level), count(DISTINCT "time"), max(t) FROM t') == [(1, 1, 25)]
+    assert not sink.counts["omitted_log_fields"]
+
+
+def test_an_older_sink_that_may_not_read_its_table_leaves_its_own_column_alone(postgresql: Target) -> None:
+    postgresql.sql(with_columns("level text DEFAULT 'gold'"))
+    as_left_by_bfc23334(postgresql, LINE)
+    with started(postgresql.url) as sink:
+        with sink._db.transaction():
+            sink._db.execute("SET ROLE pg_write_all_data")
+        postgresql.sql("GRANT SELECT ON moldau_connect_offsets TO pg_write_all_data")
+        sink.put(records(PRECISE))
+    assert postgresql.sql("SELECT level FROM t") == [("gold",)] * 2
+
+
+def test_a_new_sink_fills_a_column_with_a_default_also_after_a_restart(target: Target) -> None:
+    target.sql(with_columns("level varchar(9) DEFAULT 'none'"))
+    for value in (LINE, LINE | {"level": "INFO", "message": "b"}):
+        with started(target.url) as sink:
+            sink.put(records(value))
+    assert target.sql("SELECT level FROM t ORDER BY message") == [("none",), ("INFO",)]
+
+
+@pytest.mark.parametrize("settings", [{"moldau.log.columns.required": "true"}, {"fields.whitelist": "message,level"}])
+def test_a_setting_lets_an_older_sink_fill_its_own_column(sqlite: Target, settings: dict[str, str]) -> None:
+    sqlite.sql(with_columns("level text DEFAULT 'none'"))
+    as_left_by_bfc23334(sqlite, LINE)
+    with started(sqlite.url, settings) as sink:
+        sink.put(records(LINE | {"level": "INFO"}))
+    assert sqlite.sql("SELECT level FROM t") == [("none",), ("INFO",)]
+
+
 @batches
 def test_fields_of_a_log_record_that_differ_only_in_case_get_a_column_each(sqlite: Target, batch: Any) -> None:
     with started(sqlite.url, CREATES) as sink:

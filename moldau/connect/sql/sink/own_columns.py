@@ -1,0 +1,79 @@
+"""Keeps the `level` or `time` of a log record out of a column that has that name for another purpose.
+
+Earlier releases removed the fields that `severity`, `timestamp` and `message` were read from. A table of that time may
+have such a column with a default or a constraint, which the sink has never written. Its rows show whether it has.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Mapping
+from datetime import UTC, datetime
+from typing import Any
+
+import sqlalchemy as sa
+
+from moldau.connect.parsing.common_fields import REPEATED_FIELDS, SOURCE_OF
+from moldau.connect.parsing.severity import severity_of_level
+from moldau.connect.parsing.timestamps import TimestampParser
+from moldau.connect.sql.database import Database, SqlTable, TableName
+
+_SAMPLED_ROWS = 10_000
+_ZONE_STEP_MS, _ZONE_MAX_MS = 15 * 60_000, 14 * 3_600_000
+
+
+class OwnColumns:
+    """Its methods run in the sink's transaction. A new sink, which no earlier release has run, writes every column."""
+
+    def __init__(self, database: Database, *, is_new_sink: bool) -> None:
+        self.has_met_constraint = False  # whether the sink's age has decided anything
+        self._db = database
+        self._is_new_sink = is_new_sink
+        self._times = TimestampParser(UTC, lambda: time.time_ns() // 1_000_000)
+        self._known: dict[TableName, tuple[object, frozenset[str]]] = {}  # with the shape that they hold for
+
+    def fields(self, table: SqlTable | None, fields: Collection[str]) -> frozenset[str]:
+        """Return those of these fields whose column is the table's own."""
+        if table is None:
+            return frozenset()
+        if table.name not in self._known or self._known[table.name][0] != table.shape:
+            self._known[table.name] = table.shape, self._find(table)
+        return self._known[table.name][1].intersection(fields)
+
+    def is_repeated(self, field: str, row: Mapping[str, Any]) -> bool:
+        """Return whether the field says what a common field says. Other values were always written."""
+        value, common = row[field], SOURCE_OF[field]
+        if common == "severity":
+            return severity_of_level(value) is not None
+        if common == "message":
+            return value is not None and value == row.get("message")
+        own_ms, common_ms = self._millis(value), self._millis(row.get("timestamp"))
+        if own_ms is None or common_ms is None:  # a transform has renamed the timestamp
+            return own_ms is not None and type(value) is str and ":" in value and "." in value
+        return abs(own_ms - common_ms) <= _ZONE_MAX_MS and (own_ms - common_ms) % _ZONE_STEP_MS <= 1
+
+    def _find(self, table: SqlTable) -> frozenset[str]:
+        columns = {field: column for field in REPEATED_FIELDS if (column := table.column(field)) is not None}
+        defaults = self._db.constrained(table, columns.values()) if columns and not table.traits.is_view else {}
+        self.has_met_constraint |= bool(defaults)
+        constrained = (field for field, column in columns.items() if column in defaults and not self._is_new_sink)
+        return frozenset(field for field in constrained if not self._is_written(table, field, defaults[columns[field]]))
+
+    def _is_written(self, table: SqlTable, field: str, default: str | None) -> bool:
+        """Whether the column already has such values, as after a transform that adds the field."""
+        names = {name: column for name in (field, SOURCE_OF[field]) if (column := table.column(name)) is not None}
+        query = sa.select(*map(self._db.column, names.values())).select_from(self._db.clause(table.name))
+        try:
+            with self._db.connection.begin_nested():
+                sample = self._db.connection.execute(query.limit(_SAMPLED_ROWS)).all()
+        except (sa.exc.ProgrammingError, sa.exc.OperationalError) as error:  # the user may only insert
+            if error.connection_invalidated or self._db.is_transient(error.orig or error):
+                raise
+            return False
+        rows = (dict(zip(names, row, strict=True)) for row in sample if row[0] is not None and str(row[0]) != default)
+        repeats = [self.is_repeated(field, row) for row in rows]
+        # The time of loading can be that of some lines.
+        return any(repeats) and (SOURCE_OF[field] != "timestamp" or all(repeats))
+
+    def _millis(self, value: Any) -> int | None:
+        return self._times.read(value.isoformat() if isinstance(value, datetime) else str(value))
