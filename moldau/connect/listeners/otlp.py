@@ -28,6 +28,7 @@ from moldau.connect.listeners.otlp_messages import (
     status_protobuf,
 )
 from moldau.connect.listeners.source import listeners_setting
+from moldau.connect.otlp_fields import RECORD_ATTRIBUTES, is_ambiguous
 from moldau.connect.parsing.parsed_line import ParsedLine
 from moldau.connect.parsing.severity import CRITICAL, DEBUG, ERROR, INFO, WARNING, severity_of_level
 
@@ -138,13 +139,16 @@ class _Events:
             self._values.note_irregular(self._own, "its time is not valid, and is kept in the field timestamp_")
             stated["timestamp_"], nanoseconds = str(nanoseconds), 0
         fields = {name: value for name, value in stated.items() if value} | shared
+        attributes = self._attributes(record.attributes)
+        if ambiguous := list(filter(is_ambiguous, attributes)):
+            fields[RECORD_ATTRIBUTES] = ambiguous
         raw = record.body.bytes_value if record.body else None  # a line whose encoding the sender did not know
         body = self._plain(record.body, 0) if raw is None else raw.decode(errors="backslashreplace")
         return ParsedLine(
             nanoseconds // 1_000_000 or None,
             _SEVERITIES[number] if number else severity_of_level(record.severity_text),
             body if isinstance(body, str) else "" if body is None else msgspec.json.encode(body).decode(),
-            _joined(fields, self._attributes(record.attributes)),
+            _joined(fields, attributes),
         )
 
     def _attributes(self, pairs: list[KeyValue] | None, prefix: str = "", depth: int = 0) -> dict[str, Any]:

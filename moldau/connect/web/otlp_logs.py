@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from moldau.connect.json_numbers import non_finite_text
+from moldau.connect.otlp_fields import take_record_attributes
 from moldau.connect.records import SinkRecord
 from moldau.connect.transforms.java.values import millis_of
 from moldau.connect.web.base import Invalid
@@ -84,6 +85,7 @@ class LogEncoding(ABC):
         """Raises Invalid."""
         names = self._names
         rest = dict(record.value) if isinstance(record.value, dict) else {"message": record.value}
+        attributes = take_record_attributes(rest)
         log: dict[str, Any] = {}
         if (millis := _take_time(rest) or record.timestamp) in range(10**13):
             log[names["time_unix_nano"]] = self.scalar(millis * 1_000_000)
@@ -107,7 +109,7 @@ class LogEncoding(ABC):
             log["flags"] = rest.pop("trace_flags")
         scope = {name: text for name in ("name", "version") if (text := _take(rest, f"scope.{name}", str))}
         group = self._group(_take_under(rest, "resource."), scope, _take_under(rest, "scope."))
-        log["attributes"] = self._pairs(rest, 0)
+        log["attributes"] = self._pairs(rest | attributes, 0)
         return self.message("LogRecord", log), group
 
     def _group(self, resource: Mapping[str, Any], scope: dict[str, Any], of_scope: Mapping[str, Any]) -> Group:

@@ -15,9 +15,11 @@ from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsSer
 from opentelemetry.proto.logs.v1 import logs_pb2
 
 from moldau.connect import BadSettings
+from moldau.connect.listeners.otlp import OtlpSource
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.web.otlp_sink import OtlpSink
 from tests.support.apps.connect_rig import ConnectRig
+from tests.support.apps.listener_rig import listening
 from tests.support.apps.web_server import Delivery, Reply, Request, WebServer, records_of
 
 PROTOCOLS = pytest.mark.parametrize("protocol", ["http/protobuf", "http/json"])
@@ -185,6 +187,28 @@ def test_an_event_name_is_sent_with_a_library_that_lacks_the_field(
     assert not Delivery(sink(server)).run(records_of({"message": "m", "event_name": "paid"})).rejected
     (log,) = decoded(server.requests[0]).resource_logs[0].scope_logs[0].log_records
     assert (log.event_name, plain(log.body), attributes(log.attributes)) == ("paid", "m", {})
+
+
+@PROTOCOLS
+@pytest.mark.parametrize("has_namesakes", [False, True])
+def test_attributes_keep_their_places_from_the_source_to_the_sink(
+    server: WebServer, protocol: str, has_namesakes: bool
+) -> None:
+    def pairs(*names: str, value: str = "ab" * 16) -> list[dict[str, Any]]:
+        return [{"key": name, "value": {"stringValue": value}} for name in names]
+
+    names = ["resource.type", "scope.name", "scope.id", "event_name", "trace_id", "severity_text", "otlp_attributes"]
+    record = {"attributes": pairs(*names, "scope.x_", "id")} | ({"eventName": "paid"} if has_namesakes else {})
+    of_resource = pairs(*["type"][:has_namesakes], value="vm")
+    request = {"resourceLogs": [{"resource": {"attributes": of_resource}, "scopeLogs": [{"logRecords": [record]}]}]}
+    with listening(OtlpSource, "http") as listener:
+        listener.post(json.dumps(request), path="/v1/logs")
+    Delivery(sink(server, protocol)).run(records_of(*listener.values))
+    (logs,) = decoded(server.requests[0]).resource_logs
+    scope, (log,) = logs.scope_logs[0].scope, logs.scope_logs[0].log_records
+    assert attributes(logs.resource.attributes) == {"service.name": "shop"} | ({"type": "vm"} if has_namesakes else {})
+    assert (scope.ByteSize(), log.trace_id, log.severity_text) == (0, b"", "")
+    assert attributes(log.attributes).keys() - {"sender", "timestamp_missing"} == {*names, "scope.x_", "id"}
 
 
 def test_the_severity_text_agrees_with_a_trace_number(server: WebServer) -> None:
