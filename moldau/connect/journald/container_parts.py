@@ -50,6 +50,6 @@ class ContainerParts:
             if not line.is_whole:
                 self._report()
         return [
-            msgspec.json.decode(line.envelope) | {"MESSAGE": line.text.decode(errors="backslashreplace")}
+            msgspec.json.decode(line.envelope) | {"MESSAGE": line.text.decode(errors="backslashreplace")} | line.marks
             for line in lines
         ]

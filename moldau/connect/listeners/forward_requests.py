@@ -89,6 +89,7 @@ class ForwardRequests:
                 self.counters.report("incomplete_lines", f"a line of {line.sender} stays in pieces: {why}")
             event = FluentEvent(*msgspec.json.decode(line.envelope))
             event.record["log"] = line.text.decode(errors="backslashreplace")
+            event.record.update(line.marks)
             if (item := events.item(event, now_ms)) is not None:
                 yield line.sender, item
 

@@ -30,7 +30,19 @@ class JoinedLine(NamedTuple):
     sender: str
     envelope: bytes
     text: bytes
-    is_whole: bool
+    ordinal: int  # of its first part
+    is_last: bool  # whether it has the line's end
+
+    @property
+    def is_whole(self) -> bool:
+        return self.ordinal == 1 and self.is_last
+
+    @property
+    def marks(self) -> dict[str, str]:
+        """The fields by which a transform knows where the text is cut, in Docker's form."""
+        return (
+            {} if self.is_whole else {"partial_ordinal": str(self.ordinal), "partial_last": str(self.is_last).lower()}
+        )
 
 
 @dataclass(slots=True, eq=False)
@@ -120,4 +132,4 @@ class PartialLines:
         for _, numbered in groupby(enumerate(sorted(line.parts)), lambda pair: pair[1] - pair[0]):
             ordinals = [ordinal for _, ordinal in numbered]
             text = b"".join(map(line.parts.__getitem__, ordinals))
-            yield JoinedLine(line.sender, line.envelope, text, (ordinals[0], ordinals[-1]) == (1, line.count))
+            yield JoinedLine(line.sender, line.envelope, text, ordinals[0], ordinals[-1] == line.count)

@@ -72,16 +72,24 @@ class Transform(_Configured, ABC):
     # What it does to the fields of all values alike, if that is all it does. See `json_columns`.
     reshape: Callable[[dict[str, Any], str], dict[str, Any]] | None = None
     removes_data = False  # whether it drops, masks or redacts, so that it must see an oversized value before the split
+    filters = False  # whether it drops or routes records, so that it must not decide for each piece of a value
     parses = False  # whether its results are log records, whose fields must not stop a sink
     masks_copies = False  # whether it treats log records differently from others
     removed_by_name: Collection[str] = ()  # the fields that it drops or masks
     old_and_new_names: Sequence[tuple[str, str]] = ()  # of the fields that it renames
     added_fields: Collection[str] = ()  # those that it sets by name
+    changed_fields: Collection[str] = ()  # those that it may give another value
+    parsed_fields: Collection[str] = ()  # those whose text it makes other fields of
+    inputs: Mapping[str, Collection[str]] = {}  # the fields that each added field is computed from
 
     # Set by the chain, after `prepare`.
     later_fields: Collection[str] = ()  # the names that the steps after it use
     later_removed: Collection[str] = ()  # those of them that they drop or mask
     earlier_added: Collection[str] = ()  # the fields that the steps before it set by name
+    earlier_parsed: Collection[str] = ()  # and those that they parse
+    earlier_inputs: Mapping[str, Collection[str]] = {}  # their `inputs`
+    changes_removed: Collection[str] = ()  # those of `changed_fields` that a later step removes
+    earlier_values: Mapping[int, Sequence[tuple[str, Any]]] = {}  # what such fields were, by a current record's id()
     former_names: Mapping[str, str] = {}  # the parser's name of each field that an earlier step renames
     gets_log_records = False  # whether the current records were log records before the earlier steps changed them
 
@@ -100,6 +108,11 @@ class Transform(_Configured, ABC):
         Assign to the record's attributes freely. Replace its key, value and headers instead of changing them in place:
         other records may share them.
         """
+
+    def removes(self, name: str) -> bool:
+        """Return whether it drops or masks this field, and masks its copies. The name may be a former one."""
+        del name
+        return False
 
     def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords | None:
         """A shortcut for `apply` on records that have only a topic, a key and values. It may drop some, but add none.

@@ -22,6 +22,7 @@ from moldau.connect.transforms.base import Outcome, Predicate, Record, Transform
 from moldau.connect.transforms.data import parsed
 from moldau.connect.transforms.json_columns import Column, reshaped
 from moldau.connect.transforms.missing_fields import MissingFields
+from moldau.connect.transforms.removal.earlier_values import EarlierValues, values_at_risk
 from moldau.worker.user_code import describe_user_error
 
 logger = logging.getLogger(__name__)
@@ -85,6 +86,7 @@ class Chain:
         self.masked_keys: set[str] = set()  # what the last batch's steps made of the keys of a log source
         self.redacted_keys: dict[str, str] = {}  # and of other keys, in the order of the steps
         self._first_batch_s: float | None = None
+        self._stepwise = EarlierValues()  # of the record that `apply_step` follows
         self._warns_of_unparsed = bool(self.removed_by_name)
         self._masks_copies = any(step.transform.masks_copies for step in steps)
 
@@ -100,6 +102,16 @@ class Chain:
     def removes_data(self) -> bool:
         """Whether a step drops, masks or redacts."""
         return any(step.transform.removes_data for step in self.steps)
+
+    @property
+    def filters(self) -> bool:
+        """Whether a step drops or routes records."""
+        return any(step.transform.filters for step in self.steps)
+
+    @property
+    def needs_whole_values(self) -> bool:
+        """Whether the steps must see an oversized value before the split."""
+        return self.removes_data or self.filters
 
     @property
     def parses(self) -> bool:
@@ -142,7 +154,9 @@ class Chain:
     def apply_step(self, step: Step, given: Record, records: list[Record]) -> Transformed:
         """Run one step on `records`, which the steps before it have made of `given`."""
         self._announce(_enters_as_log(given))
-        return self._apply([step], records)
+        if step is self.steps[0]:
+            self._stepwise = EarlierValues()
+        return self._apply([step], records, self._stepwise)
 
     def _announce(self, are_logs: bool) -> None:
         """A step cannot tell a log record by its fields once earlier steps have renamed or dropped them."""
@@ -163,6 +177,8 @@ class Chain:
                 done += taken
                 continue
             step = self.steps[done]
+            if values_at_risk(step.transform, records.values):
+                break
             try:
                 result = step.transform.apply_same_key(records) if step.predicate is None else None
             except Exception:  # noqa: BLE001 - `apply` will raise it again for the records that cause it
@@ -179,11 +195,14 @@ class Chain:
             self.steps[done:], list(map(Record, repeat(records.topic), records.values, repeat(records.key)))
         )
 
-    def _apply(self, steps: Sequence[Step], records: list[Record]) -> Transformed:
-        given = len(records)
+    def _apply(self, steps: Sequence[Step], records: list[Record], earlier: EarlierValues | None = None) -> Transformed:
+        given, earlier = len(records), earlier or EarlierValues()
         result = Transformed(records, range(given), {})
         for step in steps:
+            earlier.before_step(step.transform, result.records, result.origins)
             result = _run(step, result)
+        for step in steps:
+            step.transform.earlier_values = {}  # an id is valid only while its record lives
         out = len(result.origins) if isinstance(result.origins, range) else len(set(result.origins))
         self._count(given, out, len(result.rejected), len(result.records) - out)
         return result
@@ -229,7 +248,7 @@ def _reshaped(records: SameKeyRecords, steps: Sequence[Step]) -> tuple[SameKeyRe
     """The records after the leading steps that can work on the columns of JSON together, and their number."""
     reshapes = []
     for step in steps:
-        if step.transform.reshape is None or step.predicate is not None:
+        if step.transform.reshape is None or step.predicate is not None or step.transform.changes_removed:
             break
         reshapes.append(step.transform.reshape)
     if not (reshapes and records and isinstance(records.values, JsonValues)):

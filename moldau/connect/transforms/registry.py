@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import difflib
 import importlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple, TypeVar
 
@@ -106,14 +106,25 @@ def build_steps(settings: Mapping[str, str]) -> list[Step]:
 def _link(chain: Sequence[Step]) -> None:
     """Tell each step what the others do to fields."""
     former: dict[str, str] = {}
+    parsed: set[str] = set()
+    inputs: dict[str, Collection[str]] = {}
     for index, step in enumerate(chain, 1):
         transform, later = step.transform, [other.transform for other in chain[index:]]
         transform.later_fields = {field.name for other in later for field in other.named_fields}
         transform.later_removed = {name for other in later for name in other.removed_by_name}
         transform.earlier_added = {name for other in chain[: index - 1] for name in other.transform.added_fields}
         transform.former_names = former.copy()
+        transform.earlier_parsed, transform.earlier_inputs = parsed.copy(), inputs.copy()
+        parsed.update(transform.parsed_fields)
+        inputs |= transform.inputs
         for old, new in transform.old_and_new_names:
             former[new] = former.get(old, old)
+            parsed.update([new] if old in parsed else [])
+            inputs |= {new: inputs[old]} if old in inputs else {}
+    for index, step in enumerate(chain, 1):  # `removes` needs the former names
+        removals = [other.transform.removes for other in chain[index:]]
+        changed = () if step.transform.on_key else step.transform.changed_fields
+        step.transform.changes_removed = [name for name in changed if any(removes(name) for removes in removals)]
 
 
 def chain_settings(settings: Mapping[str, str]) -> dict[str, Setting[Any]]:

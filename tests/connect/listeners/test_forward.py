@@ -22,6 +22,7 @@ from moldau.connect.listeners.message_pack import Reader, StreamSplitter
 from moldau.connect.listeners.partial_lines import PartialLines, PartMarks
 from tests.support.apps.connect_rig import until
 from tests.support.apps.listener_rig import Listening, listening, rest_of
+from tests.support.apps.log_transforms import chain_of, one_by_one
 from tests.support.security.certificates import Site
 
 TIME = Ext(0, struct.pack(">II", 1795531741, 123_456_789))
@@ -247,6 +248,14 @@ def test_a_sender_that_needs_an_ack_for_each_part_gets_it_stored_at_once(caplog:
         assert stored(listener, "web", *part("a", 2, b"two", is_last=True))[1]["message"] == "two"
     assert listener.counts["incomplete_lines"] == 2
     assert "fluentd-request-ack" in caplog.text
+
+
+def test_redact_leaves_no_half_of_an_address_that_is_cut_between_acknowledged_parts() -> None:
+    with listening(ForwardSource, "tcp") as listener:
+        stored(listener, "web", *part("a", 1, b"mail to ann.miller@exa"))
+        values = stored(listener, "web", *part("a", 2, b"mple.com was sent", is_last=True))
+    messages = [value["message"] for value in one_by_one(chain_of("Redact"), values)]
+    assert messages == ["mail to [REDACTED]", "[REDACTED] was sent"]
 
 
 def test_a_part_that_is_resent_after_its_line_was_stored_is_only_acknowledged() -> None:

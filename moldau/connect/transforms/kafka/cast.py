@@ -62,6 +62,7 @@ class Cast(ReadsStructs, DataTransform):
                 raise BadSettings({"spec": f"{entry} casts the whole key or value, so it must be the only entry"})
             else:
                 self._whole = _TARGETS[name.lower()]
+        self.changed_fields = list(self._casts)
         self.named_fields = list(map(NamedField, self._casts))
         self._omissions = OmissionWarnings("such values become null", "cannot convert some values of")
         self._schemas = SchemaCache(self._derive)

@@ -134,6 +134,9 @@ class _RemovesFields(MasksCopies, ReadsStructs, DataTransform):
         self._removal = FieldRemoval(self, copies, NamedValues(map(glob.escape, names)), mask)
         self._fitter = SchemaFitter()
 
+    def removes(self, name: str) -> bool:
+        return self._removal.is_on and self._removal.named.selects(name)
+
     @abstractmethod
     def _without_log_fields(self, record: Record, fields: dict[str, Any]) -> dict[str, Any]:
         """The fields that Java's part gets."""
@@ -294,6 +297,11 @@ class ReplaceField(_RemovesFields):
 
     def keeps(self, name: str) -> bool:
         return name in self._included or super().keeps(name)
+
+    def removes(self, name: str) -> bool:
+        names = {name, *(new for new, former in self.former_names.items() if former == name)}
+        is_omitted = self._removal.is_on and bool(self._included) and self._included.isdisjoint(names)
+        return is_omitted or super().removes(name)
 
     def without_schema(self, data: Any) -> Any:
         fields, included, renames = fields_of(data), self._included, self._renames

@@ -39,6 +39,7 @@ class TimestampConverter(ReadsStructs, DataTransform):
         except ValueError as error:
             raise BadSettings({"format": str(error)}) from None
         self._name, self._target, self._per_second = self.field, _TARGETS[self.target], _PER_SECOND[self.precision]
+        self.changed_fields = [self._name] if self._name else []
         self.named_fields = [NamedField(self._name)] if self._name else []
         self._schemas = SchemaCache(self._derive)
 

@@ -45,6 +45,7 @@ class AddFields(LogTransform):
             raise BadSettings({"fields.NAME": "set at least one fields.NAME or expressions.NAME"})
         self._texts: dict[str, str] = {}
         self._expressions = {}
+        inputs: dict[str, list[str]] = {}
         for setting, text in self.named.items():
             kind, _, name = setting.partition(".")
             if kind == "fields":
@@ -52,9 +53,12 @@ class AddFields(LogTransform):
             elif f"fields.{name}" in self.named:
                 raise BadSettings({setting: f"fields.{name} is also set; remove one of them"})
             else:
+                known = len(self.named_fields)
                 self._expressions[name] = self.expression(setting)
+                inputs[name] = [field.name for field in self.named_fields[known:]]
         self._overwrite = self.overwrite
-        self.added_fields = [*self._texts, *self._expressions] if self.overwrite else ()
+        self.inputs = inputs
+        self.added_fields = self.changed_fields = [*self._texts, *self._expressions] if self.overwrite else ()
         self._is_simple = self.overwrite and not any("." in name for name in (*self._texts, *self._expressions))
         self._fitter = SchemaFitter()
 
@@ -104,6 +108,9 @@ class DropFields(MasksCopies):
         self._parts = lru_cache(256)(self._parts_of)
         self._schemas = SchemaCache(self._derive)
         self._fitter = SchemaFitter()
+
+    def removes(self, name: str) -> bool:
+        return self._removal.is_on and self._removal.named.selects(name)
 
     def keeps(self, name: str) -> bool:
         return bool(self._has_exceptions and self._stays(name)) or super().keeps(name)

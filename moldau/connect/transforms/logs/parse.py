@@ -34,6 +34,7 @@ class Parse(ParserSettings, Transform):
             raise BadSettings(problems)
         self._schemas = SchemaFitter()
         self._field, self._target = self.field, self.target
+        self.parsed_fields = [self._field]
         self.named_fields = [NamedField(self._field, is_nested=True)]
 
     @cached_property

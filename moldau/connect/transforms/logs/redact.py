@@ -24,6 +24,7 @@ from moldau.connect.transforms.logs.detectors import AT_SIGN, BUILT_IN, Detector
 from moldau.connect.transforms.logs.paths import glob_matcher, with_parts
 from moldau.connect.transforms.logs.redactor import Redactor, Replacer
 from moldau.connect.transforms.removal.copies import Copies, RemovedValue, neighbours_of, scalar_text
+from moldau.connect.transforms.removal.cut_words import LAST_MARK, without_cut_words
 from moldau.connect.transforms.removal.fields import MasksCopies, may_contain, undone_on_error
 from moldau.connect.transforms.removal.names import owners
 from moldau.connect.transforms.removal.occurrences import replaced
@@ -181,10 +182,18 @@ class Redact(MasksCopies, LogTransform):
                 self._redactor.found["copies_masked"] += copies.masked
             return
         clean = self._log_value(record, fields)
+        if LAST_MARK in clean and self._is_searched(name := self.line_field(clean)):
+            clean = without_cut_words(clean, name, self._cut_word)
         if clean is not fields:
             record.value = msgspec.Raw(msgspec.json.encode(clean)) if type(given) is msgspec.Raw else clean
             if self._checks_keys and self.mode == "mask":
                 mask_origin_key(self, record, fields, clean)
+
+    def _is_searched(self, name: str) -> bool:
+        return not self._is_exempt(name) and (not self.fields or self._is_chosen(name))
+
+    def _cut_word(self, word: str) -> str:
+        return self._redactor.replacement("cut_word", word)
 
     def _log_fields(self, value: Any) -> dict[str, Any] | None:
         """The fields of a value in which the copies of matches are masked."""

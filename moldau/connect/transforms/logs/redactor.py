@@ -17,12 +17,14 @@ import msgspec
 from moldau.connect.encoded_records import JsonValues
 from moldau.connect.records import Texts
 from moldau.connect.transforms.logs.detectors import Detector, is_card, positions
-from moldau.connect.transforms.logs.secrets import is_secret_name, is_secret_option
+from moldau.connect.transforms.logs.secrets import is_paired_secret, is_secret_name, is_secret_option
 from moldau.connect.transforms.removal.copies import is_json, scalar_text, unused_name
+from moldau.connect.transforms.removal.cut_words import LAST_MARK
 from moldau.connect.transforms.removal.occurrences import SearchedText
 
 _PACK = msgspec.msgpack.Encoder().encode  # unlike JSON, it has texts and bytes as they are
 _JSON_TOKEN = re.compile(r'("(?>(?:[^"\\]++|\\.)*)")(\s*+:)?|(-?[0-9][0-9.eE+-]*+)|[{}\[\]]', re.DOTALL)
+_ARRAY_ENDS = re.compile(r"\s*+\]")
 _LEAST_CARD, _MOST_CARD = 4 * 10**12, 10**19
 _MOST_NAMES = 4096
 _CHUNK = 64  # values that are searched together; larger copies leave the cache and cause page faults
@@ -66,6 +68,7 @@ class Redactor:
             chunk = parts[first : first + _CHUNK]
             content = b"\n".join(chunk)
             hints = [*positions(content, b"\\u"), *positions(content, b"\\x")]  # an escape can be any character
+            hints += positions(content, LAST_MARK.encode())
             for search in searches:
                 hints += search(content)
             starts = list(accumulate(map((1).__add__, map(len, chunk)), initial=0)) if hints else []
@@ -101,11 +104,7 @@ class Redactor:
                 )
             return self.fields(value, (lambda _, part: self.value(part, True)) if is_secret else self.field)
         if isinstance(value, list | tuple):
-            items = [
-                self.value(item, is_secret or (self._secrets and is_secret_option(before)))
-                for before, item in zip((None, *value), value, strict=False)
-            ]
-            return value if all(new is old for new, old in zip(items, value, strict=True)) else items
+            return self._items(value, is_secret, is_nested=False)
         if isinstance(value, bytes | msgspec.Raw):
             text = bytes(value).decode(errors="surrogateescape")
             clean = self.value(text, is_secret) if isinstance(value, bytes) else self._json(text, is_secret)
@@ -166,6 +165,19 @@ class Redactor:
         """The matches in a plain text, with the names of their detectors."""
         return {span: detector.name for detector in self._detectors for span in detector.find(text)}
 
+    def _items(self, items: Sequence[Any], is_secret: bool, *, is_nested: bool) -> Any:
+        is_pair = is_nested and len(items) == 2
+        clean = [
+            self._items(item, is_secret or self._names_next(before, item, is_pair), is_nested=True)
+            if isinstance(item, list | tuple)
+            else self.value(item, is_secret or self._names_next(before, item, is_pair))
+            for before, item in zip((None, *items), items, strict=False)
+        ]
+        return items if all(new is old for new, old in zip(clean, items, strict=True)) else clean
+
+    def _names_next(self, before: Any, item: Any, is_pair: bool) -> bool:
+        return self._secrets and (is_secret_option(before) or is_paired_secret(before, item, is_in_pair=is_pair))
+
     def _name(self, name: Any) -> Any:
         clean = self.value(name)
         if clean is name and type(name) is str and len(name) <= 256:
@@ -199,12 +211,16 @@ class Redactor:
         """It changes only the tokens that have a match, so the rest keeps its layout and its digits."""
         used: Counter[Any] = Counter()
         in_secret = [is_secret]  # for each open object and array
-        follows_option = False
+        previous: str | None = None  # the string before this one in its array
+        opened: list[list[Any]] = []  # each open bracket, and the number of tokens in it
         recent = deque(("", ""), maxlen=3)  # the last strings, for "name": "DB_PASSWORD", "value":
 
         def redact(token: re.Match[str]) -> str:
-            nonlocal is_secret, follows_option
+            nonlocal is_secret, previous
             literal, colon, digits = token.groups()
+            before_item, previous = previous, None
+            if opened:
+                opened[-1][1] += 1
             if digits:
                 number = Decimal(digits) if len(digits) <= 40 and "e" not in digits.lower() else None
                 clean = number if number is None else self._number(number, is_secret)
@@ -212,20 +228,23 @@ class Redactor:
             if not literal:
                 if token[0] in "{[":
                     in_secret.append(is_secret)
+                    opened.append([token[0], 0])
                 elif len(in_secret) > 1:
-                    in_secret.pop()
-                is_secret, follows_option = in_secret[-1], False
+                    del in_secret[-1], opened[-1]
+                is_secret = in_secret[-1]
                 recent.append("")
                 return token[0]
             before = json.loads(literal, strict=False) if "\\" in literal else literal[1:-1]
             recent.append(before)
             if colon:
                 name = recent[1] if before == "value" and recent[0] == "name" else before
-                is_secret, follows_option = in_secret[-1] or (self._secrets and self._is_secret_name(name)), False
+                is_secret = in_secret[-1] or (self._secrets and self._is_secret_name(name))
                 after = before if before in self._clean_names else self._name(before)
             else:
-                after = self.value(before, is_secret or follows_option)
-                follows_option = self._secrets and is_secret_option(before)
+                is_second = opened[-1:] == [["[", 2]] and len(opened) > 1 and opened[-2][0] == "["
+                is_pair = is_second and _ARRAY_ENDS.match(text, token.end()) is not None
+                after = self.value(before, is_secret or self._names_next(before_item, before, is_pair))
+                previous = before
             if after is before:
                 return token[0]
             after = unused_name(after, used) if colon else after

@@ -20,7 +20,9 @@ _NAME = re.compile(rf"(?:{_WORDS})\Z", re.ASCII)
 _OPTION = re.compile(rf"--?[\w.-]{{0,64}}?(?:{_WORDS})", re.ASCII)
 _WORD = re.compile(rf"(?=[PpSsTtAaCcIi])(?:(?P<word>{_WORDS})|(?i:identified (?:with \w{{1,64}} )?by))", re.ASCII)
 _BEFORE_OPTION = re.compile(r"(?<![\w-])--?(?:\w[\w.-]*)?\Z", re.ASCII)
-_BEFORE_PAIR = re.compile(rf"\(b?{QUOTE}[\w.-]*\Z", re.ASCII)
+_BEFORE_PAIR = re.compile(rf"(?:(?P<tuple>\()|(?P<nested>(?:\[|\],) ?\[)|[\[,] ?)b?{QUOTE}[\w.-]*\Z", re.ASCII)
+_ITEM_NAME = re.compile(r"[\w.-]{1,96}", re.ASCII)
+_LIKE_A_NAME = re.compile(r"[A-Za-z_.-]*")
 _BEFORE_ELEMENT = re.compile(r"<[\w:.-]*\Z", re.ASCII)
 _AT_LINE_START = re.compile(r"(?:\A|\n)[ \t]*[\w.-]*\Z", re.ASCII)
 _COLOUR = re.compile(r"\x1b\[[0-9;:]{0,64}m")
@@ -32,6 +34,7 @@ _SIGN = re.compile(
 )
 _AFTER_OPTION = re.compile(rf"(?:{QUOTE},?+)?[ \t]*+(?<=[ \t,])(?!--)")
 _IN_PAIR = re.compile(rf"{QUOTE}, ?(?=b?{QUOTE})")
+_PAIR_ENDS = re.compile(rf"{QUOTE} ?\]")
 _BEFORE_LITERAL = re.compile(rf"(?:[ \t]++\(?|\()(?=[EN]?{QUOTE})")
 _ELEMENT = re.compile(r"(?:\s[^<>]{0,256}+)?(?<!/)>(?:<!\[CDATA\[(.*?)(?:\]\]>|\Z)|([^<]*+))", re.DOTALL)
 _PARAMETER = r"""[\w-]++=(?:\\?"[^"]*+"|[^\s,"'\\]*+)"""
@@ -80,6 +83,16 @@ def is_secret_option(argument: object) -> bool:
     return type(argument) is str and argument.startswith("-") and _OPTION.fullmatch(argument) is not None
 
 
+def is_paired_secret(name: object, value: object, *, is_in_pair: bool) -> bool:
+    """Return whether an item of a list is the secret that the item before it names.
+
+    A list may also have only names, as `["token", "id"]`. So a word counts only `is_in_pair`: in one of a list's pairs.
+    """
+    if type(name) is not str or type(value) is not str or not (_ITEM_NAME.fullmatch(name) and is_secret_name(name)):
+        return False
+    return is_in_pair or not _LIKE_A_NAME.fullmatch(value)
+
+
 def find_secrets(text: str) -> Iterator[Span]:
     """Yield the start and end of each secret."""
     yield from _secrets_in(text)
@@ -111,8 +124,10 @@ def _value_after(word: re.Match[str], text: str) -> Span | None:
         return _assigned(word[0], before, sign, text)
     if _BEFORE_OPTION.search(before) and (gap := _AFTER_OPTION.match(text, end)):
         return value_span(text, gap.end())
-    if (gap := _IN_PAIR.match(text, end)) and _BEFORE_PAIR.search(before):  # a header as a tuple of Python
-        return value_span(text, gap.end())
+    if (gap := _IN_PAIR.match(text, end)) and (opening := _BEFORE_PAIR.search(before)):
+        start, end = value_span(text, gap.end())
+        is_in_pair = opening["tuple"] or (opening["nested"] and _PAIR_ENDS.match(text, end))
+        return (start, end) if is_in_pair or not _LIKE_A_NAME.fullmatch(text, start, end) else None
     if gap := _VALUE_OF_NAME.match(text, end):  # a variable of Kubernetes or ECS
         return value_span(text, gap.end(), in_json=True)
     if _BEFORE_ELEMENT.search(before) and (element := _ELEMENT.match(text, end)):

@@ -24,7 +24,7 @@ import msgspec
 from moldau.connect.parsing.parsed_line import COMMON
 from moldau.connect.transforms.removal.assignments import value_span
 from moldau.connect.transforms.removal.names import NamedValues, json_text, json_tokens, owners
-from moldau.connect.transforms.removal.occurrences import Mask, SearchedText, replaced
+from moldau.connect.transforms.removal.occurrences import Mask, SearchedText, replaced, with_query_forms
 
 MASK = "[REDACTED]"
 COMPUTED = COMMON - {"message"}  # parsers compute these, so they neither have nor are copies
@@ -105,7 +105,7 @@ class Copies:
 
     `names` are the removed fields, and `kept` the record's others. With `masks_equal`, a field that only has the same
     value is masked too. Otherwise it is listed in `equal_fields`: it is a duplicate or a copy that the user wants.
-    So is an equal number that is shorter than `shortest_number`.
+    So is an equal number that is shorter than `shortest_number`. `parsed_fields` are searched as the message is.
     """
 
     def __init__(
@@ -118,6 +118,7 @@ class Copies:
         named: NamedValues = _NOTHING_NAMED,
         replacement: str = MASK,
         line_field: str = "message",
+        parsed_fields: Collection[str] = (),
         shortest_number: int = 0,
     ) -> None:
         self.masked = 0
@@ -131,9 +132,11 @@ class Copies:
         self._kept = kept
         self._named = named
         self._line_field = line_field
+        self._parsed_fields = parsed_fields
         self._replacement = replacement
         signs = names if len(names) <= _MOST_SIGNS else ("",)
-        self._signs = {*(value.text for value in values), *signs, *named.literals, "\\", "%", '""', "\x1b"}
+        texts = with_query_forms(value.text for value in values)
+        self._signs = {*texts, *signs, *named.literals, "\\", "%", '""', "\x1b"}
 
     def in_fields(
         self, fields: dict[Any, Any], is_exempt: Callable[[str], bool] | None = None, prefix: str = ""
@@ -190,7 +193,8 @@ class Copies:
         searched = SearchedText(text)
         for value in self._values:
             is_certain = value.is_distinctive or (
-                is_message and (len(value.text) >= _SHORTEST_WORD or value.text == text)
+                (is_message or name in self._parsed_fields)
+                and (len(value.text) >= _SHORTEST_WORD or value.text == text)
             )
             if is_certain or (value.text not in named_values and _is_in_parsed_line(value, text, searched)):
                 within_words = len(value.text) >= _SHORTEST_DISTINCTIVE

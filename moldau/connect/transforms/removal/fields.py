@@ -29,7 +29,7 @@ from moldau.connect.transforms.removal.copies import (
     scalars,
 )
 from moldau.connect.transforms.removal.names import NamedValues, owners
-from moldau.connect.transforms.removal.occurrences import replaced
+from moldau.connect.transforms.removal.occurrences import replaced, with_query_forms
 from moldau.connect.transforms.removal.origin_key import mask_origin_key
 from moldau.connect.transforms.removal.pieces import SHORTEST_PIECE, SplitLines
 from moldau.connect.transforms.removal.suspects import searched_texts, suspect_rows
@@ -38,6 +38,7 @@ logger = logging.getLogger(__name__)
 
 _encode = msgspec.json.Encoder().encode
 _MOST_WARNINGS = 20
+_LINES = frozenset(("message", UNPARSED))
 _IS_EQUAL = "has the same value"
 _MOST_COLUMNS = 64  # with more, a search of each record alone is faster
 _LEVEL_FIELD = re.compile("level|lvl|severity|priority", re.IGNORECASE)
@@ -108,6 +109,15 @@ class FieldRemoval:
         former_names = self._transform.former_names
         return self._named.including(former for name, former in former_names.items() if self._named.selects(name))
 
+    @cached_property
+    def _built_fields(self) -> set[str]:
+        """The fields that the user has computed from dropped ones, to keep their data. A copy of the line is none."""
+        return {
+            name
+            for name, inputs in self._transform.earlier_inputs.items()
+            if not self._is_masking and any(map(self._transform.removes, inputs)) and _LINES.isdisjoint(inputs)
+        }
+
     def applies_to(self, fields: Collection[Any]) -> bool:
         """Return whether copies are masked in a value with these fields."""
         return self.is_on and self._transform.searches(fields)
@@ -146,6 +156,8 @@ class FieldRemoval:
         """
         after = self._without_continuation(record, after)
         former = self._transform.former_names
+        if earlier := self._transform.earlier_values.get(id(record)):
+            removed = [*removed, *((name, value) for name, value in earlier if self._transform.removes(name))]
         removed = [(name, value) for name, value in removed if not _is_computed(former.get(name, name), value)]
         searched = removed if self._is_masking else self._searched_after_drop(removed, after)
         items = {
@@ -162,22 +174,33 @@ class FieldRemoval:
         if not record.headers and not may_contain(after, texts, self.pair_names(names)):
             return after
         neighbours = neighbours_of(before)
-        values = [
-            RemovedValue(text, self._replacement, type(item) is not str, neighbours.get(name, ()))
-            for (text, name), item in items.items()
-            if text in texts
-        ]
-        copies = Copies(
-            values,
-            masks_equal=self._is_masking,
-            names=names,
-            kept=after,
-            named=self.named,
-            replacement=self._replacement,
-            line_field=self._transform.line_field(after),
-            shortest_number=_SHORTEST_NUMBER,
-        )
-        kept, after = after, copies.in_fields(after)
+
+        def copies_without(inputs: Collection[str]) -> Copies:
+            values = [
+                RemovedValue(text, self._replacement, type(item) is not str, neighbours.get(name, ()))
+                for (text, name), item in items.items()
+                if text in texts and name not in inputs
+            ]
+            return Copies(
+                values,
+                masks_equal=self._is_masking,
+                names=names,
+                kept=kept,
+                named=self.named,
+                replacement=self._replacement,
+                line_field=self._transform.line_field(kept),
+                parsed_fields=self._transform.earlier_parsed,
+                shortest_number=_SHORTEST_NUMBER,
+            )
+
+        kept, built = after, self._built_fields.intersection(after) if self._built_fields else ()
+        copies = copies_without(())
+        after = copies.in_fields(kept, built.__contains__ if built else None)
+        for name in built:  # it keeps only the values that it was built from
+            others = copies_without(self._transform.earlier_inputs[name])
+            if (clean := others.in_value(name, kept[name])) is not kept[name]:
+                after = after | {name: clean}
+                copies.masked += others.masked
         if copies.masked and self._warns_of_copies:
             self._warn_of_changed_fields(kept, after)
         if record.headers:
@@ -218,7 +241,12 @@ class FieldRemoval:
         return {*self.named.literals, *(name.rstrip("_").rpartition(".")[2] for name in self._with_former(removed))}
 
     def _searched_after_drop(self, removed: Sequence[tuple[str, Any]], after: dict[str, Any]) -> list[tuple[str, Any]]:
-        """A message that the user asked for stays if it is all of a dropped field, as any other duplicate does."""
+        """A message that the user asked for stays if it is all of a dropped field, as any other duplicate does.
+
+        A dropped message is not searched for: the fields that repeat it are what the user keeps instead.
+        """
+        former = self._transform.former_names
+        removed = [(name, value) for name, value in removed if former.get(name, name) != "message"]
         line_field = self._transform.line_field(after)
         message = after.get(line_field) if self._transform.keeps(line_field) else None
         return [(name, value) for name, value in removed if value != message and not _KUBERNETES_LABEL.match(str(name))]
@@ -268,7 +296,7 @@ def may_contain(fields: dict[str, Any], texts: Iterable[str], names: Collection[
         content = _encode(fields).decode()
     except (TypeError, ValueError):
         return True
-    if "\\" in content or "%" in content or any(map(content.__contains__, texts)):
+    if "\\" in content or "%" in content or any(map(content.__contains__, with_query_forms(texts))):
         return True
     has_pair = "=" in content or "'" in content or "`" in content or "&quot;" in content
     return has_pair and (len(names) > _MOST_COLUMNS or any(map(content.__contains__, names)))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
+from functools import cached_property
 from urllib.parse import unquote
 
 from moldau.connect.transforms.removal.assignments import Span
@@ -13,6 +14,7 @@ Mask = tuple[int, int, str]  # a span and its replacement
 
 _BACKSLASHED = re.compile(r"(?:\\u[0-9a-fA-F]{4})+|(?:\\x[0-9a-fA-F]{2})+|\\.|\"\"|\x1b\[[0-9;:]{0,32}[mK]", re.DOTALL)
 _PERCENT_ENCODED = re.compile(r"(?:%[0-9a-fA-F]{2})+")
+_FORM_ENCODED = re.compile(rf"{_PERCENT_ENCODED.pattern}|\+")
 _CONTROLS = {"n": "\n", "r": "\r", "t": "\t", "b": "\b", "f": "\f", '"': '"', "'": "'", "\\": "\\", "/": "/", "]": "]"}
 _MOST_LEVELS = 3  # JSON in JSON in JSON
 _ZEROS = re.compile(r"(?:\.0)?0*+")
@@ -26,6 +28,7 @@ class SearchedText:
         for _ in range(_MOST_LEVELS):
             if not self._decode(_BACKSLASHED):
                 break
+        self._url = self._forms[-1]
         if "%" in text:
             self._decode(_PERCENT_ENCODED)
 
@@ -34,7 +37,7 @@ class SearchedText:
 
     def find(self, value: str, *, is_number: bool = False, within_words: bool = False) -> Iterator[Span]:
         """Yield the spans of `value`. A number may have more zeros at its ends."""
-        for form in self._forms:
+        for form in (*self._forms, self._query) if " " in value and "+" in self._url.text else self._forms:
             text, end = form.text, 0
             while (start := text.find(value, end)) >= 0:
                 floor, end = end, start + len(value)
@@ -45,6 +48,11 @@ class SearchedText:
                         end = zeros.end()
                 if within_words or not (_is_within_word(text, start) or _is_within_word(text, end)):
                     yield form.original(start, is_end=False), form.original(end, is_end=True)
+
+    @cached_property
+    def _query(self) -> _Form:
+        """The form in which a plus is a space, as in a URL's query."""
+        return self._url.decoded(_FORM_ENCODED)
 
     def _decode(self, escapes: re.Pattern[str]) -> bool:
         encoded = self._forms[-1]
@@ -84,6 +92,14 @@ class _Form:
         return self._encoded.original(position, is_end=is_end)
 
 
+def with_query_forms(texts: Iterable[str]) -> Iterator[str]:
+    """Yield the texts, and each also as a URL's query has it if it needs no other escape than that of a space."""
+    for text in texts:
+        yield text
+        if " " in text:
+            yield text.replace(" ", "+")
+
+
 def replaced(text: str, masks: Iterable[Mask]) -> tuple[str, int]:
     """Return the text with the spans replaced, and their number. Spans that overlap become one."""
     parts: list[str] = []
@@ -103,6 +119,8 @@ def _is_within_word(text: str, position: int) -> bool:
 
 
 def _unescaped(escape: str) -> str:
+    if escape == "+":
+        return " "
     if escape[0] == "%":
         return unquote(escape, errors="backslashreplace")
     if escape[0] != "\\":

@@ -32,6 +32,9 @@ def suspect_rows(contents: Sequence[bytes], columns: Iterable[Sequence[bytes]], 
         suspects.update(long_rows, (index + 1 for index in long_rows if index + 1 < len(contents)))
     for texts in columns:
         suspects.update(indexes(map((1).__lt__, map(bytes.count, contents, texts))))
+        if b"+" in batch and b" " in b"".join(texts):  # a space in a URL's query
+            in_query = (text.replace(b" ", b"+") if b" " in text else _ABSENT for text in texts)
+            suspects.update(indexes(map(contains, contents, in_query)))
     return suspects
 
 

@@ -57,6 +57,7 @@ FOUND = {
         '[{"name": "DB_PASSWORD", "value": "«x»"}, {"name": "PORT", "value": "1"}, {"name": "token"}, {"value": "a"}]',
         'env {"name":"DB_PASSWORD","value":"«a b»"},{"name":"PORT","value":"1"}',
         "password:\n  Enter it again",
+        """got ["authorization", "«Basic x»"] [['a', 'b'], ['cookie', '«c»']] ["Host","a","X-Api-Key","«k1»"]""",
         'Authorization: «Digest username="ann", response="6629"» ok',
         "Server=db;Pwd=«two words»;User=ann DB_PASS=«x» dbPass=«y» bypass=no PWD=/root OLDPWD=/ --- PASS: TestA",
         "<password>«a b»</password> <w:Password Type='t'><![CDATA[«<x>»]]></w:Password> <password/> <tokens>5</tokens>",
@@ -98,6 +99,33 @@ def test_the_value_of_a_variable_with_a_secret_name_is_masked() -> None:
     port = {"name": "PORT", "value": "1"}
     value = {"env": [{"name": "DB_PASSWORD", "value": "x"}, port]}
     assert redacted(value, patterns="secret") == {"env": [{"name": "DB_PASSWORD", "value": X}, port]}
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        '["authorization", "«Basic x»"]',
+        '{"headers": [["host", "a"], ["Cookie", "«word»"], ["accept", "b"]]}',
+        '{"raw": ["Host", "a", "X-Api-Key", "«k1»", "Accept", "b 1"]}',
+        '{"changed": ["password", "email"], "allowed": ["Authorization", "Content-Type"], "a": "token", "b": "x 1"}',
+        '[["token", "id", "name"], ["invalid token", "try 1"], ["token", 5, "a 1"]]',
+    ],
+)
+def test_the_item_after_a_secret_name_is_masked_unless_it_is_a_name_too(text: str) -> None:
+    clean = X.join(part.rpartition("»")[2] for part in text.split("«"))
+    assert redacted(unmarked(text), patterns="secret") == clean
+    assert redacted(json.loads(unmarked(text)), patterns="secret") == json.loads(clean)
+
+
+@pytest.mark.parametrize("match", ["ann.miller@example.com", "4111 1111 1111 1111", "10.20.30.40", "+420 601 123 456"])
+def test_nothing_is_left_of_a_match_wherever_docker_cuts_it(match: str) -> None:
+    for cut in range(1, len(match)):
+        first = {"message": f"from {match[:cut]}", "severity": "info", "partial_ordinal": "1", "partial_last": "false"}
+        last = first | {"message": f"{match[cut:]} is here", "partial_ordinal": "2", "partial_last": "true"}
+        for values in ([first, last], JsonValues(list(map(msgspec.json.encode, (first, last))))):
+            results = as_batch(chain_of("Redact", {"patterns": "email,card,ipv4,phone"}), values)
+            messages = [json.loads(msgspec.json.encode(result))["message"] for result in results]
+            assert " ".join(messages).replace(X, "").split() == ["from", "is", "here"], messages
 
 
 def test_all_that_belongs_to_a_secret_field_is_masked() -> None:

@@ -244,6 +244,54 @@ def test_a_renamed_field_is_masked_under_its_former_name(
     assert {result["message"] for result in on_each_path(steps, value)} == {value["message"].replace("42", X, 1)}
 
 
+@pytest.mark.parametrize(("kind", "setting"), REMOVALS)
+@pytest.mark.parametrize(("name", "copy"), [("Ann Miller", "Ann+Miller"), ("+420 601 123", "%2B420+601+123")])
+def test_a_copy_with_a_plus_for_a_space_is_masked(kind: str, setting: str, name: str, copy: str) -> None:
+    value = log(f"GET /s?q={copy} 1+1", who=name, url=f"/s?q={copy}")
+    results = on_each_path([(kind, {setting: "who"})], value)
+    assert {(result["message"], result["url"]) for result in results} == {(f"GET /s?q={X} 1+1", f"/s?q={X}")}
+
+
+@pytest.mark.parametrize(
+    "removal", [*((kind, {setting: "v"}) for kind, setting in REMOVALS), ("ReplaceField$Value", {"include": "message"})]
+)
+@pytest.mark.parametrize(
+    ("cell", "change"),
+    [
+        ("1985-03-01", ("TimestampConverter$Value", {"field": "born", "target.type": "unix", "format": "yyyy-MM-dd"})),
+        ("Ann@Example.com", ("AddFields", {"expressions.born": "lower(born)"})),
+        ("123.45", ("Cast$Value", {"spec": "born:float32"})),
+    ],
+)
+def test_the_value_that_a_field_had_before_an_earlier_step_is_masked(
+    removal: tuple[str, dict[str, str]], cell: str, change: tuple[str, dict[str, str]]
+) -> None:
+    steps = [change, ("RenameFields", {"renames": "born:v"}), removal]
+    assert {result["message"] for result in on_each_path(steps, log(f"1,{cell}", born=cell))} == {f"1,{X}"}
+
+
+def test_a_word_is_masked_in_the_field_that_it_was_parsed_from() -> None:
+    parse = ("Parse", {"field": "log", "parser": "grok", "parser.grok": "of %{WORD:surname} failed"})
+    results = on_each_path([parse, ("DropFields", {"fields": "surname"})], log("a", log="login of Miller failed"))
+    assert {result["log"] for result in results} == {f"login of {X} failed"}
+
+
+def test_a_field_that_is_built_from_dropped_fields_stays_but_not_a_copy_of_the_line() -> None:
+    add = ("AddFields", {"expressions.source": "space + '/' + pod", "expressions.raw": "pod + ' ' + message"})
+    value = log("web-7d9f is up", space="shop-prod", pod="web-7d9f")
+    results = on_each_path([add, ("DropFields", {"fields": "space,pod"})], value)
+    assert {(result["source"], result["raw"]) for result in results} == {("shop-prod/web-7d9f", f"{X} {X} is up")}
+    masked = on_each_path([add, ("MaskField$Value", {"fields": "space,pod"})], value)
+    assert {result["source"] for result in masked} == {f"{X}/{X}"}
+
+
+def test_dropping_the_message_keeps_the_fields_that_contain_it() -> None:
+    value = log("connection refused", error="dial tcp: connection refused")
+    assert {result["error"] for result in on_each_path([("DropFields", {"fields": "message"})], value)} == {
+        value["error"]
+    }
+
+
 def test_a_field_that_a_function_renamed_is_masked_in_the_line() -> None:
     chain = chain_of_steps((f"python:{__name__}:forget_tax_id", {}), ("DropFields", {"fields": "name"}))
     (value,) = one_by_one(chain, [log('{"user":"ann-1984"}', user="ann-1984", tax_id=None)])

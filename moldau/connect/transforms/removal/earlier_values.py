@@ -1,0 +1,37 @@
+"""Remembers what a field was before a step changed it, for the later step that removes it: the line has that value."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import Any
+
+import msgspec
+
+from moldau.connect.transforms.base import Record, Transform
+from moldau.connect.transforms.logs.paths import field_of, readable
+
+
+class EarlierValues:
+    """For one run of a chain over a batch."""
+
+    def __init__(self) -> None:
+        self._by_origin: defaultdict[int, list[tuple[str, Any]]] = defaultdict(list)
+
+    def before_step(self, transform: Transform, records: Sequence[Record], origins: Sequence[int]) -> None:
+        """Hand the transform the values that are known, and note those that it may change."""
+        if transform.masks_copies and self._by_origin:
+            pairs = zip(records, origins, strict=True)
+            transform.earlier_values = {id(record): self._by_origin.get(origin, ()) for record, origin in pairs}
+        if transform.changes_removed:
+            for record, origin in zip(records, origins, strict=True):
+                self._by_origin[origin] += values_at_risk(transform, [record.value])
+
+
+def values_at_risk(transform: Transform, values: Sequence[Any]) -> list[tuple[str, Any]]:
+    """Return the fields of these values that the transform may change and a later one removes."""
+    try:
+        fields = [(name, field_of(readable(value), name)) for name in transform.changes_removed for value in values]
+    except (ValueError, RecursionError, msgspec.DecodeError):  # the step reports it
+        return []
+    return [(name, field) for name, field in fields if field is not None]
