@@ -158,3 +158,8 @@ def restore(source: str, **given: Any) -> None:
             manifest = restore_stream(stream, paths, metadata_path)
     message(f"{manifest.partitions} partitions of node {manifest.node_id}, as of {manifest.taken}")
     message("in a cluster, restore all nodes before you start any of them, so that all go back to the same state")
+    message(
+        "warning: new records will reuse the offsets of the lost ones, so whatever keeps offsets outside the cluster "
+        "would skip or repeat records. Before you start them: delete the state.dir of stream programs, rebuild "
+        "projections, and set the offsets of SQL sinks back (`moldau connector offsets`)"
+    )

@@ -108,6 +108,7 @@ class WorkerSession:
         self._waiting: dict[Partition, int] = {}  # next offsets of the partitions that are not ready
         self._log_starts: dict[Partition, int] = {}  # of the partitions that are being opened
         self._fed = False
+        self._has_ever_fed = False
         self._tracer = tracer
         self.committed: dict[Partition, int] = {}  # the offsets of the last commit
         self._committed_ms = 0  # when the last transaction was committed
@@ -200,9 +201,14 @@ class WorkerSession:
                 ((key, first),) = self._reader.offsets([gone.key], EARLIEST).items()
                 if gone.offset < first and key in self._engine.repartition_partitions():
                     raise  # the next session tells a loss from a purge by the partition's new owner
-                logger.warning(
-                    "%s-%d: offsets %d to %d were deleted before they were read", *key, gone.offset, first - 1
-                )
+                if gone.offset < first:
+                    logger.warning(
+                        "%s-%d: offsets %d to %d were deleted before they were read", *key, gone.offset, first - 1
+                    )
+                elif self._has_ever_fed:
+                    raise  # the log went back, as after a restore: the state in memory may include lost records
+                else:
+                    logger.warning("%s-%d ends before offset %d; reading it from its start", *key, gone.offset)
                 self._reader.seek({key: first})
         if self._parts:
             self._feed()
@@ -222,7 +228,7 @@ class WorkerSession:
         if not self._registry.admits(self._engine.schema_ids(*place, piece)):
             self._rest = records
             return
-        self._fed = True
+        self._fed = self._has_ever_fed = True
         if size < len(records):
             records, self._rest = piece, records.slice(size, len(records))
             self._parts[0] = part._replace(position=int(self._rest.offsets[0]))
