@@ -8,12 +8,16 @@ from __future__ import annotations
 import os
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from urllib.parse import quote, unquote_to_bytes
 
+from moldau.connect.files.follow_context import FollowOptions
 from moldau.connect.files.positions import HEADER, LineBlock, position_header
 from moldau.connect.files.source import FileSource
 from moldau.connect.records import Positions, SourceBatch, SourceRecord
 from moldau.connect.settings import Setting
+
+_LINE_MAX_BYTES = 1 << 19  # a line is not split again, so it must fit into a record
 
 
 class QuickstartSource(FileSource):
@@ -44,6 +48,9 @@ class QuickstartSource(FileSource):
     def split_topic(self) -> str | None:
         """A record is a byte range of a file, so it is not split again for a topic's limit."""
         return None
+
+    def _follow_options(self) -> FollowOptions:
+        return replace(super()._follow_options(), line_max_bytes=_LINE_MAX_BYTES)
 
     def _paths(self) -> list[str]:
         return _decoded(self.file)

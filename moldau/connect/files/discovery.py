@@ -4,43 +4,78 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import nullcontext
+from typing import NamedTuple
 
-from moldau.connect.files.file_system import COMPRESSED_NAMES, FileStat, LogFiles, is_folder
+from moldau.connect.files.file_system import COMPRESSED_NAMES, FileId, FileStat, LogFiles, is_folder
 from moldau.connect.files.globs import MAX_DEPTH, TOO_DEEP, matches, matches_path
 from moldau.connect.files.rotation_names import is_temporary_copy, original_path
+from moldau.connect.files.watched_files import Changes, WatchedFiles
+
+MANY_FILES = 50  # a scan of fewer is cheap: if one is slow, something else caused it, such as garbage collection
+
+
+class FileSelection(NamedTuple):
+    """The `named` files, every text file in `folders`, and those that `patterns` match."""
+
+    named: Sequence[str] = ()
+    folders: Sequence[str] = ()
+    patterns: Sequence[str] = ()
+    excluded_folders: tuple[str, ...] = ()  # each with a trailing slash
+    is_excluded: Callable[[str], bool] | None = None
 
 
 class FileFinder:
-    """Scans again on each call. `left_out` receives the reasons why files are excluded."""
+    """Knows the selected paths that exist. `left_out` receives the reasons why files are excluded."""
 
     def __init__(
-        self,
-        files: LogFiles,
-        named: Sequence[str],
-        folders: Sequence[str],
-        patterns: Sequence[str],
-        without: Sequence[str],
-        left_out: dict[str, str],
-        is_excluded: Callable[[str], bool] | None = None,
+        self, files: LogFiles, selection: FileSelection, left_out: dict[str, str], watched: WatchedFiles | None = None
     ) -> None:
-        self._is_excluded = is_excluded or (lambda _path: False)
-        self.named = list(named)
+        self.selection = selection
+        self.matched: dict[str, FileStat] = {}
         self.left_out = left_out
-        self._files = files
-        self._folders = list(folders)
-        self._patterns = list(patterns)
-        self._without = tuple(without)
+        self._files = watched or files
+        self._watched = watched
+        self._is_excluded = selection.is_excluded or (lambda _path: False)
         self._is_first = True
+
+    def scan(self, changes: Changes | None) -> tuple[dict[FileId, str], set[str]]:
+        """Update `matched`. Returns where the files that were seen are, and the paths that a partial scan covers."""
+        watched = self._watched
+        with nullcontext() if watched is None else watched.scan(changes):
+            seen = dict(self.find(None if watched is None else watched.is_in_scan))
+        places: dict[FileId, str] = {}
+        for path, stat in seen.items():
+            places.setdefault(stat.id, path)
+        paths: set[str] = set()
+        if changes is None:
+            self.matched.clear()
+            if watched is not None and len(seen) >= MANY_FILES:
+                watched.begin()
+        else:
+            paths = changes.paths | seen.keys()
+            paths.update(path for path in (self.matched if changes.folders else ()) if path.startswith(changes.folders))
+        for path in paths:
+            self.matched.pop(path, None)
+        self.matched.update(seen)
+        return places, paths
+
+    def key_of(self, path: str) -> str:
+        """app.log.1 belongs to app.log, but 10.0.0.1 and worker.2 are files of their own."""
+        family = original_path(path)
+        is_rotation = family in self.matched or os.path.splitext(family)[1] in (".log", ".txt", ".out", ".err")
+        return family if is_rotation and path not in self.selection.named else path
 
     def find(self, is_wanted: Callable[[str], bool] | None = None) -> Iterator[tuple[str, FileStat]]:
         """The path and stat of each file. `is_wanted` selects among the named ones."""
         # A file comes before its rotations: if two files hold the same content, the first one owns it.
-        for path in filter(is_wanted, self.named):
+        for path in filter(is_wanted, self.selection.named):
             yield from self._regular(path)
-        walked = [path for folder in self._folders for path in self._walk(folder, 0)]
-        for pattern in self._patterns:
+        walked = [path for folder in self.selection.folders for path in self._walk(folder, 0)]
+        without = self.selection.excluded_folders
+        for pattern in self.selection.patterns:
             found = matches(self._files, pattern, self.left_out)
-            fitting = [path for path in found if not path.startswith(self._without) and not is_temporary_copy(path)]
+            fitting = [path for path in found if not path.startswith(without) and not is_temporary_copy(path)]
             if self._is_first and not fitting:
                 self.left_out[pattern] = "no file matches it"
             walked += fitting
@@ -56,13 +91,14 @@ class FileFinder:
         try:
             self._files.stat(path)
         except OSError:
-            in_folder = path.startswith(tuple(os.path.join(folder, "") for folder in self._folders))
-            return path in self.named or in_folder or any(matches_path(pattern, path) for pattern in self._patterns)
+            in_folder = path.startswith(tuple(os.path.join(folder, "") for folder in self.selection.folders))
+            is_match = any(matches_path(pattern, path) for pattern in self.selection.patterns)
+            return path in self.selection.named or in_folder or is_match
         return False
 
     def forget_gone(self) -> None:
         """Drop the reasons for deleted files, except for configured paths."""
-        given = {*self.named, *self._folders, *self._patterns}
+        given = {*self.selection.named, *self.selection.folders, *self.selection.patterns}
         for path in self.left_out.keys() - given:
             try:
                 self._files.stat(path)
@@ -77,7 +113,7 @@ class FileFinder:
             return
         for name in names:
             path = os.path.join(folder, name)
-            if path.startswith(self._without) or self._is_excluded(path) or is_temporary_copy(path):
+            if path.startswith(self.selection.excluded_folders) or self._is_excluded(path) or is_temporary_copy(path):
                 continue
             try:
                 kind = self._files.stat(path).kind

@@ -7,7 +7,9 @@ A generation is one file's content from its first byte on: a rename does not end
 from __future__ import annotations
 
 import zlib
+from collections.abc import Collection, Mapping
 from contextlib import suppress
+from typing import NamedTuple
 
 from moldau.connect.files.birth_times import birth_time_us
 from moldau.connect.files.checksums import ContentChecksums
@@ -19,30 +21,33 @@ SHORTEST_HEAD = 128  # a shorter one is too likely to be a header that every rot
 _CLOCK_ERROR_MS = 2000  # of a file's modification time
 
 
+class ReadHistory(NamedTuple):
+    """What earlier followers have read, by generation. A follower keeps `checksums` and `births` up to date."""
+
+    positions: Mapping[str, FilePosition]
+    closed: Collection[str] = ()  # their absence needs no warning
+    ran_ms: int | None = None  # when a follower is known to have run; later rotations are read
+    checksums: ContentChecksums | None = None  # for files that may be written again: all that was read must be equal
+    births: dict[str, int] | None = None  # the birth time of the file in which each began
+
+
 class FileGenerations:
-    """Positions by generation. Only the `most` generations of a key that were read last are kept.
+    """Positions by generation. Only the `most` generations of a key that were read last are kept."""
 
-    With `checksums`, a file holds a generation only if all that was read from it is unchanged. `births` has
-    the birth time of the file in which each generation began, and is kept up to date.
-    """
-
-    def __init__(
-        self,
-        files: LogFiles,
-        most: int,
-        checksums: ContentChecksums | None = None,
-        births: dict[str, int] | None = None,
-    ) -> None:
+    def __init__(self, files: LogFiles, most: int, history: ReadHistory) -> None:
         self.positions: dict[str, FilePosition] = {}
         self.by_key: dict[str, dict[str, None]] = {}  # the one that was read last comes last
-        self.forgotten: list[tuple[str, str]] = []  # (key, generation)
+        self._forgotten: list[tuple[str, str]] = []  # (key, generation)
         self.closed: set[str] = set()  # gone after they were read to their end, or after the loss was reported
-        self.closed_changes: set[str] = set()  # those whose stored position does not say that correctly yet
+        self._closed_changes: set[str] = set()  # those whose stored position does not say that correctly yet
         self._by_inode: dict[str, dict[str, None]] = {}
         self._files = files
         self._most = most
-        self._checksums = checksums
-        self._births = births
+        self.checksums = history.checksums
+        self._births = history.births
+        for generation, position in sorted(history.positions.items(), key=lambda item: item[1].seen_ms):
+            self.remember(generation, position)
+        self.closed.update(history.closed)
 
     def new_name(self, file_id: FileId, head: bytes) -> str:
         """The name of a generation that begins with `head`."""
@@ -82,7 +87,7 @@ class FileGenerations:
         return self._has_content(generation, position, handle)
 
     def _has_content(self, generation: str, position: FilePosition, handle: int) -> bool:
-        if self._checksums is None:
+        if self.checksums is None:
             return True
         stat = self._files.fstat(handle)
         if generation in self.closed and generation != next(reversed(self.by_key[position.key])):
@@ -91,7 +96,7 @@ class FileGenerations:
                     return False
         if stat.id == inode_of(generation) and stat.modified_ns // 1_000_000 < position.seen_ms - _CLOCK_ERROR_MS:
             return True
-        return self._checksums.matches(generation, self._files, handle, stat)
+        return self.checksums.matches(generation, self._files, handle, stat)
 
     def remember(self, generation: str, position: FilePosition) -> None:
         self.positions[generation] = position
@@ -107,17 +112,27 @@ class FileGenerations:
         """Note that a generation's absence needs no warning, or that its file is back."""
         if generation in self.positions and closed != (generation in self.closed):
             self.closed ^= {generation}
-            self.closed_changes.add(generation)
+            self._closed_changes.add(generation)
+
+    def take_closed_changes(self, busy: Collection[str]) -> list[tuple[str, FilePosition, bool]]:
+        names = sorted(name for name in self._closed_changes if name not in busy)
+        self._closed_changes.difference_update(names)
+        return [(name, self.positions[name], name in self.closed) for name in names]
+
+    def take_forgotten(self, busy: Collection[str]) -> list[tuple[str, str]]:
+        taken = [(key, name) for key, name in self._forgotten if name not in busy]
+        self._forgotten = [(key, name) for key, name in self._forgotten if name in busy]
+        return taken
 
     def forget(self, generation: str) -> None:
         self.closed.discard(generation)
-        self.closed_changes.discard(generation)
+        self._closed_changes.discard(generation)
         key = self.positions.pop(generation).key
-        self.forgotten.append((key, generation))
+        self._forgotten.append((key, generation))
         if self._births is not None:
             self._births.pop(generation, None)
-        if self._checksums is not None:
-            self._checksums.forget(generation)
+        if self.checksums is not None:
+            self.checksums.forget(generation)
         for index, name in ((self.by_key, key), (self._by_inode, _inode_of(generation))):
             del index[name][generation]
             if not index[name]:

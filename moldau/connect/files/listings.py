@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import os
 import re
+from bisect import bisect_left
+from contextlib import suppress
 from dataclasses import dataclass, field
+from itertools import takewhile
 
 from moldau.connect.files.file_system import FileId, FileStat, LogFiles, resolved
-from moldau.connect.files.rotation_names import around_stem, is_temporary_copy
+from moldau.connect.files.rotation_names import around_stem, is_temporary_copy, is_usual_rotation
 
 _MAX_FOLDERS = 200
 _TOKEN = re.compile(r"\d+|[^\W\d_]+")
@@ -37,6 +40,19 @@ class DirectoryListings:
         self._files = files
         self._without = without
         self._listed: dict[str, DirectoryListing] = {}
+        self._names: dict[str, list[str]] = {}  # by folder, sorted
+
+    def has_rotations(self, path: str) -> bool:
+        """Return whether a file beside this one has a usual name of its rotations. It reads only the folder's names."""
+        folder, name = os.path.split(path)
+        if folder not in self._names:
+            self._names[folder] = []
+            with suppress(OSError):
+                self._names[folder] = self._files.list(folder)
+        names, stem = self._names[folder], os.path.splitext(name)[0]
+        later = (names[index] for index in range(bisect_left(names, stem), len(names)))
+        alike = takewhile(lambda other: other.startswith(stem), later)
+        return any(is_usual_rotation(os.path.join(folder, other), (path,)) for other in alike)
 
     def of(self, folder: str) -> DirectoryListing:
         if folder not in self._listed:

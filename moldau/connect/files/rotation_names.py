@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 from moldau.connect.files.file_system import COMPRESSED_NAMES
 
@@ -61,6 +61,15 @@ def without_numbers(path: str) -> Iterator[str]:
         starts = [found.start() + at for at, character in enumerate(found[0]) if not at or character in "-_."]
         for start in starts:
             yield os.path.join(folder, (name[:start] + name[found.end() :]).lstrip("-_."))
+
+
+def is_usual_rotation(path: str, originals: Collection[str]) -> bool:
+    """Return whether a path is one of `originals` with a number or a date: app.log.1.gz, app-2026-11-24.log."""
+    if path in originals:
+        return False
+    return original_path(uncompressed(path)) in originals or (
+        is_dated(path) and any(name in originals for name in without_numbers(path))
+    )
 
 
 def around_stem(name: str, original: str) -> tuple[str, str, str] | None:

@@ -12,23 +12,22 @@ from __future__ import annotations
 import os
 import re
 import zlib
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 
 from moldau.connect.files import rotation_names
-from moldau.connect.files.file_system import COMPRESSED_NAMES, FileId, FileStat, LogFiles, OsLogFiles, resolved
+from moldau.connect.files.file_system import COMPRESSED_NAMES, FileId, FileStat, LogFiles, resolved
 from moldau.connect.files.generations import HEAD_BYTES, SHORTEST_HEAD, FileGenerations, has_head, head_of, inode_of
 from moldau.connect.files.gzip_files import GZIP, LENGTH_MODULUS, peek_gzip
 from moldau.connect.files.listings import DirectoryListing, DirectoryListings
 from moldau.connect.files.replacements import BACKUP_SUFFIX
+from moldau.connect.files.search_schedule import Layout
 from moldau.connect.files.trackers import TrackedFile, TrackedFiles, open_with_stat, same_start
 
 _SHORTEST_PROOF = 32  # bytes that must match if a file's name has nothing in common with the followed one
 _CLOSING_NS = 60 * 10**9  # a rotation may be written or compressed a little after its successor was created
 _MAX_UNRELATED_FILES = 1000  # files with unrelated names that are compared
-
-Layout = frozenset[tuple[str, FileId, bool]]  # each file's path, its identity and whether it has content
 
 
 @dataclass(slots=True)
@@ -44,24 +43,36 @@ class SearchContext:
     finished_gzips: dict[str, FileStat] = field(default_factory=dict)  # by generation: not to be uncompressed again
     older_copies: dict[FileId, FileStat] = field(default_factory=dict)  # files with only lines that were read elsewhere
 
-    def is_deleted(self, tracker: TrackedFile) -> bool:
-        """Whether only a descriptor is left of a file."""
-        files, handle = self.plain_files, self.trackers.handles.get(tracker.id)
-        with suppress(OSError):  # such as a stale NFS handle, which the next read reports
-            return (
-                not tracker.matched
-                and handle is not None
-                and isinstance(files, OsLogFiles)
-                and files.is_deleted(handle)
-            )
-        return False
+    def forget_except(self, present: Container[FileStat]) -> None:
+        """Forget the files that are gone."""
+        self.finished_gzips = {
+            name: gzip for name, gzip in self.finished_gzips.items() if name in self.generations.positions
+        }
+        self.older_copies = {file_id: copy for file_id, copy in self.older_copies.items() if copy in present}
 
-    def unread_originals(self, key: str, handle: int) -> list[TrackedFile]:
-        """The deleted files that this one is a copy of, and of which no line was read: they have no generation."""
-        unread = (each for each in self.trackers.of(key) if each.generation is None and self.is_deleted(each))
-        with suppress(OSError):  # it is reported when that file is read
-            return [tracker for tracker in unread if self.trackers.is_copy(handle, tracker.stat.size, tracker)]
-        return []
+
+def was_copied_and_rewritten(sources: SearchContext, listings: DirectoryListings, tracker: TrackedFile) -> bool:
+    """Return whether a file was copied, truncated and given the same content again, as a daily job's log may be.
+
+    A log that is appended to is longer than its copy if it is newer. One that is newer and equal was written again.
+    """
+    stat, position = tracker.stat, tracker.position
+    if position is None or tracker.path != tracker.key or stat.modified_ns <= position.seen_ms * 1_000_000:
+        return False
+    if tracker not in sources.trackers or not listings.has_rotations(tracker.key):
+        return False
+    listing = listings.of(os.path.dirname(tracker.key))
+    for path in listing.named_after(os.path.basename(tracker.key)):
+        is_between = position.seen_ms * 1_000_000 < listing.files[path].modified_ns < stat.modified_ns
+        if is_between and rotation_names.is_usual_rotation(path, (tracker.key,)):
+            with suppress(OSError):
+                handle, copy = open_with_stat(sources.files, path)
+                try:
+                    if copy.size == stat.size and sources.trackers.is_copy(handle, copy.size, tracker):
+                        return sources.files.stat(tracker.path) == stat  # a write sets the time before the size
+                finally:
+                    sources.files.close(handle)
+    return False
 
 
 def claim_copies(sources: SearchContext, paths: list[str], keys: Iterable[str]) -> None:
@@ -129,6 +140,12 @@ class RotationSearch:
     def layout(self) -> Layout:
         """After `run`: the rotations that it saw. If a later search sees others, this one may have missed some."""
         return frozenset((path, self._seen[path].id, self._seen[path].size > 0) for path in self._history)
+
+    @property
+    def lost(self) -> str | None:
+        """After `run`: the last generation, if no file has it and that is not known yet."""
+        is_news = self.missing in self._positions and self.missing not in self._sources.generations.closed
+        return self.missing if is_news else None
 
     @property
     def replaced(self) -> str | None:
@@ -247,23 +264,21 @@ class RotationSearch:
             return
         is_open = name in self._located  # the deleted original is still being read
         self._located[name] = path
-        if is_open and not self._drop_original(name, path):
+        if is_open and not self._drop_original(name, path, size):
             return
         if not path.endswith(GZIP) or size > self._positions[name].end:
             sources.track(path, found.id, self._key, name)
         else:
             sources.finished_gzips[name] = found
 
-    def _drop_original(self, name: str, path: str) -> bool:
+    def _drop_original(self, name: str, path: str, size: int) -> bool:
         """Stop reading a generation's deleted file if the copy at `path` has replaced it, as rsync does it.
 
         Other copies with no further lines are not continued: a writer may still append to the original.
         """
         trackers = self._sources.trackers
-        original = next(each for each in trackers.of(self._key) if each.generation == name)
-        if path.endswith(GZIP):
-            return False
-        if self._seen[path].size <= original.stat.size and path != original.path:
+        original = trackers.holders(self._key, name)[0]
+        if size <= original.stat.size and path != original.path:
             self._sources.older_copies[self._seen[path].id] = self._seen[path]
             return False
         with self._reading(path), self._opened(path) as (handle, _):
@@ -307,6 +322,8 @@ class RotationSearch:
             after_known |= path in known
             if path in known or found.id in self._sources.trackers.by_id or not found.size:
                 continue
+            if not self._names and rotation_names.uncompressed(path) in self._sources.generations.by_key:
+                continue  # it was followed under its own name
             is_recent = found.modified_ns > self._since_ns
             if path.endswith(COMPRESSED_NAMES) and not path.endswith(GZIP):
                 self.suspects += [path] if is_recent else []
@@ -368,12 +385,7 @@ class RotationSearch:
         ]
 
     def _has_usual_name(self, path: str) -> bool:
-        paths = (self._key, self._target)
-        if path in paths:
-            return False
-        return rotation_names.original_path(rotation_names.uncompressed(path)) in paths or (
-            rotation_names.is_dated(path) and any(name in paths for name in rotation_names.without_numbers(path))
-        )
+        return rotation_names.is_usual_rotation(path, (self._key, self._target))
 
     def _is_current(self, path: str) -> bool:
         return self._current is not None and self._seen[path].id == self._current.id
@@ -407,7 +419,7 @@ class RotationSearch:
         with self._opened(path) as (handle, found):
             if any(sources.generations.is_in(name, handle) for name in self._names):
                 return False
-            originals = sources.unread_originals(self._key, handle)
+            originals = sources.trackers.unread_originals(self._key, handle)
         return after_known or any(found.modified_ns > original.stat.modified_ns for original in originals)
 
     def _is_copy_of_current(self, handle: int, size: int) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from moldau.connect.files import oversized
-from moldau.connect.files.follower import MAX_OPEN_FILES
+from moldau.connect.files.follow_context import MAX_LINE_BYTES, MAX_OPEN_FILES
 from moldau.connect.files.globs import alternatives, rejoin_braces
 from moldau.connect.files.records.containers import FORMATS
 from moldau.connect.files.records.stack_traces import LANGUAGES
@@ -70,6 +70,13 @@ class FileSettings(ParserSettings):
         oversized.MAX_VALUE_BYTES,
         least=8192,
         doc="A larger value is split into several records.",
+    )
+    line_max_bytes = Setting(
+        "line.max.bytes",
+        int,
+        MAX_LINE_BYTES,
+        least=8192,
+        doc="A longer line is read in pieces, or rejected if a transform may drop records.",
     )
 
     def start_pattern(self) -> Pattern:

@@ -16,8 +16,11 @@ from moldau.connect.connector import SourceConnector
 from moldau.connect.encoded_records import encoded_same_key, writes_plain_json
 from moldau.connect.files import offsets, oversized
 from moldau.connect.files.checksums import ContentChecksums
+from moldau.connect.files.discovery import FileSelection
 from moldau.connect.files.file_system import FileStat, OsLogFiles
+from moldau.connect.files.follow_context import FORGET_MS, FollowOptions
 from moldau.connect.files.follower import FileFollower
+from moldau.connect.files.generations import ReadHistory
 from moldau.connect.files.globs import exclusion, is_pattern, rejoin_braces
 from moldau.connect.files.multiline import Assembler, MultilineAssembler, lines_of
 from moldau.connect.files.offsets import printable
@@ -58,8 +61,12 @@ _UNREAD_AT_STOP = (
     "has them. If its last line has no line end, lower last.line.wait.ms."
 )
 _LONG_LINE = (
-    "%s: a line of %s exceeds 512 KiB, so it becomes several records. Each is parsed and filtered on its own: "
-    "a condition on the severity or another field may keep only the first"
+    "%s: a line of %s exceeds line.max.bytes=%d, so it is read in pieces, which are parsed separately. "
+    "The counter long_lines has further ones."
+)
+_REJECTED_LINE = (
+    "%s: a line of %s exceeds line.max.bytes=%d and is not sent, because the transforms cannot filter it as a whole. "
+    "To keep such lines, raise that setting. The counter rejected_lines has further ones."
 )
 _REREAD = (
     "%s: %s begins like the file that it replaced, but is read from its start, so lines may be repeated. "
@@ -82,7 +89,7 @@ class FileSource(FileSettings, SourceConnector):
     @property
     def left_out(self) -> dict[str, str]:
         """The files that are not read, with the reason."""
-        return {} if self._follower is None else self._follower.left_out.copy()
+        return {} if self._follower is None else self._follower.notices.left_out.copy()
 
     def check(self) -> None:
         """Validate the topic, regular expressions, time zone, encoding and patterns."""
@@ -101,9 +108,7 @@ class FileSource(FileSettings, SourceConnector):
         self._skips_all = self.read_from == "end" and not len(positions)
         self._skipping_since_ms = now_ms if self._skips_all else stored.skipping_since_ms
         self._left_out: set[str] = set()
-        self._oversized: set[str] = set()  # files that were warned about
-        self._long_lines: set[str] = set()
-        self._split: set[tuple[str, bool]] = set()  # likewise
+        self._warned: set[tuple[str, str]] = set()  # each message with its file
         self._gap: str | None = None  # that was warned about
         self._look_s = self._scan_all_s = 0.0  # the earliest times for the next scan, and for the next full one
         self._scan_s = 0.0  # the CPU time of the last full scan
@@ -117,36 +122,18 @@ class FileSource(FileSettings, SourceConnector):
         folders = [path for path in paths if os.path.isdir(path)]
         patterns = [path for path in paths if is_pattern(path) and not os.path.exists(path)]
         others = {*folders, *patterns}
-        self._follower = FileFollower(
-            OsLogFiles(),
-            [path for path in paths if path not in others],
-            folders,
-            stored.known,
-            once=self.once,
-            without=self._excluded_folders(),
-            patterns=patterns,
-            # The process needs descriptors for its connections and for other connectors, too.
-            most_files=min(self.most_files, soft_limit() // 4),
-            encoding=file_encoding(self.encoding),
-            closed=stored.closed,
-            ran_ms=stored.ran_ms,
-            is_excluded=self._is_excluded,
-            skips=self._skips,
-            headers=self._headers is not None and self._headers.are_in_files,
-            gone_ms=_CONTAINER_GONE_MS if self.gone_ms is None and self.container_format else self.gone_ms,
-            watched=self._watched,
-            checksums=None if self.has_log_fields else self._checksums,
-            last_line_ms=self.last_line_ms,
-            copy_wait_ms=self.copy_wait_ms,
-            births=self._births,
-        )
+        named = [path for path in paths if path not in others]
+        selection = FileSelection(named, folders, patterns, tuple(self._excluded_folders()), self._is_excluded)
+        checksums = None if self.has_log_fields else self._checksums
+        history = ReadHistory(stored.known, stored.closed, stored.ran_ms, checksums, self._births)
+        self._follower = FileFollower(OsLogFiles(), selection, history, self._follow_options(), self._watched)
 
     def poll(self, wait_s: float) -> SourceBatch | None:
         """A batch from one file. May exceed `wait_s` while a record of `multiline.start` is incomplete."""
         deadline = time.monotonic() + wait_s
         while not self._batches:
             has_read = (self.once or time.monotonic() >= self._look_s) and self._read(_now_ms())
-            if not self._batches and not (has_read and self._joiner and (self.once or time.monotonic() < deadline)):
+            if not self._batches and not (has_read and (self.once or time.monotonic() < deadline)):
                 now = time.monotonic()
                 if now >= deadline and not (self._events and self._events.waiting):
                     return None
@@ -164,6 +151,21 @@ class FileSource(FileSettings, SourceConnector):
 
     def _paths(self) -> list[str]:
         return [os.path.abspath(os.path.expanduser(path)) for path in rejoin_braces(self.file)]
+
+    def _follow_options(self) -> FollowOptions:
+        default_forget_ms = _CONTAINER_GONE_MS if self.container_format else FORGET_MS
+        return FollowOptions(
+            once=self.once,
+            encoding=file_encoding(self.encoding),
+            reads_headers=self._headers is not None and self._headers.are_in_files,
+            line_max_bytes=self.line_max_bytes,
+            # The process needs descriptors for its connections and for other connectors, too.
+            open_files_max=min(self.most_files, soft_limit() // 4),
+            last_line_wait_ms=self.last_line_ms,
+            copy_wait_ms=self.copy_wait_ms,
+            forget_ms=default_forget_ms if self.gone_ms is None else self.gone_ms,
+            skips_content=self._skips,
+        )
 
     def _excluded_folders(self) -> list[str]:
         return []
@@ -192,8 +194,9 @@ class FileSource(FileSettings, SourceConnector):
             self._joiner = RecordJoiner(
                 FORMATS.get(self.container_format or ""),
                 StackTraces(self.languages) if self.languages else rule,
-                JoinLimits(self.batch_size, self.most_bytes, self.wait_ms, self.partial_wait_ms),
+                JoinLimits(self.batch_size, self.most_bytes, self.wait_ms, self.partial_wait_ms, self.line_max_bytes),
                 self.counts,
+                self._note_long_line if self.is_filtered else None,
             )
         elif self.begins is not None:
             self._events = MultilineAssembler(self._is_first_line, self.wait_ms)
@@ -234,7 +237,8 @@ class FileSource(FileSettings, SourceConnector):
                 if self._headers is not None:
                     self._headers.of(block)  # the next generation may need it
                 self._batches.append(offsets.batch_at([], block.generation, block.position(now_ms)))
-        wanted = [block for block in blocks if not block.is_skipped]
+        # A rejected line stores no position, so that a restart does not take its rest for a line.
+        wanted = [block for block in blocks if not (block.is_skipped or (block.is_piece and self.is_filtered))]
         if self._joiner is None:
             self._queue_lines(wanted, now_ms)
         else:
@@ -255,12 +259,10 @@ class FileSource(FileSettings, SourceConnector):
             self._batches.append(offsets.started_batch(now_ms))
         self._has_run = True
         self._warn_of_files()
-        for key, generation in follower.forgotten:
-            if generation not in held:
-                self._batches.append(offsets.removal_batch(key, generation))
-                if self._headers is not None:
-                    self._headers.forget(key, generation)
-        follower.forgotten[:] = [each for each in follower.forgotten if each[1] in held]
+        for key, generation in follower.take_forgotten(held):
+            self._batches.append(offsets.removal_batch(key, generation))
+            if self._headers is not None:
+                self._headers.forget(key, generation)
         return bool(blocks)
 
     def _pace(self, follower: FileFollower, cost_s: float) -> None:
@@ -316,24 +318,30 @@ class FileSource(FileSettings, SourceConnector):
 
     def _warn_of_files(self) -> None:
         assert self._follower is not None
-        while self._follower.split_lines:
-            path, is_sure = self._follower.split_lines.popitem()
+        notices = self._follower.notices
+        while notices.split_lines:
+            path, is_sure = notices.split_lines.popitem()
             self.counts.update(["split_lines"] if is_sure else [])
-            if (path, is_sure) not in self._split:
-                self._split.add((path, is_sure))
-                logger.warning(_SPLIT_LINE if is_sure else _OPEN_LINE, self.name, printable(path))
-        while self._follower.long_lines:
-            if (path := self._follower.long_lines.pop()) not in self._long_lines:
-                self._long_lines.add(path)
-                logger.warning(_LONG_LINE, self.name, printable(path))
-        while self._follower.reread:
+            self._warn_once(_SPLIT_LINE if is_sure else _OPEN_LINE, path)
+        while notices.long_lines:
+            self._note_long_line(notices.long_lines.pop())
+        while notices.reread:
             self.counts["reread_files"] += 1
-            logger.warning(_REREAD, self.name, printable(self._follower.reread.pop()))
-        self._left_out &= self._follower.left_out.keys()
-        for path in self._follower.left_out.keys() - self._left_out:
+            logger.warning(_REREAD, self.name, printable(notices.reread.pop()))
+        self._left_out &= notices.left_out.keys()
+        for path in notices.left_out.keys() - self._left_out:
             self._left_out.add(path)
             if self._is_excluded is None or not self._is_excluded(path):
-                logger.warning("%s: %s is not read: %s", self.name, printable(path), self._follower.left_out[path])
+                logger.warning("%s: %s is not read: %s", self.name, printable(path), notices.left_out[path])
+
+    def _warn_once(self, message: str, path: str, *details: object) -> None:
+        if (message, path) not in self._warned:
+            self._warned.add((message, path))
+            logger.warning(message, self.name, printable(path), *details)
+
+    def _note_long_line(self, path: str) -> None:
+        self.counts["rejected_lines" if self.is_filtered else "long_lines"] += 1
+        self._warn_once(_REJECTED_LINE if self.is_filtered else _LONG_LINE, path, self.line_max_bytes)
 
     def _most_value_bytes(self, key: str) -> int:
         if self.record_bytes is None:
@@ -342,15 +350,12 @@ class FileSource(FileSettings, SourceConnector):
 
     def _note_oversized(self, file: str) -> None:
         self.counts["oversized_lines"] += 1
-        if file not in self._oversized:
-            self._oversized.add(file)
-            limit = f"record.max.bytes={self.most_bytes}"
-            if (most := self._most_value_bytes(file)) < self.most_bytes:
-                limit = f"the {most} bytes that max.message.bytes of topic {self.topic} or of the producer allows"
-            logger.warning(
-                "%s: a line of %s exceeds %s; such lines are sent unparsed, in pieces if necessary",
-                *(self.name, file, limit),
-            )
+        limit = f"record.max.bytes={self.most_bytes}"
+        if (most := self._most_value_bytes(file)) < self.most_bytes:
+            limit = f"the {most} bytes that max.message.bytes of topic {self.topic} or of the producer allows"
+        self._warn_once(
+            "%s: a line of %s exceeds %s; such lines are sent unparsed, in pieces if necessary", file, limit
+        )
 
 
 def _exclude_pattern(pattern: str) -> str:

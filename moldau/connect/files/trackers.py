@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass
 
-from moldau.connect.files.file_system import FileId, FileStat, LogFiles
-from moldau.connect.files.positions import CHECKSUM_BYTES, FilePosition
+from moldau.connect.files.file_system import FileId, FileStat, LogFiles, OsLogFiles
+from moldau.connect.files.positions import CHECKSUM_BYTES, FilePosition, LineBlock
 
 
 @dataclass(slots=True, eq=False)
@@ -28,21 +29,31 @@ class TrackedFile:
     exhausted: bool = False  # whether it has no whole line left, as long as `stat` stays the same
     replaces_unread: bool = False  # whether it is a copy of a deleted file of which no line was read
     was_copy_sought: bool = False  # for a last time, after it was deleted
+    moved_ms: int = 0  # when it was last renamed or deleted
+    is_in_long_line: bool = False  # whether the last block was a piece of a line that is too long, and continues
+    held_line: LineBlock | None = None  # a copy of its last line, while that waits for a newline
 
     @property
     def id(self) -> FileId:
         return self.stat.id
 
+    def age_ms(self, now_ms: int) -> int:
+        return now_ms - self.stat.modified_ns // 1_000_000
+
 
 class TrackedFiles:
     """At most `most_open` of them hold a descriptor; the one that was used least recently gives it up."""
 
-    def __init__(self, files: LogFiles, most_open: int) -> None:
+    def __init__(self, files: LogFiles, plain_files: LogFiles, most_open: int) -> None:
         self.by_id: dict[FileId, TrackedFile] = {}
         self.by_key: dict[str, dict[FileId, TrackedFile]] = {}
         self.handles: dict[FileId, int] = {}
         self._files = files
+        self._plain_files = plain_files
         self._most_open = max(1, most_open)
+
+    def __contains__(self, tracker: TrackedFile) -> bool:
+        return self.by_id.get(tracker.id) is tracker
 
     def add(self, tracker: TrackedFile, handle: int) -> None:
         self.by_id[tracker.id] = tracker
@@ -57,6 +68,9 @@ class TrackedFiles:
 
     def of(self, key: str) -> list[TrackedFile]:
         return list(self.by_key.get(key, {}).values())
+
+    def holders(self, key: str, generation: str) -> list[TrackedFile]:
+        return [tracker for tracker in self.of(key) if tracker.generation == generation]
 
     def handle(self, tracker: TrackedFile) -> int:
         """Valid until another file is opened. Raises OSError; FileNotFoundError if the file has moved."""
@@ -80,6 +94,21 @@ class TrackedFiles:
         except OSError:
             return False
         return same_start(self._files, handle, other, size)
+
+    def is_deleted(self, tracker: TrackedFile) -> bool:
+        """Whether only a descriptor is left of a file."""
+        files, handle = self._plain_files, self.handles.get(tracker.id)
+        if not tracker.matched and handle is not None and isinstance(files, OsLogFiles):
+            with suppress(OSError):  # such as a stale NFS handle, which the next read reports
+                return files.is_deleted(handle)
+        return False
+
+    def unread_originals(self, key: str, handle: int) -> list[TrackedFile]:
+        """The deleted files that this one is a copy of, and of which no line was read: they have no generation."""
+        unread = (tracker for tracker in self.of(key) if tracker.generation is None and self.is_deleted(tracker))
+        with suppress(OSError):  # it is reported when that file is read
+            return [tracker for tracker in unread if self.is_copy(handle, tracker.stat.size, tracker)]
+        return []
 
     def close(self) -> None:
         for tracker in list(self.by_id.values()):

@@ -53,7 +53,7 @@ def preview(config: ConnectorConfig, connection: Connection, count: int, timeout
     """Up to `count` records that are available within `timeout_s`. Raises what the source or the consumer raises."""
     chain = config.make_chain()
     if config.is_source:
-        inputs = _of_source(config, timeout_s, unsplit=chain.removes_data)
+        inputs = _of_source(config, timeout_s, unsplit=chain.needs_whole_values)
     else:
         inputs = _of_sink(config, connection, timeout_s)
     with closing(inputs):  # type: ignore[type-var]
@@ -104,7 +104,8 @@ def _source(config: ConnectorConfig) -> SourceConnector:
     source = config.make()
     assert isinstance(source, SourceConnector)
     source.previewing = source.once = True
-    source.later_removed = config.make_chain().removed_by_name
+    chain = config.make_chain()
+    source.later_removed, source.is_filtered = chain.removed_by_name, chain.filters
     source.fixed_schemas = config.key_converter.fixed_schemas or config.value_converter.fixed_schemas
     return source
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from moldau.connect.files.discovery import FileFinder
+from moldau.connect.files.discovery import FileFinder, FileSelection
 from moldau.connect.files.file_system import OsLogFiles
 
 
@@ -21,14 +21,8 @@ def folder(tmp_path: Path) -> Path:
 def found(folder: Path, named: list[str], **where: list[str]) -> tuple[list[str], dict[str, str]]:
     left_out: dict[str, str] = {}
     full = {kind: [f"{folder}/{path}" for path in paths] for kind, paths in {"named": named, **where}.items()}
-    finder = FileFinder(
-        OsLogFiles(),
-        full["named"],
-        full.get("folders", []),
-        full.get("patterns", []),
-        full.get("without", []),
-        left_out,
-    )
+    without = tuple(full.pop("without", []))
+    finder = FileFinder(OsLogFiles(), FileSelection(**full, excluded_folders=without), left_out)
     paths = [path.removeprefix(f"{folder}/") for path, _ in finder.find()]
     return paths, {path.removeprefix(f"{folder}/"): why for path, why in left_out.items()}
 

@@ -15,9 +15,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from moldau.connect.files import follower as follow
+from moldau.connect.files import line_reader
 from moldau.connect.files.file_system import FileStat, OsLogFiles
-from moldau.connect.files.follower import MAX_LINE_BYTES, FileFollower
+from moldau.connect.files.follow_context import MAX_LINE_BYTES
+from moldau.connect.files.follower import FileFollower
 from moldau.connect.files.positions import FilePosition, LineBlock, position_header, position_of
+from tests.support.apps.followers import follower_of
 from tests.support.call_counter import calls_in
 
 
@@ -205,7 +208,7 @@ class World:
 
     def start(self) -> None:
         named, folders = ([], ["/log"]) if self.folder else ([log.path for log in self.logs], [])
-        self.follower = FileFollower(self.files, named, folders, self.topic.positions())
+        self.follower = follower_of(self.files, named, folders, self.topic.positions())
 
     def kill(self, arrived: int) -> None:
         self.topic.arrive(arrived)
@@ -247,12 +250,12 @@ STEPS = st.lists(
 )
 
 
-@pytest.mark.parametrize("piece", [follow._READ_BYTES, 100])  # less than a few lines: most files have more after a poll
+@pytest.mark.parametrize("piece", [line_reader._READ_BYTES, 100])  # with 100, most files have more after a poll
 @given(folder=st.booleans(), steps=STEPS)
 @settings(max_examples=300, deadline=None)
 def test_every_line_comes_out_once(piece: int, folder: bool, steps: list[tuple[int, tuple[str, int]]]) -> None:
     with pytest.MonkeyPatch.context() as patched:
-        patched.setattr(follow, "_READ_BYTES", piece)
+        patched.setattr(line_reader, "_READ_BYTES", piece)
         check_lines(folder, steps)
 
 
@@ -296,7 +299,7 @@ def drained(follower: FileFollower, now_ms: int = 1) -> list[bytes]:
 def test_once_reads_what_was_there_and_no_further(tmp_path: Path) -> None:
     log = tmp_path / "a.log"
     log.write_bytes(b"one\ntwo\n" * 50_000 + b"half")
-    follower = FileFollower(OsLogFiles(), [str(log)], [], {}, once=True)
+    follower = follower_of(OsLogFiles(), [str(log)], [], {}, once=True)
     found = texts(follower.read(1))
     with log.open("ab") as file:
         file.write(b" and more\nlater\n")
@@ -308,7 +311,7 @@ def test_once_reads_what_was_there_and_no_further(tmp_path: Path) -> None:
 def test_once_hands_out_a_last_line_without_a_newline() -> None:
     files = MemoryFiles()
     files.append(files.create(LOG), b"INFO one\nERROR two")
-    assert drained(FileFollower(files, [LOG], [], {}, once=True)) == [b"INFO one", b"ERROR two"]
+    assert drained(follower_of(files, [LOG], [], {}, once=True)) == [b"INFO one", b"ERROR two"]
 
 
 @given(
@@ -322,7 +325,7 @@ def test_runs_with_once_go_on_behind_a_last_line_without_a_newline(runs: list[li
     files.append(inode, b"\xef\xbb\xbffirst")
     for lines in ([], *runs):
         files.append(inode, b"".join(line_end + line for line in lines))
-        follower = FileFollower(files, [LOG], [], topic.positions(), once=True)
+        follower = follower_of(files, [LOG], [], topic.positions(), once=True)
         while chunks := follower.read(1):
             topic.send(chunks, 1)
         topic.arrive()
@@ -337,7 +340,7 @@ def test_a_last_line_that_goes_on_later_gives_its_rest() -> None:
     inode = files.create(LOG)
     for written, found in ((b"one\ntw", [b"one", b"tw"]), (b"o\nthree\n", [b"o", b"three"]), (b"", [])):
         files.append(inode, written)
-        follower = FileFollower(files, [LOG], [], topic.positions(), once=True)
+        follower = follower_of(files, [LOG], [], topic.positions(), once=True)
         chunks = [chunk for _ in range(3) for chunk in follower.read(1)]
         topic.send(chunks, 1)
         topic.arrive()
@@ -348,7 +351,7 @@ def test_the_last_line_of_a_file_that_lies_still_waits_a_minute() -> None:
     files = MemoryFiles()
     inode = files.create(LOG)
     files.append(inode, b"one\ntwo")
-    follower = FileFollower(files, [LOG], [], {})
+    follower = follower_of(files, [LOG], [], {})
     assert [texts(follower.read(now_ms)) for now_ms in (1, 50_000, 70_000, 200_000)] == [[b"one"], [], [b"two"], []]
     files.append(inode, b"\nthree\n")
     assert texts(follower.read(200_001)) == [b"three"]
@@ -358,7 +361,7 @@ def test_positions_say_which_bytes_a_line_takes_up() -> None:
     files = MemoryFiles()
     content = b"a\n\nbcd\r\n"
     files.append(files.create(LOG), content)
-    (chunk,) = FileFollower(files, [LOG], [], {}).read(1)
+    (chunk,) = follower_of(files, [LOG], [], {}).read(1)
     assert chunk.key == LOG
     assert chunk.lines() == [(b"a", 0, 2), (b"", 2, 3), (b"bcd", 3, 8)]
     assert chunk.generation == f"7-65-8-{zlib.crc32(content):08x}"
@@ -368,12 +371,12 @@ def test_a_line_that_is_too_long_comes_in_pieces_and_goes_on_after_a_restart() -
     files, topic = MemoryFiles(), Topic()
     inode = files.create(LOG)
     files.append(inode, b"x" * (MAX_LINE_BYTES + 7))
-    first = FileFollower(files, [LOG], [], {})
+    first = follower_of(files, [LOG], [], {})
     topic.send(first.read(1), 1)
     topic.arrive()
     assert topic.texts() == [b"x" * MAX_LINE_BYTES]
     files.append(inode, b"end\nnext\n")
-    assert drained(FileFollower(files, [LOG], [], topic.positions())) == [b"x" * 7 + b"end", b"next"]
+    assert drained(follower_of(files, [LOG], [], topic.positions())) == [b"x" * 7 + b"end", b"next"]
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "gb18030", "utf-16-le"])
@@ -381,7 +384,7 @@ def test_no_piece_of_a_line_ends_within_a_character(encoding: str) -> None:
     files = MemoryFiles()
     text = "x" + "\U0001f40d\u00e4" * (MAX_LINE_BYTES // 4)
     files.append(files.create(LOG), f"{text}\n".encode(encoding))
-    follower = FileFollower(files, [LOG], [], {}, encoding=encoding)
+    follower = follower_of(files, [LOG], [], {}, encoding=encoding)
     found = []
     while blocks := follower.read(1):
         found += [line for block in blocks for line in block.texts()]
@@ -393,7 +396,7 @@ def test_a_last_line_that_lies_still_does_not_end_within_a_character() -> None:
     files = MemoryFiles()
     inode = files.create(LOG)
     files.append(inode, b"caf\xc3")
-    follower = FileFollower(files, [LOG], [], {}, encoding="utf-8")
+    follower = follower_of(files, [LOG], [], {}, encoding="utf-8")
     assert follower.read(1) == []
     assert [block.texts() for block in follower.read(60_001)] == [["caf"]]
     files.append(inode, b"\xa9s\n")
@@ -407,17 +410,17 @@ def test_older_files_beside_a_named_one_are_not_its_history() -> None:
     files.append(files.create(LOG), b"new\n")
     files.append(files.create(f"{LOG}.1"), b"old\n")
     topic = Topic()
-    topic.send(FileFollower(files, [LOG], [], {}).read(files.now_ms), files.now_ms)
+    topic.send(follower_of(files, [LOG], [], {}).read(files.now_ms), files.now_ms)
     topic.arrive()
     assert topic.texts() == [b"new"]
-    assert drained(FileFollower(files, [LOG], [], topic.positions())) == []
+    assert drained(follower_of(files, [LOG], [], topic.positions())) == []
 
 
 def test_a_folder_gives_a_files_history_under_its_own_name() -> None:
     files = MemoryFiles()
     for path, data in ((f"{LOG}.1", b"first\n"), (LOG, b"second\n"), ("/log/other.log.1", b"third\n")):
         files.append(files.create(path), data)
-    chunks = FileFollower(files, [], ["/log"], {}).read(1)
+    chunks = follower_of(files, [], ["/log"], {}).read(1)
     assert {(chunk.key, *texts([chunk])) for chunk in chunks} == {
         (LOG, b"first"),
         (LOG, b"second"),
@@ -431,13 +434,13 @@ def test_the_rest_of_a_rotated_file_comes_before_the_new_one(folder: bool) -> No
     old = files.create(LOG)
     files.append(old, b"0\n")
     named, folders = ([], ["/log"]) if folder else ([LOG], [])
-    topic.send(FileFollower(files, named, folders, {}).read(1), 1)
+    topic.send(follower_of(files, named, folders, {}).read(1), 1)
     topic.arrive()
     lines = [b"%07d" % number for number in range(1, 200_000)]
     files.append(old, b"\n".join(lines) + b"\n")
     files.rename(LOG, f"{LOG}.1")
     files.append(files.create(LOG), b"new\n")
-    assert drained(FileFollower(files, named, folders, topic.positions()), 2) == [*lines, b"new"]
+    assert drained(follower_of(files, named, folders, topic.positions()), 2) == [*lines, b"new"]
 
 
 def test_a_file_that_waits_for_its_older_one_is_not_taken_for_a_still_one() -> None:
@@ -445,7 +448,7 @@ def test_a_file_that_waits_for_its_older_one_is_not_taken_for_a_still_one() -> N
     lines = [b"%07d" % number for number in range(300_000)]
     files.append(files.create(f"{LOG}.1"), b"\n".join(lines) + b"\n")
     files.append(files.create(LOG), b"new\nnewer\n")
-    follower = FileFollower(files, [], ["/log"], {})
+    follower = follower_of(files, [], ["/log"], {})
     found = [text for minute in range(1, 40) for text in texts(follower.read(files.now_ms + minute * 61_000))]
     assert found == [*lines, b"new", b"newer"]
 
@@ -455,10 +458,10 @@ def test_equal_files_with_different_names_are_both_read() -> None:
     for path in ("/log/a.log", "/log/b.log"):
         files.append(files.create(path), b"same\n" * 3)
     topic = Topic()
-    topic.send(FileFollower(files, [], ["/log"], {}).read(1), 1)
+    topic.send(follower_of(files, [], ["/log"], {}).read(1), 1)
     topic.arrive()
     assert len(topic.texts()) == 6
-    assert drained(FileFollower(files, [], ["/log"], topic.positions())) == []
+    assert drained(follower_of(files, [], ["/log"], topic.positions())) == []
 
 
 def test_compressed_and_binary_files_are_left_out_with_a_word() -> None:
@@ -468,9 +471,9 @@ def test_compressed_and_binary_files_are_left_out_with_a_word() -> None:
     files.append(files.create("/log/wtmp"), b"\0\0\1")
     files.append(files.create("/log/good"), b"text\n")
     files.append(files.create("/log/windows"), "\ufefftext\n".encode("utf-16-le"))
-    follower = FileFollower(files, [], ["/log"], {})
+    follower = follower_of(files, [], ["/log"], {})
     assert drained(follower) == [b"text", b"text"]
-    assert follower.left_out == {
+    assert follower.notices.left_out == {
         "/log/a.gz": "compressed",
         "/log/b": "compressed",
         "/log/wtmp": "binary",
@@ -483,7 +486,7 @@ def test_compressed_and_binary_files_are_left_out_with_a_word() -> None:
 def test_the_last_line_of_a_file_that_was_rotated_away_waits_a_minute() -> None:
     files = MemoryFiles()
     files.append(files.create(LOG), b"whole\nhalf")
-    follower = FileFollower(files, [LOG], [], {})
+    follower = follower_of(files, [LOG], [], {})
     assert texts(follower.read(1)) == [b"whole"]
     files.rename(LOG, "/log/elsewhere")
     assert follower.read(50_000) == []
@@ -497,7 +500,7 @@ def test_what_lies_in_a_folder_to_leave_out_is_not_followed(tmp_path: Path) -> N
     (inside / "0.log").write_text("no\n")
     (tmp_path / "yes.log").write_text("yes\n")
     (tmp_path / "loop").symlink_to(tmp_path)
-    follower = FileFollower(OsLogFiles(), [], [str(tmp_path)], {}, without=[f"{tmp_path}/data/"])
+    follower = follower_of(OsLogFiles(), [], [str(tmp_path)], {}, excluded_folders=(f"{tmp_path}/data/",))
     assert drained(follower) == [b"yes"]
     follower.close()
 
@@ -510,16 +513,16 @@ def test_a_file_that_may_not_be_read_is_left_out(monkeypatch: pytest.MonkeyPatch
         raise OSError(errno.EACCES, "Permission denied")
 
     monkeypatch.setattr(files, "open", refuse)
-    follower = FileFollower(files, [LOG, "/log/absent"], [], {})
+    follower = follower_of(files, [LOG, "/log/absent"], [], {})
     assert follower.read(1) == []
-    assert follower.left_out == {LOG: "Permission denied", "/log/absent": "No such file or directory"}
+    assert follower.notices.left_out == {LOG: "Permission denied", "/log/absent": "No such file or directory"}
 
 
 def test_most_generations_of_a_family_are_forgotten_in_order(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(follow, "MAX_GENERATIONS", 3)
     positions = {f"1-{n}-0-0": FilePosition(LOG, 0, 1, 0, n) for n in range(5)}
-    follower = FileFollower(MemoryFiles(), [], [], positions)
-    assert list(follower._positions) == ["1-2-0-0", "1-3-0-0", "1-4-0-0"]
+    follower = follower_of(MemoryFiles(), [], [], positions)
+    assert follower.take_forgotten(()) == [(LOG, "1-0-0-0"), (LOG, "1-1-0-0")]
 
 
 def many_files(files: MemoryFiles, count: int) -> list[str]:
@@ -535,12 +538,12 @@ def test_a_restart_finds_each_of_many_files_without_asking_for_all_others() -> N
     def restarted(count: int) -> int:
         files, topic = MemoryFiles(), Topic()
         many_files(files, count)
-        topic.send(FileFollower(files, [], ["/log"], {}).read(1), 1)
+        topic.send(follower_of(files, [], ["/log"], {}).read(1), 1)
         topic.arrive()
-        again = FileFollower(files, [], ["/log"], topic.positions())
+        again = follower_of(files, [], ["/log"], topic.positions())
         calls = calls_in(lambda: again.read(2))
         assert len(topic.texts()) == 3 * count
-        assert again._open
+        assert again.is_scan_unproductive  # it follows them all
         return calls
 
     assert restarted(160) < 3 * restarted(80)
@@ -549,7 +552,7 @@ def test_a_restart_finds_each_of_many_files_without_asking_for_all_others() -> N
 def test_a_rotation_opens_the_history_of_its_own_file_only(monkeypatch: pytest.MonkeyPatch) -> None:
     files = MemoryFiles()
     paths = many_files(files, 50)
-    follower = FileFollower(files, paths, [], {})
+    follower = follower_of(files, paths, [], {})
     drained(follower, files.now_ms)
     opened = []
     open_file = files.open
@@ -568,7 +571,7 @@ def test_files_that_have_nothing_new_are_not_looked_at_for_each_piece_of_another
     names = [f"/log/{number:04}.log" for number in range(1000)]
     for name in names:
         files.append(files.create(name), b"quiet\n")
-    follower = FileFollower(files, names, [], {}, most_files=1000)
+    follower = follower_of(files, names, [], {}, open_files_max=1000)
     drained(follower)
     lines = [b"%07d" % number for number in range(400_000)]
     files.append(files.names[names[0]], b"\n".join(lines) + b"\n")
@@ -584,7 +587,7 @@ def test_a_file_that_is_cut_while_it_has_more_is_read_from_its_first_byte() -> N
     names = [f"/log/{number:04}.log" for number in range(100)]
     for name in names:
         files.append(files.create(name), b"%s\n" % name.encode() * 2)
-    follower = FileFollower(files, names, [], {})
+    follower = follower_of(files, names, [], {})
     drained(follower)
     files.append(files.names[names[0]], b"old\n" * 100_000)
     assert set(texts(follower.read(2))) == {b"old"}
@@ -596,7 +599,7 @@ def test_a_file_that_is_cut_while_it_has_more_is_read_from_its_first_byte() -> N
 
 def test_files_with_names_of_their_own_are_forgotten_a_week_after_they_are_gone() -> None:
     files, hour_ms = MemoryFiles(), 3_600_000
-    follower = FileFollower(files, [], ["/log"], {})
+    follower = follower_of(files, [], ["/log"], {})
     files.append(files.create(LOG), b"stays\n")
     for number in range(20):
         path = f"/log/container-{number:x}a.log"
@@ -608,10 +611,11 @@ def test_files_with_names_of_their_own_are_forgotten_a_week_after_they_are_gone(
     for _ in range(7 * 24 - 21):
         assert follower.read(files.now_ms) == []
         files.now_ms += hour_ms
-    assert not follower.forgotten
+    assert not follower.take_forgotten(())
     for _ in range(25):
         assert follower.read(files.now_ms) == []
         files.now_ms += hour_ms
-    assert {key for key, _ in follower.forgotten} == {f"/log/container-{number:x}a.log" for number in range(20)}
-    assert [position.key for position in follower._positions.values()] == [LOG]
-    assert follower.left_out == {}
+    assert {key for key, _ in follower.take_forgotten(())} == {
+        f"/log/container-{number:x}a.log" for number in range(20)
+    }
+    assert follower.notices.left_out == {}

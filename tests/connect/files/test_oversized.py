@@ -29,7 +29,7 @@ def test_a_split_leaves_addresses_and_card_numbers_whole(tmp_path: Path, most: i
     topics = MemoryTopics()
     topics.run(FileSource("c", {"file": f"{tmp_path}/a.log", "topic": "t", "record.max.bytes": str(most)}))
     values = [each.value for each in topics.records]
-    assert len(values) > 2
+    assert len(values) > 1
     assert "".join(values) == line
     for whole in ("ann@example.com", "4111 1111 1111 1111"):
         assert sum(value.count(whole) for value in values) == 27_001

@@ -10,12 +10,12 @@ import pytest
 
 from moldau.connect import Positions
 from moldau.connect.files.file_system import OsLogFiles
-from moldau.connect.files.follower import FileFollower
 from moldau.connect.files.positions import FilePosition
 from moldau.connect.files.replacements import COPY_WAIT_MS
 from moldau.connect.files.source import FileSource
 from moldau.connect.testing import MemoryTopics
 from tests.connect.files.test_rotations import drain
+from tests.support.apps.followers import follower_of
 
 LINES = [f"order {number} of the program that is followed" for number in range(120)]
 
@@ -33,7 +33,7 @@ class Followed:
         self._patterns = [f"{folder}/{pattern}"]
         self._positions: dict[str, FilePosition] = {}
         self._now_ms = 0
-        self.follower = FileFollower(OsLogFiles(), [], [], {}, patterns=self._patterns)
+        self.follower = follower_of(OsLogFiles(), [], [], {}, patterns=self._patterns)
         assert self.read() == LINES[:100]
 
     def read(self, after_ms: int = 100) -> list[str]:
@@ -42,7 +42,7 @@ class Followed:
 
     def restart(self) -> None:
         self.follower.close()
-        self.follower = FileFollower(OsLogFiles(), [], [], self._positions, patterns=self._patterns)
+        self.follower = follower_of(OsLogFiles(), [], [], self._positions, patterns=self._patterns)
 
     def rename_into_place(self, content: str, backup: str | None = None) -> None:
         temporary = self.log.with_name(".app.log.Xy12Ab")
@@ -53,7 +53,7 @@ class Followed:
 
     @property
     def losses(self) -> list[str]:
-        return [name for name in self.follower.left_out if "after byte" in name]
+        return [name for name in self.follower.notices.left_out if "after byte" in name]
 
 
 @pytest.fixture(params=["app.log", "*"])
@@ -74,7 +74,7 @@ def test_a_slow_copy_gives_only_its_new_lines(followed: Followed, in_place: bool
         if restarts and count == 40:
             followed.restart()
     assert lines + followed.read(COPY_WAIT_MS) == LINES[100:110]
-    assert (followed.losses, followed.follower.reread) == ([], [])
+    assert (followed.losses, followed.follower.notices.reread) == ([], [])
 
 
 @pytest.mark.parametrize("restarts", [False, True])
@@ -95,19 +95,19 @@ def test_a_copy_that_stays_shorter_is_read_again_and_reported(followed: Followed
     followed.log.write_text(text(50))
     assert followed.read() == []
     assert followed.read(COPY_WAIT_MS) == LINES[:50]
-    assert (len(followed.losses), followed.follower.reread) == (1, [str(followed.log)])
+    assert (len(followed.losses), followed.follower.notices.reread) == (1, [str(followed.log)])
 
 
 def test_a_rotation_that_is_followed_by_the_same_lines_is_read_and_reported(followed: Followed) -> None:
     followed.rename_into_place(text(110), backup="app.log.1")
-    assert (followed.read(), followed.follower.reread) == (LINES[:110], [str(followed.log)])
+    assert (followed.read(), followed.follower.notices.reread) == (LINES[:110], [str(followed.log)])
 
 
 def test_other_lines_after_a_truncation_do_not_wait_and_the_loss_is_reported(followed: Followed) -> None:
     os.truncate(followed.log, 0)
     assert followed.read() == []
     followed.log.write_text("other\n")
-    assert (followed.read(), len(followed.losses), followed.follower.reread) == (["other"], 1, [])
+    assert (followed.read(), len(followed.losses), followed.follower.notices.reread) == (["other"], 1, [])
 
 
 def test_a_truncation_without_further_lines_is_reported_after_the_wait(followed: Followed) -> None:

@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 from moldau.connect.files.file_system import OsLogFiles
-from moldau.connect.files.follower import FileFollower
 from tests.connect.files.test_rotations import drain
+from tests.support.apps.followers import follower_of
 from tests.support.scale import amount
 
 FIRST = "the first line of the program that is followed"
@@ -85,7 +85,7 @@ def test_rotations_between_system_calls_lose_and_repeat_no_line(tmp_path: Path, 
     folder.mkdir()
     log, rate = RotatedLog(folder / "app.log", rng), 0.0
     files = interrupted_files(lambda *_: log.advance(rng.choice([1, 1, 2, 5, 10]) if rng.random() < rate else 0))
-    follower = FileFollower(files, [], [], {}, patterns=[f"{folder}/{rng.choice(['app.log', 'app.log*'])}"])
+    follower = follower_of(files, [], [], {}, patterns=[f"{folder}/{rng.choice(['app.log', 'app.log*'])}"])
     log.write()
     lines, rate = drain(follower, {}, log.now_ms), rng.choice([0.02, 0.1, 0.3])
     while not log.is_finished:
@@ -106,7 +106,7 @@ def test_a_truncation_just_before_a_read_loses_no_line(tmp_path: Path) -> None:
             log.write_text("\n".join(later) + "\n")
 
     log.write_text(f"{FIRST}\n")
-    follower = FileFollower(interrupted_files(rotate), [str(log)], [], {})
+    follower = follower_of(interrupted_files(rotate), [str(log)], [], {})
     lines = drain(follower, {}, 1000)
     log.write_text(f"{FIRST}\nsecond\n")
     lines += drain(follower, {}, 2000)
@@ -122,10 +122,10 @@ def test_a_copy_that_is_renamed_during_the_search_is_not_reported_as_lost(tmp_pa
             copy.rename(tmp_path / "app.log.2")
 
     log.write_text(f"{FIRST}\n")
-    follower = FileFollower(interrupted_files(shift), [str(log)], [], {})
+    follower = follower_of(interrupted_files(shift), [str(log)], [], {})
     lines = drain(follower, {}, 1000)
     copy.write_text(f"{FIRST}\nsecond\n")
     log.write_text("third\n")
     lines += drain(follower, {}, 2000)
     follower.close()
-    assert (lines, follower.left_out) == ([FIRST, "second", "third"], {})
+    assert (lines, follower.notices.left_out) == ([FIRST, "second", "third"], {})

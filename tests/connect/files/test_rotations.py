@@ -14,6 +14,7 @@ import pytest
 from moldau.connect.files.file_system import OsLogFiles
 from moldau.connect.files.follower import FileFollower
 from moldau.connect.files.positions import FilePosition
+from tests.support.apps.followers import follower_of
 from tests.support.scale import amount
 
 SCHEMES = (
@@ -57,7 +58,7 @@ def test_every_line_arrives_once_and_in_order(tmp_path: Path, seed: int) -> None
             os.utime(path, (now_s, now_s))
 
     write(1)
-    follower = FileFollower(OsLogFiles(), [], [], {}, patterns=[pattern], most_files=most_files)
+    follower = follower_of(OsLogFiles(), [], [], {}, patterns=[pattern], open_files_max=most_files)
     found = drain(follower, positions, 1500)
     for step in range(1, 16):
         now_s = 100 * step
@@ -76,8 +77,8 @@ def test_every_line_arrives_once_and_in_order(tmp_path: Path, seed: int) -> None
         if rng.random() < 0.3:
             follower.close()
             ran_ms = max(position.seen_ms for position in positions.values())
-            follower = FileFollower(
-                OsLogFiles(), [], [], positions, patterns=[pattern], most_files=most_files, ran_ms=ran_ms
+            follower = follower_of(
+                OsLogFiles(), [], [], positions, patterns=[pattern], open_files_max=most_files, ran_ms=ran_ms
             )
         if rng.random() < 0.4 or step == 15:
             found += drain(follower, positions, now_s * 1000 + 500)
@@ -96,10 +97,10 @@ def test_every_line_arrives_once_and_in_order(tmp_path: Path, seed: int) -> None
 
 
 def run(folder: Path, pattern: str, positions: dict[str, FilePosition]) -> tuple[list[str], dict[str, str]]:
-    follower = FileFollower(OsLogFiles(), [], [], positions, patterns=[f"{folder}/{pattern}"], once=True)
+    follower = follower_of(OsLogFiles(), [], [], positions, patterns=[f"{folder}/{pattern}"], once=True)
     lines = drain(follower, positions, 1)
     follower.close()
-    return lines, follower.left_out
+    return lines, follower.notices.left_out
 
 
 def test_numbered_files_with_equal_lines_are_not_rotations(tmp_path: Path) -> None:
@@ -142,7 +143,7 @@ def test_files_that_rsync_replaces_give_each_line_once(tmp_path: Path, seed: int
 
     def start() -> FileFollower:
         folders, patterns = ([], [f"{folder}/{pattern}"]) if pattern else ([str(folder)], [])
-        return FileFollower(OsLogFiles(), [], folders, positions, patterns=patterns)
+        return follower_of(OsLogFiles(), [], folders, positions, patterns=patterns)
 
     def restart() -> None:
         nonlocal follower
@@ -196,7 +197,7 @@ def test_a_rotated_copy_that_arrives_after_the_new_file_gives_its_last_lines(tmp
     log, first = tmp_path / "logs/app.log", "the first line of the program that is followed\n"
     log.parent.mkdir()
     log.write_text(first)
-    follower = FileFollower(OsLogFiles(), [str(log)], [], {})
+    follower = follower_of(OsLogFiles(), [str(log)], [], {})
     assert len(drain(follower, {}, 1000)) == 1
     log.with_name("new").write_text("new\n")
     log.with_name("new").rename(log)
@@ -220,7 +221,7 @@ def test_a_file_without_a_whole_line_is_continued_in_its_rotated_copy(
         (tmp_path / "new").rename(folder / name)
 
     deliver("app.log", content, 1)
-    follower = FileFollower(OsLogFiles(), [], [], {}, patterns=[f"{folder}/{pattern}"])
+    follower = follower_of(OsLogFiles(), [], [], {}, patterns=[f"{folder}/{pattern}"])
     assert drain(follower, {}, 10_000) == []
     deliver("app.log", "the new\n", 3)
     assert drain(follower, {}, 11_000) == ["the new"]
@@ -247,7 +248,7 @@ class TruncatingFiles(OsLogFiles):
 def test_a_truncation_during_a_scan_repeats_no_line(tmp_path: Path, reads: int) -> None:
     files, log, first = TruncatingFiles(), tmp_path / "app.log", "the first line of the program that is followed"
     log.write_text(f"{first}\n")
-    follower = FileFollower(files, [], [str(tmp_path)], {})
+    follower = follower_of(files, [], [str(tmp_path)], {})
     lines = drain(follower, {}, 1000)
     with log.open("a") as file:
         file.write("second\n")
@@ -265,7 +266,7 @@ def test_a_truncation_during_a_scan_repeats_no_line(tmp_path: Path, reads: int) 
 def test_a_copy_beside_its_finished_gzip_file_is_read_once(tmp_path: Path, pattern: str) -> None:
     log, first = tmp_path / "app.log", "the first line of the program that is followed"
     log.write_text(f"{first}\n")
-    follower = FileFollower(OsLogFiles(), [], [], {}, patterns=[f"{tmp_path}/{pattern}"])
+    follower = follower_of(OsLogFiles(), [], [], {}, patterns=[f"{tmp_path}/{pattern}"])
     lines = drain(follower, {}, 1000)
     content = f"{first}\nsecond\n".encode()
     (tmp_path / "app.log.1").write_bytes(content)

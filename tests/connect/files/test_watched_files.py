@@ -13,12 +13,12 @@ from pathlib import Path
 import pytest
 
 from moldau.connect import Positions
-from moldau.connect.files import follower, inotify
+from moldau.connect.files import discovery, inotify
 from moldau.connect.files import source as file_source
 from moldau.connect.files.file_system import OsLogFiles
-from moldau.connect.files.follower import FileFollower
 from moldau.connect.files.source import FileSource
 from moldau.connect.files.watched_files import WatchedFiles
+from tests.support.apps.followers import follower_of
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="inotify is Linux's")
 
@@ -34,8 +34,8 @@ class Watching:
 
     def __init__(self, named: list[str], folders: list[str], patterns: list[str]) -> None:
         self.files = WatchedFiles(1000)
-        self.follower = FileFollower(
-            OsLogFiles(), named, folders, {}, patterns=patterns, watched=self.files, most_files=4
+        self.follower = follower_of(
+            OsLogFiles(), named, folders, {}, patterns=patterns, watched=self.files, open_files_max=4
         )
         self.now_ms = file_source._now_ms()
         self.full_scans = 0
@@ -59,7 +59,7 @@ Watch = Callable[..., Watching]
 
 @pytest.fixture
 def watch(monkeypatch: pytest.MonkeyPatch) -> Iterator[Watch]:
-    monkeypatch.setattr(follower, "_MANY_FILES", 0)
+    monkeypatch.setattr(discovery, "MANY_FILES", 0)
     made: list[Watching] = []
 
     def make(named: str = "", folder: str = "", pattern: str = "") -> Watching:
@@ -148,7 +148,7 @@ def test_what_cannot_be_watched_is_polled(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, cause: str
 ) -> None:
     caplog.set_level(logging.INFO)
-    monkeypatch.setattr(follower, "_MANY_FILES", 0)
+    monkeypatch.setattr(discovery, "MANY_FILES", 0)
     monkeypatch.setattr(file_source, "_LOOK_SHARE", 0)
     if "NFS" in cause:
         monkeypatch.setattr(inotify.Inotify, "shared_file_system", lambda *_: "NFS")

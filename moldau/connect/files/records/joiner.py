@@ -21,8 +21,8 @@ from moldau.connect.files.positions import FilePosition, LineBlock
 from moldau.connect.files.records.containers import Fragment, Unwrap
 from moldau.connect.files.records.stack_traces import MultilineRule
 
-_HELD_RECORDS = 8  # a file holds back at most this many times the largest record
-_ALL_HELD_RECORDS = 64  # and all files together this many times
+_HELD_RECORDS = 8  # a file holds back at most this many times the largest record, or twice the longest line
+_HELD_FILES = 8  # and all files together this many times as much
 
 
 class JoinLimits(NamedTuple):
@@ -30,6 +30,7 @@ class JoinLimits(NamedTuple):
     record_bytes: int
     multiline_wait_ms: int
     partial_wait_ms: int
+    line_bytes: int
 
 
 @dataclass(slots=True, eq=False)
@@ -72,11 +73,21 @@ class _File:
 
 
 class RecordJoiner:
-    """Joins the records of all followed files. Without `unwrap`, lines are plain text."""
+    """Joins the records of all followed files. Without `unwrap`, lines are plain text.
+
+    A line of more than `line_bytes` becomes several records. With `reject` it becomes none, and that gets its key.
+    """
 
     def __init__(
-        self, unwrap: Unwrap | None, rule: MultilineRule | None, limits: JoinLimits, counts: Counter[str]
+        self,
+        unwrap: Unwrap | None,
+        rule: MultilineRule | None,
+        limits: JoinLimits,
+        counts: Counter[str],
+        reject: Callable[[str], None] | None = None,
     ) -> None:
+        self._reject = reject
+        self._rejected: set[tuple[str, str | None]] = set()  # the key and the stream of each such line that continues
         self._unwrap = unwrap
         self._rule = rule
         self._limits = limits
@@ -94,7 +105,7 @@ class RecordJoiner:
         file = self._files.setdefault(block.key, _File())
         count = 0
         for fragment in self._fragments(file, block):
-            self._take(file, fragment, file.end + count, now_ms)
+            self._take(block.key, file, fragment, file.end + count, now_ms)
             count += 1
         file.blocks.append((block, count, now_ms))
         file.end += count
@@ -106,8 +117,9 @@ class RecordJoiner:
             if quiet_ms > self._limits.multiline_wait_ms and record.stream not in file.partial:
                 self._close(file, record.stream)
         yield from self._release(block.key)
-        yield from self._shrink(block.key, _HELD_RECORDS * self._limits.record_bytes)
-        while self._size > _ALL_HELD_RECORDS * self._limits.record_bytes:
+        held_bytes = max(_HELD_RECORDS * self._limits.record_bytes, 2 * self._limits.line_bytes)
+        yield from self._shrink(block.key, held_bytes)
+        while self._size > _HELD_FILES * held_bytes:
             largest = max(self._files, key=lambda key: self._files[key].size)
             yield from self._shrink(largest, self._files[largest].size // 2)
 
@@ -146,7 +158,7 @@ class RecordJoiner:
                 found = (found[0] + b"\r", *found[1:])  # within a line, CR is text
             yield found
 
-    def _take(self, file: _File, fragment: Fragment, number: int, now_ms: int) -> None:
+    def _take(self, key: str, file: _File, fragment: Fragment, number: int, now_ms: int) -> None:
         text, continues, stream, time_ms, attributes = fragment
         file.time_ms = time_ms
         record = file.partial.pop(stream, None)
@@ -157,7 +169,13 @@ class RecordJoiner:
             record.last, record.read_ms, record.last_ms = number, now_ms, time_ms
         record.fragments.append(text)
         record.size += len(text) + 1
-        if continues and record.size < self._limits.record_bytes:
+        is_too_long = continues and record.size >= self._limits.line_bytes
+        if self._reject is not None and (is_too_long or (key, stream) in self._rejected):
+            if (key, stream) not in self._rejected:
+                self._reject(key)
+            (self._rejected.add if continues else self._rejected.discard)((key, stream))
+            record.is_open, record.fragments = False, []
+        elif continues and not is_too_long:
             file.partial[stream] = record
         else:
             self._end_line(file, record, is_whole=not continues)

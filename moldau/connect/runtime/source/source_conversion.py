@@ -72,6 +72,7 @@ class SourceConversion:
         self._counts = task.counts
         self._chain = config.make_chain(task.counts)
         self.removed_by_name = self._chain.removed_by_name
+        self.filters = self._chain.filters
         self._pending: tuple[Sequence[SourceRecord], _Transformed] | None = None  # transformed, but not yet converted
 
     @property
@@ -123,7 +124,7 @@ class SourceConversion:
         return _LogHeaders(is_parsed, {key for key in keys if type(key) is str})
 
     def _transformed(self, given: Sequence[SourceRecord]) -> _Transformed:
-        if not self._chain.removes_data or (whole := before_split(given)) is given:
+        if not self._chain.needs_whole_values or (whole := before_split(given)) is given:
             return self._chained(given)
         assert isinstance(given, SameKeyRecords)
         assert isinstance(given.values, SplitValues)

@@ -13,6 +13,8 @@ from moldau.connect.transforms.java.regex import Rewriter
 class Filter(Transform):
     """Drops every record, so it needs a predicate."""
 
+    filters = True
+
     def apply(self, record: Record) -> None:
         del record
 

@@ -36,6 +36,7 @@ class Keep(LogTransform):
 
     condition = Setting("condition", str, doc="An expression, such as: severity >= 'warning'.")
     drops_when = False
+    filters = True
 
     def prepare(self) -> None:
         self._test = self.expression("condition")
@@ -64,6 +65,7 @@ class Route(LogTransform):
     condition = Setting("condition", str, None, doc="An expression that selects the records. By default all.")
     copy = Setting("copy", bool, False, doc="Whether the record also goes to the topic that it had.")
     most_topics = Setting("max.topics", int, 1000, least=1, doc="Records for further topics keep the one they had.")
+    filters = True
 
     def prepare(self) -> None:
         parts = _PLACEHOLDER.split(self.topic)

@@ -60,6 +60,7 @@ class Sample(LogTransform):
     rate = Setting("rate", int, least=1, doc="One of this many records is kept.")
     by = Setting("by", str, None, doc="An expression, such as trace_id. Records with the same result stay together.")
     exceptions = Setting("except", str, None, doc=_EXCEPT)
+    filters = True
     rate_field = Setting("rate.field", str, "sample_rate", doc="The field for the rate. If empty, none is added.")
     most_keys = Setting("max.keys", int, 100_000, least=1, doc="The different values whose repetitions are counted.")
 
@@ -141,6 +142,7 @@ class _Windowed(LogTransform):
     clock = Setting(
         "clock", str, "record", allowed=("record", "worker"), doc="Whose time counts: the record's own, or the present."
     )
+    filters = True
     most_keys = Setting("max.keys", int, 100_000, least=1, doc="Beyond this many, the oldest is forgotten.")
 
     def prepare(self) -> None:

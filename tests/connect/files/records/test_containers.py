@@ -193,9 +193,12 @@ def test_a_line_that_never_ends_is_sent_after_a_wait(node: Node, clock: list[int
 
 
 def test_what_is_held_back_is_bounded(node: Node) -> None:
-    node.settings["record.max.bytes"] = "8192"
+    node.settings |= {"record.max.bytes": "8192", "line.max.bytes": "8192"}
     node.write(cri("stuck", "stderr", "P"), *[cri("x" * 1000, tag="P")] * 100)
-    messages = node.messages()
+    source = node.source()
+    source.start(Positions())
+    messages = [message for _ in range(20) for message in drain(source, Positions())]  # a poll reads one small block
+    source.stop()
     assert messages[0] == "stuck"
     assert len("".join(messages[1:])) > 100_000 - 8192
     assert "".join(node.messages(once=True)[1:]) == "x" * 100_000

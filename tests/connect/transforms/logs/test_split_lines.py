@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import json
+from collections import Counter
 from pathlib import Path
 from random import Random
 from typing import Any
 
 import pytest
 
-from moldau.connect.files.follower import MAX_LINE_BYTES
 from moldau.connect.files.source import FileSource
 from moldau.connect.listeners.syslog import SyslogSource
 from moldau.connect.records import Positions, SameKeyRecords
@@ -48,13 +48,17 @@ def conversion_of(settings: dict[str, str]) -> SourceConversion:
     return SourceConversion(config, WorkerTask("s-0", print, Backoff(1, 1)))
 
 
-def written(path: Path, settings: dict[str, str], transforms: dict[str, str]) -> list[bytes]:
+def written(
+    path: Path, settings: dict[str, str], transforms: dict[str, str], counts: Counter[str] | None = None
+) -> list[bytes]:
     settings = {"file": str(path), "topic": "t", **settings}
     conversion = conversion_of({"connector.class": "FileStreamSource", **settings, **transforms})
     source = FileSource("s", settings)
-    source.converters = conversion.direct_converters
+    source.converters, source.is_filtered = conversion.direct_converters, conversion.filters
     results = [conversion.convert(batch) for batch in batches_of(source)]
     assert not any(failed for _, failed in results)
+    if counts is not None:
+        counts.update(source.counts)
     return [record.value for records, _ in results for record in records]
 
 
@@ -130,9 +134,9 @@ def test_a_value_is_followed_through_the_pieces_of_a_topic(parser: str, kind: st
 
 @pytest.mark.parametrize(("kind", "own"), [STEPS[0], STEPS[3]])
 def test_a_line_that_is_too_long_to_be_read_at_once(kind: str, own: dict[str, str], tmp_path: Path) -> None:
-    words = MAX_LINE_BYTES // 5 - 100
+    words = 2**19 // 5 - 100
     (tmp_path / "a").write_text(line_of("json", words, 1000, 3, Random(1)) + "\n")
-    values = written(tmp_path / "a", {"parser": "json"}, settings_of(kind, own))
+    values = written(tmp_path / "a", {"parser": "json", "line.max.bytes": str(2**19)}, settings_of(kind, own))
     assert (len(values), b"ZZ" in b"".join(values), b"".join(values).count(b"kept")) == (2, False, words + 3)
 
 
@@ -149,10 +153,43 @@ def test_a_private_key_that_is_logged_line_by_line() -> None:
     assert results == ["key [REDACTED]", *["[REDACTED]"] * 3, "QUJD", "[REDACTED]", *lines[-2:]]
 
 
-@pytest.mark.parametrize(("words", "warnings"), [(MAX_LINE_BYTES, 1), (100, 0)])
-def test_a_source_warns_once_that_filters_see_the_pieces_of_a_long_line(
-    words: int, warnings: int, tmp_path: Path, caplog: pytest.LogCaptureFixture
+def long_lines(kind: str, words: int) -> str:
+    """A long error, a long info line and a short error, as text or in a container runtime's parts."""
+    lines = [f"2026-01-05 10:11:12 {level} {'x ' * words}END" for level in ("ERROR", "INFO")]
+    lines.append("2026-01-05 10:11:12 ERROR short")
+    if kind == "text":
+        return "".join(f"{line}\n" for line in lines)
+    parts = [(line[at : at + 4000], at + 4000 < len(line)) for line in lines for at in range(0, len(line), 4000)]
+    return "".join(f"2026-01-05T10:11:12.1Z stdout {'P' if continues else 'F'} {text}\n" for text, continues in parts)
+
+
+KINDS = {"text": {"parser": "auto"}, "cri": {"parser": "auto", "container.format": "cri"}}
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("words", [300_000, 600_000])
+@pytest.mark.parametrize("condition", ["severity >= 'error'", "matches(message, 'ERROR|short')"])
+def test_a_filter_keeps_or_drops_a_long_line_whole(kind: str, words: int, condition: str, tmp_path: Path) -> None:
+    (tmp_path / "a").write_text(long_lines(kind, words).replace("ERROR x", "ERROR ERROR x"))
+    values = written(tmp_path / "a", KINDS[kind], settings_of("Keep", {"condition": condition}))
+    text = "".join(json.loads(value)["message"] for value in values)
+    assert (text.count("x "), text.count("END"), text.endswith("short")) == (words, 1, True)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_line_above_the_limit_is_rejected_whole_if_there_is_a_filter(
+    kind: str, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    (tmp_path / "a").write_text("2026-01-05 10:11:12 ERROR " + "x " * words + "\n")
-    written(tmp_path / "a", {"parser": "auto"}, settings_of("Keep", {"condition": "severity >= 'error'"}))
-    assert caplog.text.count("Each is parsed and filtered on its own") == warnings
+    (tmp_path / "a").write_text(long_lines(kind, 20_000))
+    counts, keep = Counter[str](), settings_of("Keep", {"condition": "severity >= 'error'"})
+    values = written(tmp_path / "a", KINDS[kind] | {"line.max.bytes": str(MOST)}, keep, counts)
+    assert [json.loads(value)["message"][-5:] for value in values] == ["short"]
+    assert (counts["rejected_lines"], caplog.text.count("exceeds line.max.bytes=8192 and is not sent")) == (2, 1)
+
+
+def test_a_line_above_the_limit_is_sent_in_pieces_without_a_filter(tmp_path: Path) -> None:
+    (tmp_path / "a").write_text(text := long_lines("text", 20_000))
+    counts = Counter[str]()
+    values = written(tmp_path / "a", {"line.max.bytes": str(MOST)}, {}, counts)
+    assert "".join(map(json.loads, values)) == text.replace("\n", "")
+    assert counts == {"long_lines": 2}

@@ -1,0 +1,70 @@
+"""The order in which files are read: a file's rotations oldest first, and among different files the newest first."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable
+
+from moldau.connect.files.follow_context import FollowContext
+from moldau.connect.files.line_reader import LineReader
+from moldau.connect.files.positions import LineBlock
+from moldau.connect.files.rotation_names import is_dated, oldest_first, without_numbers
+from moldau.connect.files.trackers import TrackedFile
+
+POLL_BYTES = 1 << 24  # bytes that one poll returns, roughly, however many files have more
+
+
+class Backlog:
+    """The files that have unread lines, or that wait for older rotations. It is true if there are any."""
+
+    def __init__(self, context: FollowContext, reader: LineReader) -> None:
+        self.bytes_read = 0  # since `fill`
+        self._context = context
+        self._reader = reader
+        self._queue: list[tuple[str, TrackedFile]] = []  # in reading order, each with its rotation group
+
+    def __bool__(self) -> bool:
+        return bool(self._queue)
+
+    def fill(self, trackers: Iterable[TrackedFile], matched_paths: Container[str]) -> None:
+        """Replace the files after a scan."""
+        groups: dict[str, list[TrackedFile]] = {}
+        for tracker in trackers:
+            originals = without_numbers(tracker.key) if is_dated(tracker.key) else ()
+            group = next((path for path in originals if path in matched_paths), tracker.key)
+            groups.setdefault(group, []).append(tracker)
+        names = sorted(groups, key=lambda name: (max(file.stat.modified_ns for file in groups[name]), name))
+        self._queue = [(name, tracker) for name in reversed(names) for tracker in self._by_age(name, groups[name])]
+        self.bytes_read = 0
+
+    def read(self) -> list[LineBlock]:
+        """Return a block of each file that has something new."""
+        trackers, searches = self._context.trackers, self._context.searches
+        blocks: list[LineBlock] = []
+        unfinished: set[str] = set()  # groups whose older files have more: the newer ones wait, to keep the order
+        queue, self._queue, size = self._queue, [], 0
+        for group, tracker in queue:
+            if tracker not in trackers:
+                continue
+            if group not in unfinished and size < POLL_BYTES and (block := self._reader.next_lines(tracker)):
+                blocks.append(block)
+                size += len(block.data)
+            if tracker in trackers and not tracker.exhausted:
+                self._queue.append((group, tracker))
+                unfinished.add(group)
+            elif searches.has_moved and searches.is_pending(tracker.key):
+                unfinished.add(group)
+        self.bytes_read += size
+        return blocks
+
+    def _by_age(self, group: str, members: list[TrackedFile]) -> list[TrackedFile]:
+        if len(members) == 1:
+            return members
+        times = {member.path: member.stat.modified_ns for member in members if member.path != group}
+        paths = oldest_first(times, trust_times=group in self._context.generations.by_key)
+        ranks = {path: rank for rank, path in enumerate(paths)}
+
+        def age(tracker: TrackedFile) -> tuple[bool, bool, int]:
+            is_current = tracker.matched and tracker.path == group
+            return is_current, tracker.position is None, ranks.get(tracker.path, -1)
+
+        return sorted(members, key=age)

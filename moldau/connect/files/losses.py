@@ -1,0 +1,113 @@
+"""Generations that no file holds any more: the wait for a copy, the report, and the last line that was held back."""
+
+from __future__ import annotations
+
+from moldau.connect.files.follow_context import FollowContext
+from moldau.connect.files.generations import HEAD_BYTES
+from moldau.connect.files.positions import LineBlock
+from moldau.connect.files.replacements import Replacements
+from moldau.connect.files.rotations import RotationSearch
+from moldau.connect.files.trackers import TrackedFile
+
+
+class Losses:
+    """Methods that take a descriptor raise OSError."""
+
+    def __init__(self, context: FollowContext) -> None:
+        self._context, options = context, context.options
+        self._replacements = Replacements(
+            context.files, context.generations, 0 if options.once else options.copy_wait_ms
+        )
+        self._unreported: dict[str, str] = {}  # by key: a missing generation whose copy may still arrive
+        self._last_lines: dict[str, LineBlock] = {}  # by key: that of an overwritten file, while a copy may have it
+        self._rescued: list[LineBlock] = []
+
+    def take_rescued(self) -> list[LineBlock]:
+        """Return the last lines of overwritten files. They precede the lines of the files' new content."""
+        blocks, self._rescued = self._rescued, []
+        return blocks
+
+    def note_overwritten(self, tracker: TrackedFile) -> None:
+        """Save the unterminated last line of a file that no longer has it."""
+        if (block := tracker.held_line) is None:
+            return
+        if self.may_be_completed(block):
+            self._last_lines[tracker.key] = block
+        else:
+            name = block.generation or self._context.generations.new_name(tracker.id, block.data[:HEAD_BYTES])
+            self._rescue(block._replace(generation=name))
+
+    def may_be_completed(self, last_line: LineBlock) -> bool:
+        """Return whether a copy of a log can be recognized, and may have the rest of this line."""
+        return bool(last_line.generation) and self._context.generations.checksums is None
+
+    def note_search(self, key: str, search: RotationSearch) -> None:
+        """Report the last generation if the search has not found it, unless a copy may still arrive."""
+        context, now_ms = self._context, self._context.clock.now_ms
+        self._unreported.pop(key, None)
+        if search.replaced is not None and context.generations.checksums is None:  # rewritten data is news
+            self._replacements.expect(key, search.replaced, now_ms)
+            context.searches.expect_late_copy(key, search.replaced, now_ms)
+        else:
+            self._replacements.end(key)
+        if now_ms < (deadline_ms := self._replacements.deadline_ms(key)):
+            context.searches.retry_at(key, deadline_ms)
+            if search.lost is not None:
+                self._unreported[key] = search.lost
+            return
+        for tracker in context.trackers.of(key) if deadline_ms else ():
+            tracker.exhausted &= tracker.generation is not None
+        if search.lost is not None:
+            self._report(search.lost, path_exists=search.path_exists, is_final=not search.incomplete)
+
+    def note_found(self, key: str, generation: str) -> None:
+        """Note that a file holds a generation, and withdraw the report of its loss."""
+        self._context.generations.set_closed(generation, closed=False)
+        self._context.searches.note_found(key, generation)
+        self._context.notices.left_out.pop(self._place_of(generation), None)
+        if key in self._last_lines and self._last_lines[key].generation == generation:
+            del self._last_lines[key]
+
+    def completed_copy(self, tracker: TrackedFile, handle: int) -> str | None:
+        """Return the generation that a new file continues, if it is the copy that was awaited."""
+        generation = self._replacements.awaited(tracker.key) if tracker.path == tracker.key else None
+        if generation is None or not self._context.generations.is_in(generation, handle):
+            return None
+        self._replacements.end(tracker.key)
+        self._unreported.pop(tracker.key, None)
+        return generation
+
+    def is_incomplete_copy(self, tracker: TrackedFile, handle: int) -> bool:
+        """Return whether a new file must wait, because it may become a copy of its predecessor."""
+        generation = self._replacements.awaited(tracker.key) if tracker.path == tracker.key else None
+        is_early = self._context.clock.now_ms < self._replacements.deadline_ms(tracker.key)
+        return generation is not None and is_early and self._replacements.is_partial_copy(generation, handle)
+
+    def note_new_generation(self, tracker: TrackedFile, handle: int) -> None:
+        """End the wait for a copy, because a file is read from its start."""
+        generations = self._context.generations
+        if tracker.path == tracker.key:
+            if generations.checksums is None and self._replacements.repeats_lines(tracker.key, handle):
+                self._context.notices.reread.append(tracker.path)
+            self._replacements.end(tracker.key)
+        if (missing := self._unreported.pop(tracker.key, None)) is not None and missing in generations.positions:
+            self._report(missing, path_exists=True, is_final=True)
+
+    def _report(self, generation: str, *, path_exists: bool, is_final: bool) -> None:
+        key = self._context.generations.positions[generation].key
+        if is_final and (block := self._last_lines.pop(key, None)) is not None and block.generation == generation:
+            self._rescue(block)
+        self._context.generations.set_closed(generation, closed=is_final)
+        what = "rotated or truncated" if path_exists else "moved or removed"
+        self._context.notices.left_out[self._place_of(generation)] = (
+            f"the file was {what} and its old content was not found; any further lines in it are lost"
+            + (", as are those of later rotations that were not found" if path_exists else "")
+        )
+
+    def _rescue(self, block: LineBlock) -> None:
+        self._context.generations.remember(block.generation, block.position(self._context.clock.now_ms))
+        self._rescued.append(block)
+
+    def _place_of(self, generation: str) -> str:
+        position = self._context.generations.positions[generation]
+        return f"{position.key} after byte {position.end}"

@@ -1,0 +1,138 @@
+"""Starts to follow files: decides which generation a file continues, and leaves out copies of followed files."""
+
+from __future__ import annotations
+
+from collections.abc import Container
+from contextlib import suppress
+
+from moldau.connect.files.discovery import FileFinder
+from moldau.connect.files.file_system import FileId, FileStat
+from moldau.connect.files.follow_context import IDLE_MS, FollowContext
+from moldau.connect.files.generations import HEAD_BYTES, has_head
+from moldau.connect.files.gzip_files import GZIP
+from moldau.connect.files.line_reader import LineReader
+from moldau.connect.files.replacements import BACKUP_SUFFIX
+from moldau.connect.files.rotation_names import without_numbers
+from moldau.connect.files.rotations import SearchContext
+from moldau.connect.files.trackers import TrackedFile, open_with_stat
+
+
+class NewFiles:
+    """The paths that its methods take are matched ones, except that of `track`."""
+
+    def __init__(self, context: FollowContext, finder: FileFinder, reader: LineReader) -> None:
+        self.search_context = SearchContext(
+            *(context.plain_files, context.files, context.generations, context.trackers),
+            *(self.track, context.notices.left_out),
+        )
+        self._context = context
+        self._finder = finder
+        self._reader = reader
+        self._copies: dict[FileId, int] = {}  # files that equal a followed one, and since when
+
+    def continue_in_inode(self, path: str) -> None:
+        """Follow a file if it still holds a generation that began in its inode."""
+        generations = self._context.generations
+        if not generations.of_inode(self._finder.matched[path].id) or (opened := self._open(path, path)) is None:
+            return
+        handle, stat = opened
+        try:
+            for name in generations.of_inode(stat.id):
+                key = generations.positions[name].key
+                if self._context.trackers.holders(key, name) or generations.has_reused_inode(name, handle):
+                    continue
+                if generations.is_in(name, handle):
+                    generations.note_birth(name, handle)  # older offsets lack it
+                    self.track(path, stat.id, key, name)
+                    return
+        except OSError as error:
+            self._context.notices.left_out[path] = error.strerror or "unreadable"
+        finally:
+            self._context.files.close(handle)
+
+    def follow(self, path: str) -> None:
+        """Follow a file that no search has recognized, unless it is a copy."""
+        key, file_id = self._finder.key_of(path), self._finder.matched[path].id
+        if file_id in self._context.trackers.by_id or self._is_copy(path, key):
+            return
+        self.track(path, file_id, key, None)
+        tracker, skips = self._context.trackers.by_id.get(file_id), self._context.options.skips_content
+        if tracker and not tracker.replaces_unread and skips and skips(tracker.stat, self._context.clock.is_first_scan):
+            tracker.skip_to = tracker.stat.size
+
+    def track(self, path: str, file_id: FileId, key: str, generation: str | None) -> None:
+        """Follow a file after a generation's position, or from its start."""
+        context, now_ms = self._context, self._context.clock.now_ms
+        if (opened := self._open(path, key)) is None:
+            return
+        handle, stat = opened
+        if stat.id != file_id:  # another file has taken the name since it was examined
+            context.searches.note_move(key, now_ms)
+        if stat.id != file_id or stat.kind != "file" or stat.id in context.trackers.by_id:
+            context.files.close(handle)
+            return
+        if generation is None and path != key:
+            generation = self._moved_generation(path, key, handle)
+        tracker = TrackedFile(path, stat, key, None, None, now_ms, stat.size if context.options.once else None)
+        for original in context.trackers.unread_originals(key, handle) if generation is None else ():
+            # It stays until it is idle: its few bytes may be equal by chance, and its true copy yet to come.
+            tracker.skip_to, tracker.replaces_unread = max(tracker.skip_to, original.skip_to), True
+            original.offset, original.skip_to, original.exhausted = original.stat.size, 0, True
+        context.trackers.add(tracker, handle)
+        if generation is not None:
+            self._reader.resume(tracker, handle, generation)
+        tracker.exhausted = stat.size == tracker.offset
+
+    def forget_copies_except(self, present: Container[FileId]) -> None:
+        self._copies = {file_id: since_ms for file_id, since_ms in self._copies.items() if file_id in present}
+
+    def _is_copy(self, path: str, key: str) -> bool:
+        """Whether a file with a rotation's name repeats lines of its original, which may be truncated next."""
+        matched, trackers, clock = self._finder.matched, self._context.trackers, self._context.clock
+        stat = matched[path]
+        if key.endswith(BACKUP_SUFFIX) and key.removesuffix(BACKUP_SUFFIX) in matched:
+            key = key.removesuffix(BACKUP_SUFFIX)
+        originals = [key] if key != path else [] if clock.is_first_scan else without_numbers(path)
+        live = [file for name in originals for file in trackers.of(name) if file.path == name and file.matched]
+        if key != path and key in matched and matched[key].id in trackers.by_id:
+            live.append(trackers.by_id[matched[key].id])
+        if key == path and not live:
+            return False
+        if not stat.size or (opened := self._open(path, key)) is None:  # too early to tell
+            return True
+        try:
+            is_copy = any(trackers.is_copy(opened[0], opened[1].size, original) for original in live)
+        finally:
+            self._context.files.close(opened[0])
+        if not is_copy:
+            return key != path and self.search_context.older_copies.get(stat.id) == stat
+        is_lasting = clock.now_ms - self._copies.setdefault(stat.id, clock.now_ms) >= IDLE_MS
+        if key != path and (is_lasting or self._context.options.once):
+            self._context.notices.left_out[path] = f"it is a copy of {key}"
+        return key != path or not is_lasting
+
+    def _moved_generation(self, path: str, key: str, handle: int) -> str | None:
+        """The generation that a rotation holds, if it left its own file after the scan had looked there."""
+        generations, trackers = self._context.generations, self._context.trackers
+        with suppress(OSError):  # the first read reports it
+            head = self._context.files.pread(handle, HEAD_BYTES, 0)
+            for name in list(reversed(generations.by_key.get(key, {}))):
+                if not (has_head(name, head) and generations.is_in(name, handle)):
+                    continue
+                for holder in trackers.holders(key, name):
+                    if holder.path == path + GZIP:  # gzip has yet to remove this file
+                        trackers.remove(holder)
+                    else:
+                        self._reader.verify(holder)
+                if not trackers.holders(key, name):
+                    return name
+        return None
+
+    def _open(self, path: str, key: str) -> tuple[int, FileStat] | None:
+        try:
+            return open_with_stat(self._context.files, path)
+        except FileNotFoundError:  # renamed since its name was read
+            self._context.searches.retry_at(key, self._context.clock.now_ms)
+        except OSError as error:
+            self._context.notices.left_out[path] = error.strerror or "unreadable"
+        return None

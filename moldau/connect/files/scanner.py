@@ -1,0 +1,197 @@
+"""Compares the followed files with what exists now, and searches for the rotations of those that have changed.
+
+renamed               same inode: read on; the old name is a new generation, from its first byte
+copied and truncated  the rest is read from the copy, which is found by its content
+replaced by a copy    the copy is found by its content, and read on
+replaced by a part    read on if the copy is completed soon
+shorter, or other     a new generation, from its first byte
+"""
+
+from __future__ import annotations
+
+import os
+
+from moldau.connect.files.discovery import FileFinder
+from moldau.connect.files.file_system import FileId, FileStat
+from moldau.connect.files.follow_context import IDLE_MS, FollowContext
+from moldau.connect.files.gzip_files import GZIP
+from moldau.connect.files.line_reader import LineReader
+from moldau.connect.files.listings import DirectoryListings
+from moldau.connect.files.losses import Losses
+from moldau.connect.files.new_files import NewFiles
+from moldau.connect.files.rotation_names import original_path
+from moldau.connect.files.rotations import RotationSearch, claim_copies, was_copied_and_rewritten
+from moldau.connect.files.trackers import TrackedFile
+from moldau.connect.files.watched_files import Changes
+
+_LOOK_FOR_GONE_MS = 3_600_000
+
+
+class FileScanner:
+    def __init__(self, context: FollowContext, finder: FileFinder, reader: LineReader, losses: Losses) -> None:
+        # Rotated or deleted files that were last checked through their descriptor. Nothing may report their changes,
+        # and once it is closed another file can get the inode.
+        self.detached: set[FileId] = set()
+        self._context = context
+        self._finder = finder
+        self._reader = reader
+        self._losses = losses
+        self._new_files = NewFiles(context, finder, reader)
+        self._gone: dict[str, int] = {}  # keys without a file, and since when
+        self._look_for_gone_ms = 0
+
+    def scan(self, changes: Changes | None = None) -> None:
+        """Update the followed files: all, or only those that `changes` concern."""
+        context, matched, tracked = self._context, self._finder.matched, self._context.trackers.by_id
+        places, paths = self._finder.scan(changes)
+        trackers = list(tracked.values()) if changes is None else self._concerned(places, paths, changes)
+        retries = context.searches.retries(context.clock.now_ms)
+        changed = retries | context.searches.take_late(context.clock.now_ms)
+        touched: list[TrackedFile] = []
+        self.detached.clear()
+        changed.update([file.key for file in trackers if self._has_changed(file, places.get(file.id), touched)])
+        new = [path for file_id, path in places.items() if file_id not in tracked]
+        new = [path for path in new if not self._reader.is_not_text(path, matched[path])]
+        for path in new:
+            self._new_files.continue_in_inode(path)
+        touched += [tracked[matched[path].id] for path in new if matched[path].id in tracked]
+        listings = self._listings()
+        for tracker in touched:
+            if was_copied_and_rewritten(self._new_files.search_context, listings, tracker):
+                context.trackers.remove(tracker)
+                self._new_files.track(tracker.path, tracker.id, tracker.key, None)
+                changed.add(tracker.key)
+        changed |= self._keys_with_history(new, listings)
+        doubtful = [key for key in sorted(changed) if not self._search(key, listings, retry=key in retries)]
+        listings = self._listings() if doubtful else listings
+        for key in doubtful:
+            self._search(key, listings, retry=key in retries, is_final=True)
+        if context.clock.is_first_scan:
+            untracked = [path for path in new if matched[path].id not in tracked]
+            claim_copies(self._new_files.search_context, untracked, matched)
+        for path in new:
+            self._new_files.follow(path)
+        for file_id, path in places.items():
+            if (known := tracked.get(file_id)) is not None:
+                known.path, known.matched = path, True
+        for tracker in trackers if changes is not None else ():
+            self.close_if_deleted(tracker)
+        if changes is None:
+            self._new_files.forget_copies_except(places)
+            self._forget_gone(listings)
+
+    def close_if_deleted(self, tracker: TrackedFile) -> None:
+        """Note that a deleted file was read to its end, so that its absence needs no warning."""
+        trackers = self._context.trackers
+        if not tracker.matched and tracker.generation is not None and tracker.id in trackers.handles:
+            is_complete = tracker.stat.size == tracker.offset and trackers.is_deleted(tracker)
+            self._context.generations.set_closed(tracker.generation, closed=is_complete)
+
+    def _listings(self) -> DirectoryListings:
+        return DirectoryListings(self._context.plain_files, self._finder.selection.excluded_folders)
+
+    def _concerned(self, places: dict[FileId, str], paths: set[str], changes: Changes) -> list[TrackedFile]:
+        tracked = self._context.trackers.by_id
+        if changes.folders:
+            paths = paths | {file.path for file in tracked.values() if file.path.startswith(changes.folders)}
+        trackers = {file_id: file for file_id, file in tracked.items() if file.path in paths or file_id in places}
+        detached = (tracked[file_id] for file_id in self.detached if file_id in tracked)
+        trackers |= {file.id: file for file in detached if not file.matched}
+        # A rotation's last lines precede those of the new file, even if they are not reported yet.
+        for key in paths | {file.key for file in trackers.values()}:
+            trackers |= {file.id: file for file in self._context.trackers.of(key) if not file.matched}
+        return list(trackers.values())
+
+    def _keys_with_history(self, new_paths: list[str], listings: DirectoryListings) -> set[str]:
+        """The keys under which files may have come and gone unseen."""
+        finder, clock, known = self._finder, self._context.clock, self._context.generations.by_key
+        if clock.is_first_scan:  # positions also remain of files that are no longer configured
+            present = {*finder.matched, *map(finder.key_of, finder.matched), *self._context.trackers.by_key}
+            keys = {key for key in known if key in present or finder.awaits(key)}
+        else:
+            keys = {key for path in new_paths for key in (path, finder.key_of(path)) if key in known}
+        if clock.running_since_ms is None:
+            return keys
+        new_keys = set(map(finder.key_of, new_paths))  # a file that is new to us may have been rotated already
+        return keys | (set(filter(listings.has_rotations, new_keys)) if clock.was_watching else new_keys)
+
+    def _has_changed(self, tracker: TrackedFile, place: str | None, touched: list[TrackedFile]) -> bool:
+        """Update a tracker, and add it to `touched` if only its time is new. Returns whether it may be rotated."""
+        moved = tracker.matched if place is None else place != tracker.path
+        stat = self._finder.matched[place] if place is not None else self._stat_of_unmatched(tracker)
+        context = self._context
+        if stat is None or (moved and tracker.position is None and tracker.id not in context.trackers.handles):
+            # The inode may have been reused.
+            if stat is None and tracker.stat.size > tracker.offset and tracker.position is None:
+                context.notices.left_out.setdefault(tracker.path, "it was moved or removed before it was read")
+            if stat is None and self._was_complete(tracker) and tracker.generation is not None:
+                context.generations.set_closed(tracker.generation, closed=True)
+            context.trackers.remove(tracker)
+            return True
+        tracker.path, tracker.matched = place or tracker.path, place is not None
+        if moved:
+            tracker.moved_ms = context.clock.now_ms
+        elif stat == tracker.stat:
+            return False
+        elif stat.size == tracker.stat.size:
+            touched.append(tracker)
+        if stat != tracker.stat:
+            tracker.stat, tracker.active_ms, tracker.exhausted = stat, context.clock.now_ms, False
+        if tracker.position is not None or tracker.held_line is not None:
+            self._reader.verify(tracker)
+        return moved or tracker.position is None or tracker not in context.trackers
+
+    def _was_complete(self, tracker: TrackedFile) -> bool:
+        """Whether a file that has vanished was idle and fully read a moment ago, and no other has taken its name."""
+        clock = self._context.clock
+        is_idle = clock.now_ms - tracker.active_ms >= IDLE_MS and tracker.stat.size == tracker.offset
+        return is_idle and clock.was_watching and not (tracker.matched and tracker.path in self._finder.matched)
+
+    def _stat_of_unmatched(self, tracker: TrackedFile) -> FileStat | None:
+        files, handle = self._context.plain_files, self._context.trackers.handles.get(tracker.id)
+        if handle is not None:
+            self.detached.add(tracker.id)
+        try:
+            stat = files.stat(tracker.path) if handle is None else files.fstat(handle)
+        except OSError:
+            return None
+        if stat.id != tracker.id:
+            return None
+        return tracker.stat if tracker.path.endswith(GZIP) else stat
+
+    def _search(self, key: str, listings: DirectoryListings, *, retry: bool, is_final: bool = False) -> bool:
+        """Returns False if the last generation may have moved after `listings` were taken, and they must be renewed."""
+        context, clock = self._context, self._context.clock
+        context.searches.note_start(key)
+        since_ms = 0 if key in context.generations.by_key else clock.running_since_ms or clock.now_ms
+        search = RotationSearch(self._new_files.search_context, listings, key, since_ms, retry=retry)
+        search.run()
+        if search.lost is not None and search.path_exists and not is_final:
+            return False
+        if not clock.was_watching:
+            search.suspect_neighbours(clock.polled_ms or 0)
+        context.searches.note_result(key, search.layout, clock.now_ms, is_incomplete=search.incomplete)
+        for path in search.suspects:
+            if path not in self._finder.matched:
+                reason = f"it may be a rotation of {key}, but its name or compression is not recognized"
+                context.notices.left_out[path] = reason
+        self._losses.note_search(key, search)
+        return True
+
+    def _forget_gone(self, listings: DirectoryListings) -> None:
+        """From time to time, forget the keys whose files have all been gone for long."""
+        context, now_ms = self._context, self._context.clock.now_ms
+        if now_ms < self._look_for_gone_ms:
+            return
+        self._look_for_gone_ms = now_ms + min(_LOOK_FOR_GONE_MS, context.options.forget_ms // 2)
+        for key, names in list(context.generations.by_key.items()):
+            folder, name = os.path.split(key)
+            if key in context.trackers.by_key or key in map(original_path, listings.of(folder).named_after(name)):
+                self._gone.pop(key, None)
+            elif now_ms - self._gone.setdefault(key, now_ms) >= context.options.forget_ms:
+                for generation in list(names):
+                    context.generations.forget(generation)
+                del self._gone[key]
+        if not context.clock.is_first_scan:
+            self._finder.forget_gone()
+            self._new_files.search_context.forget_except(set(self._finder.matched.values()))

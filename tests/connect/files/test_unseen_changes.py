@@ -1,0 +1,125 @@
+"""Files that are rotated, replaced or overwritten between two polls lose no line."""
+
+from __future__ import annotations
+
+import gzip
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from moldau.connect.files.checksums import ContentChecksums
+from moldau.connect.files.file_system import OsLogFiles
+from moldau.connect.files.follower import FileFollower
+from moldau.connect.files.positions import FilePosition
+from tests.connect.files.test_rotations import drain
+from tests.support.apps.followers import follower_of
+
+FIRST = "the first line of the program that is followed"
+
+
+class Folder:
+    """Files with chosen times, and a follower of `*.log`."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.positions: dict[str, FilePosition] = {}
+        self.follower: FileFollower | None = None
+
+    def start(self, *, is_data: bool = False) -> None:
+        if self.follower is not None:
+            self.follower.close()
+        checksums = ContentChecksums({}) if is_data else None
+        patterns = [f"{self.path}/*.log"]
+        self.follower = follower_of(OsLogFiles(), [], [], self.positions, patterns=patterns, checksums=checksums)
+
+    def write(self, name: str, text: str, modified_s: int, *, by_rename: bool = False) -> None:
+        path = self.path / ("next" if by_rename else name)
+        path.write_bytes(gzip.compress(text.encode()) if name.endswith(".gz") else text.encode())
+        os.utime(path, (modified_s, modified_s))
+        path.rename(self.path / name)
+
+    def read(self, *times_s: int) -> list[str]:
+        assert self.follower is not None
+        return [line for time_s in times_s for line in drain(self.follower, self.positions, time_s * 1000)]
+
+
+@pytest.fixture
+def folder(tmp_path: Path) -> Iterator[Folder]:
+    (tmp_path / "logs").mkdir()
+    folder = Folder(tmp_path / "logs")
+    yield folder
+    if folder.follower is not None:
+        folder.follower.close()
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("copy", ["a.log.1", "a.log.1.gz"])
+def test_the_same_content_after_copytruncate_is_read_again(folder: Folder, copy: str, restarts: bool) -> None:
+    folder.write("a.log", "backup ok\n", 1)
+    folder.start()
+    assert folder.read(2) == ["backup ok"]
+    folder.write(copy, "backup ok\n", 3)
+    folder.write("a.log", "backup ok\n", 4)
+    if restarts:
+        folder.start()
+    assert folder.read(5, 6, 7) == ["backup ok"]
+    folder.start()
+    assert folder.read(8, 9) == []
+
+
+@pytest.mark.parametrize("has_copy", [False, True])
+def test_a_file_that_is_only_touched_or_only_copied_is_not_read_again(folder: Folder, has_copy: bool) -> None:
+    folder.write("a.log", "backup ok\n", 1)
+    folder.start()
+    assert folder.read(2) == ["backup ok"]
+    folder.write("a.log.1" if has_copy else "a.log", "backup ok\n", 3)
+    assert folder.read(4, 5) == []
+
+
+@pytest.mark.parametrize("returns_s", [4, 500])
+def test_a_file_that_is_created_and_rotated_between_two_polls_is_read(folder: Folder, returns_s: int) -> None:
+    folder.start()
+    assert folder.read(1) == []
+    folder.write("a.log.1", "rotated\n", 2)
+    assert folder.read(returns_s - 1) == []
+    folder.write("a.log", "new\n", returns_s)
+    assert folder.read(returns_s, returns_s + 2) == ["rotated", "new"]
+
+
+@pytest.mark.parametrize("is_data", [False, True])
+@pytest.mark.parametrize("by_rename", [False, True])
+@pytest.mark.parametrize("rows", [["1,a", "2,b"], ["2,b"]])
+def test_the_last_row_of_a_replaced_file_is_read(
+    folder: Folder, rows: list[str], by_rename: bool, is_data: bool
+) -> None:
+    folder.write("a.log", "\n".join(rows), 1)
+    folder.start(is_data=is_data)
+    lines = folder.read(2, 4)
+    folder.write("a.log", "3,c\n4,d\n5,e\n", 5, by_rename=by_rename)
+    lines += folder.read(6) if is_data else folder.read(6, 17)
+    assert sorted(lines) == [*rows, "3,c", "4,d", "5,e"]
+
+
+def test_a_held_last_line_is_not_sent_if_a_copy_completes_it(folder: Folder) -> None:
+    folder.write("a.log", f"{FIRST}\nha", 1)
+    folder.start()
+    assert folder.read(2, 4) == [FIRST]
+    folder.write("a.log.1", f"{FIRST}\nhalf\n", 5)
+    folder.write("a.log", "new\n", 6)
+    assert folder.read(7, 20, 90) == ["half", "new"]
+
+
+@pytest.mark.parametrize("by_rename", [False, True])
+def test_a_compressed_rotation_that_arrives_late_gives_its_last_lines(folder: Folder, by_rename: bool) -> None:
+    folder.write("a.log", f"{FIRST}\n", 1)
+    folder.start()
+    assert folder.read(2) == [FIRST]
+    folder.write("a.log", "new\n", 4, by_rename=by_rename)
+    assert folder.read(5, 6, 7, 8) == ["new"]
+    folder.write("a.log.1.gz", f"{FIRST}\nlast\n", 3)
+    assert folder.read(*range(9, 20)) == ["last"]
+    assert folder.follower is not None
+    assert folder.follower.notices.left_out == {}
+    assert folder.read(100, 200) == []

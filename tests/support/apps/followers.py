@@ -1,0 +1,26 @@
+"""Creates file followers from flat arguments."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from moldau.connect.files.discovery import FileSelection
+from moldau.connect.files.file_system import LogFiles
+from moldau.connect.files.follow_context import FollowOptions
+from moldau.connect.files.follower import FileFollower
+from moldau.connect.files.generations import ReadHistory
+from moldau.connect.files.positions import FilePosition
+
+
+def follower_of(
+    files: LogFiles, named: Sequence[str], folders: Sequence[str], positions: Mapping[str, FilePosition], **fields: Any
+) -> FileFollower:
+    """Each further argument is `watched`, or a field of `FileSelection`, `ReadHistory` or `FollowOptions`."""
+
+    def take(names: Sequence[str]) -> dict[str, Any]:
+        return {name: fields.pop(name) for name in names if name in fields}
+
+    selection = FileSelection(named, folders, **take(FileSelection._fields))
+    history, watched = ReadHistory(positions, **take(ReadHistory._fields)), fields.pop("watched", None)
+    return FileFollower(files, selection, history, FollowOptions(**fields), watched)
