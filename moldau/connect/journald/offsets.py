@@ -7,16 +7,17 @@ can come, or the time since which the file is missing; then, if it is known, tha
 microseconds. `cursor` is that of the last entry. An offset that has only `cursor` means
 everything up to that entry, in journalctl's order.
 
-`runtime` is optional: the machine, the boot and the monotonic time of the last entry that was read from /run.
+`runtime` is optional. It has `MACHINE:BOOT:MONOTONIC_TIME:HASH` of the last entry that was read from each machine's
+runtime journal, separated by commas. The hash is optional.
 """
 
 from __future__ import annotations
 
-import os
 from collections.abc import Collection
 from dataclasses import dataclass
 
-from moldau.connect.journald.journal_files import JournalFile, cursor_fields
+from moldau.connect.journald.copies import RuntimeMarks
+from moldau.connect.journald.journal_files import JournalFile
 from moldau.connect.records import Position
 
 _ID_DIGITS = 16
@@ -45,7 +46,7 @@ class JournalOffset:
     def __init__(self, stored: Position | None = None) -> None:
         stored = stored or {}
         self.cursor = str(stored.get("cursor") or "") or None
-        self._runtime = str(stored.get("runtime") or "")
+        self.runtime = RuntimeMarks(str(stored.get("runtime") or ""))
         self._files: dict[str, FileOffset] = {}
         for text in filter(None, str(stored.get("files") or "").split(",")):
             file_id, sequence, state, time_us, *_ = *text.split(":"), "", ""
@@ -58,7 +59,8 @@ class JournalOffset:
             state = file.missing_ms or (_COMPLETE if file.is_complete else "")
             time_us = f"{file.time_us:x}" if file.time_us else ""
             files.append(f"{file_id}:{file.sequence}:{state}:{time_us}".rstrip(":"))
-        return {"cursor": self.cursor, "files": ",".join(files)} | ({"runtime": self._runtime} if self._runtime else {})
+        runtime = self.runtime.text()
+        return {"cursor": self.cursor, "files": ",".join(files)} | ({"runtime": runtime} if runtime else {})
 
     def of(self, file: JournalFile) -> FileOffset:
         return self._files.setdefault(file.id[:_ID_DIGITS], FileOffset())
@@ -81,21 +83,3 @@ class JournalOffset:
             if now_ms - missing_ms >= _MISSING_MS or age_rank >= _MISSING_MAX:
                 del self._files[file_id]
         return lost
-
-    def note_runtime_entry(self, file: JournalFile, cursor: str) -> None:
-        fields = cursor_fields(cursor)
-        self._runtime = f"{_machine_of(file)}:{fields['b']}:{fields['m']}"
-
-    def was_read_from_runtime(self, file: JournalFile, cursor: str) -> bool:
-        """journald copies the entries of /run to /var once that is writable, with new sequence numbers."""
-        if not self._runtime:
-            return False
-        machine, boot, monotonic = self._runtime.rsplit(":", 2)
-        if boot not in cursor:
-            return False
-        fields = cursor_fields(cursor)
-        return int(fields["m"], 16) <= int(monotonic, 16) and (_machine_of(file), fields["b"]) == (machine, boot)
-
-
-def _machine_of(file: JournalFile) -> str:
-    return os.path.basename(os.path.dirname(file.path))

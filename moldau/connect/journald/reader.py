@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from moldau.connect.journald.copies import is_same_entry
 from moldau.connect.journald.journal_files import JournalFile, cursor_fields, open_file
 from moldau.connect.journald.journalctl import Journalctl, JournalError, Oversized
 from moldau.connect.journald.offsets import JournalOffset
@@ -40,7 +41,7 @@ class JournalReader:
     """Moves `offset` as it returns entries. `report(path, what)` gets the problems of single files, and
     `report_loss(count, what)` the offsets that no longer exist.
 
-    `filters` are arguments of journalctl. Files below `runtime_folder` are those that journald keeps in memory.
+    `filters` are arguments of journalctl.
     """
 
     def __init__(
@@ -48,14 +49,12 @@ class JournalReader:
         offset: JournalOffset,
         filters: Sequence[str],
         most_bytes: int,
-        runtime_folder: str | None,
         report: Callable[[str, str], None],
         report_loss: Callable[[int, str], None],
     ) -> None:
         self._offset = offset
         self._filters = filters
         self._most_bytes = most_bytes
-        self._runtime_folder = runtime_folder
         self._report = report
         self._report_loss = report_loss
         self._verified: dict[str, int] = {}  # by file id: the inode in which the entry at its offset was found
@@ -71,13 +70,15 @@ class JournalReader:
         for file in files:
             with suppress(JournalError, OSError):  # reading the file reports it
                 self._follow_restore(file)
-        waiting = sorted(filter(self._is_due, files), key=lambda file: (file.first_us, not self._is_runtime(file)))
+        waiting = sorted(filter(self._is_due, files), key=lambda file: (file.first_us, not file.is_runtime))
         waiting.reverse()
-        heads: list[tuple[int, bool, str, Entry, JournalFile, Iterator[Entry]]] = []
+        # Of entries with one time, an original comes before its copy, and a rotated file before its successor.
+        heads: list[tuple[int, tuple[bool, int, str], Entry, JournalFile, Iterator[Entry]]] = []
 
         def advance(file: JournalFile, run: Iterator[Entry]) -> None:
             if (entry := next(run, None)) is not None:
-                heapq.heappush(heads, (_time_us(entry.fields), not self._is_runtime(file), file.id, entry, file, run))
+                rank = not file.is_runtime, file.first_us, file.id
+                heapq.heappush(heads, (_time_us(entry.fields), rank, entry, file, run))
 
         with ExitStack() as runs:
             while waiting or heads:
@@ -85,13 +86,8 @@ class JournalReader:
                     file = waiting.pop()
                     advance(file, runs.enter_context(closing(self._unread(file))))
                     continue
-                time_us, is_persistent, _, entry, file, run = heapq.heappop(heads)
-                cursor = self._offset.cursor = entry.fields["__CURSOR"]
-                offset = self._offset.of(file)
-                offset.sequence, offset.time_us = entry.sequence, time_us
-                if not is_persistent:
-                    self._offset.note_runtime_entry(file, cursor)
-                if not (is_persistent and self._offset.was_read_from_runtime(file, cursor)):
+                time_us, _, entry, file, run = heapq.heappop(heads)
+                if self._take(file, entry, time_us):
                     yield entry
                 advance(file, run)
 
@@ -105,7 +101,14 @@ class JournalReader:
             else:
                 sequence = self._sequence_before(cursor, file)
             self._offset.of(file).sequence = min(sequence, file.last)
+        self._mark_runtime_offsets(files)
         return exists
+
+    def skip_all(self, files: Collection[JournalFile]) -> None:
+        """Treat the files as read to their ends."""
+        for file in files:
+            self._offset.of(file).move_to_end(file)
+        self._mark_runtime_offsets(files)
 
     def interrupt(self) -> None:
         """May be called from another thread."""
@@ -113,8 +116,24 @@ class JournalReader:
         for child in list(self._running):
             child.kill()
 
-    def _is_runtime(self, file: JournalFile) -> bool:
-        return self._runtime_folder is not None and file.path.startswith(self._runtime_folder)
+    def _take(self, file: JournalFile, entry: Entry, time_us: int) -> bool:
+        """Move the offset past an entry. Returns False for a copy of one that was read."""
+        offset, cursor, previous = self._offset.of(file), entry.fields["__CURSOR"], self._offset.cursor
+        self._offset.cursor, offset.sequence, offset.time_us = cursor, entry.sequence, time_us
+        if file.is_runtime:
+            self._offset.runtime.note(file.machine, cursor)
+        elif self._offset.runtime.take_copy(file.machine, cursor):
+            return False
+        return not (entry.sequence == file.first and previous and is_same_entry(cursor, previous))
+
+    def _mark_runtime_offsets(self, files: Collection[JournalFile]) -> None:
+        """Skipped entries must stay skipped when journald flushes them."""
+        for file in sorted(files, key=lambda file: file.first):
+            sequence = self._offset.of(file).sequence
+            if file.is_runtime and sequence >= file.first:
+                with suppress(JournalError, OSError), self._opened(file) as descriptor:  # reading the file reports it
+                    if entry := self._look_up(descriptor, file.cursor_at(sequence)):
+                        self._offset.runtime.note(file.machine, entry["__CURSOR"])
 
     def _follow_restore(self, file: JournalFile) -> None:
         """A file that went back to a snapshot repeats sequence numbers. Then the entries of a later time are unread."""
@@ -207,9 +226,8 @@ class JournalReader:
             return 0
         if following is None:
             return file.last
-        given, there = cursor_fields(cursor), cursor_fields(following["__CURSOR"])
-        is_same_entry = all(given.get(name) == there[name] for name in "btx")
-        return int(there["i"], 16) - (not is_same_entry)
+        sequence = int(cursor_fields(following["__CURSOR"])["i"], 16)
+        return sequence if is_same_entry(cursor, following["__CURSOR"]) else sequence - 1
 
     def _entry(self, line: bytes | Oversized, descriptor: int) -> Entry:
         if isinstance(line, Oversized):

@@ -35,6 +35,7 @@ _LINE_RECORDS = 16  # an entry's JSON is kept up to this many times the largest 
 _LEAST_LINE_BYTES = 1 << 20
 _SCAN_SHARE = 20  # the pause after a scan of many files is this many times its cost
 _VACUUMED = "If later entries were vacuumed too, they are lost"
+_FLUSHED = "If journald has flushed them to the persistent journal, they are read from there"
 _RIGHTS = "add the worker's user to the group systemd-journal, or name the files that it may read in journal.files"
 
 
@@ -104,10 +105,7 @@ class JournaldSource(ParserSettings, SourceConnector):
         filters = [f"--unit={unit}" for unit in self.units or ()]
         filters += [] if self.priority is None else [f"--priority={self.priority}"]
         filters += ["--", *(self.matches or ())]
-        runtime_folder = os.path.join(RUNTIME_FOLDER, "") if is_system else None
-        self._reader = JournalReader(
-            self._offset, filters, self._line_bytes, runtime_folder, self._report, self._report_loss
-        )
+        self._reader = JournalReader(self._offset, filters, self._line_bytes, self._report, self._report_loss)
         self._find_beginning(self._reader, stored)
 
     def poll(self, wait_s: float) -> SourceBatch | None:
@@ -168,8 +166,7 @@ class JournaldSource(ParserSettings, SourceConnector):
 
     def _find_beginning(self, reader: JournalReader, stored: Position | None) -> None:
         if stored is None and self.read_from == "end":
-            for file in self._scan():
-                self._offset.of(file).move_to_end(file)
+            reader.skip_all(self._scan())
         cursor = self._offset.cursor
         if stored is not None and "files" not in stored and cursor and not reader.skip_to(cursor, self._scan()):
             self._report_loss(1, f"the last entry that was read is no longer in the journal ({cursor}). {_VACUUMED}")
@@ -181,9 +178,8 @@ class JournaldSource(ParserSettings, SourceConnector):
         for path, problem in problems.items():
             self._report(path, problem)
         if lost := self._offset.note_present(files, time.time_ns() // 1_000_000):
-            self._report_loss(
-                lost, f"{lost} of the files that were being read are no longer in the journal. {_VACUUMED}"
-            )
+            what = f"{lost} of the files that were being read are no longer in the journal. {_VACUUMED}"
+            self._report_loss(lost, f"{what}. {_FLUSHED}" if self._offset.runtime.text() else what)
         return list(files.values())
 
     def _begin_round(self) -> None:

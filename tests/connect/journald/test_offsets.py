@@ -25,7 +25,17 @@ def test_both_stored_forms_are_read() -> None:
     assert offset.position() == WITH_FILES
     expected = [FileOffset(2), FileOffset(70, is_complete=True), FileOffset(9, missing_ms=1795000000000)]
     assert [offset.of(file(digit)) for digit in "abc"] == expected
-    assert offset.was_read_from_runtime(file("a"), CURSOR)
+    assert offset.runtime.take_copy("f" * 32, CURSOR)
+
+
+def test_each_machine_has_its_own_last_runtime_entry() -> None:
+    offset, later = JournalOffset(), CURSOR.replace("m=1c9c380", "m=1c9c390")
+    offset.runtime.note("a", CURSOR)
+    offset.runtime.note("", later)
+    stored = offset.position()
+    assert stored["runtime"] == f"a:{'e' * 32}:1c9c380:d2256acc0e4355bb,:{'e' * 32}:1c9c390:d2256acc0e4355bb"
+    marks = JournalOffset(stored).runtime
+    assert [marks.take_copy(machine, later) for machine in ("a", "b", "")] == [False, False, True]
 
 
 def test_the_time_of_a_files_last_entry_is_stored() -> None:

@@ -63,6 +63,13 @@ class Journal:
             self.count = time_ms - 1
             self.write([[("MESSAGE", f"{Path(name).name[0]}{time_ms}")]], name, boot=ord(Path(name).name[0]))
 
+    def say_in_one_boot(self, name: str, *messages: str) -> None:
+        """Each message, such as "10b", begins with two digits that are its time."""
+        (self.folder / name).parent.mkdir(parents=True, exist_ok=True)
+        for message in messages:
+            self.count = int(message[:2]) - 1
+            self.write([[("MESSAGE", message)]], name, boot=1)
+
     def rotate(self, name: str) -> Path:
         """As journald does it: the state in the header, and another name."""
         with (self.folder / f"{name}.journal").open("r+b") as file:
@@ -256,6 +263,42 @@ def test_what_journald_moves_from_run_to_var_is_not_read_again(
     journal.say_at(f"var/{machine}/a", 10, 20, 30)
     journal.say_at("var/remote/b", 15)
     assert journal.messages() == ["b15", "a30"]
+
+
+@pytest.mark.parametrize("layout", ["{}", f"host/{{}}/log/journal/{'0' * 32}"])
+@pytest.mark.parametrize("read_from", ["beginning", "end"])
+def test_a_flush_between_named_files_repeats_and_loses_nothing(journal: Journal, layout: str, read_from: str) -> None:
+    pattern = f"{journal.folder}/{layout.format('*')}/*.journal"
+    journal.settings = {"topic": "t", "journal.files": pattern, "read.from": read_from}
+    runtime, persistent = layout.format("run"), layout.format("var")
+    journal.say_in_one_boot(f"{runtime}/system", "10", "20a", "20b")
+    assert journal.messages() == (["10", "20a", "20b"] if read_from == "beginning" else [])
+    journal.say_in_one_boot(f"{persistent}/system", "10", "20a")
+    assert journal.messages() == []
+    journal.say_in_one_boot(f"{persistent}/system", "20b", "20c", "30")
+    shutil.rmtree(journal.folder / runtime)
+    assert journal.messages() == ["20c", "30"]
+
+
+def test_a_flush_does_not_repeat_what_precedes_a_stored_cursor(journal: Journal) -> None:
+    journal.settings = {"topic": "t", "journal.files": f"{journal.folder}/*/*.journal"}
+    journal.say_in_one_boot("run/system", "10", "20")
+    command = ["journalctl", f"--directory={journal.folder}/run", "--output=json", "MESSAGE=20"]
+    cursor = msgspec.json.decode(subprocess.check_output(command))["__CURSOR"]
+    journal.topics.positions.set({"journal": journal.settings["journal.files"]}, {"cursor": cursor})
+    assert journal.messages() == []
+    journal.say_in_one_boot("var/system", "10", "20", "30")
+    assert journal.messages() == ["30"]
+
+
+def test_an_entry_that_a_rotation_repeats_is_read_once(journal: Journal) -> None:
+    journal.say_in_one_boot("system@1", "10", "20a", "20b")
+    journal.say_in_one_boot("system@2", "20b", "20c", "30")
+    assert journal.messages() == ["10", "20a", "20b", "20c", "30"]
+    journal.say_in_one_boot("system", "30", "40")
+    assert journal.messages() == ["40"]
+    journal.say_in_one_boot("user-1000", "15", "40u")
+    assert journal.messages() == ["15", "40u"]
 
 
 def test_a_damaged_file_or_one_without_the_unit_does_not_stop_the_others(journal: Journal) -> None:
