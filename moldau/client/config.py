@@ -142,7 +142,7 @@ class Connection:
 
     def learn_brokers(self, response: MetadataResponse) -> None:
         """Remember the brokers in a response of this cluster."""
-        self.known.learn(self.bootstrap, ((node.host, node.port) for node in response.brokers))
+        self.known.learn(self.bootstrap, response.cluster_id, ((node.host, node.port) for node in response.brokers))
 
     def check(self) -> None:
         """Check that a broker accepts a connection and, if they are configured, TLS and the login.

@@ -1,31 +1,53 @@
-"""Remembers the brokers that a cluster has named, so that a program does not depend on its bootstrap servers."""
+"""Remembers the brokers that a cluster has named, so that a program does not depend on its bootstrap servers.
+
+A broker that has left is forgotten: another cluster may get its address, and librdkafka picks any of its servers.
+"""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from itertools import islice
+from typing import NamedTuple
 
 KNOWN_MAX = 5  # they share the time of one connection attempt
-_FRESH_S = 300.0
+FRESH_S = 300.0
+MISSING_MAX_S = 600.0  # longer than a restart takes
+
+
+class _Cluster(NamedTuple):
+    id: str | None
+    updated_s: float
+    servers: dict[str, float | None]  # each with the time since which responses have omitted it
 
 
 class KnownBrokers:
     """By bootstrap servers, since the copies of a Connection share it and may name another cluster. Thread-safe."""
 
-    def __init__(self) -> None:
-        self._servers: dict[str, tuple[float, list[str]]] = {}  # each with the time of its last update
+    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        self._clock = clock
+        self._clusters: dict[str, _Cluster] = {}
 
     def of(self, bootstrap: str) -> list[str]:
         """The brokers as HOST:PORT, those of the latest response first."""
-        return self._servers.get(bootstrap, (0.0, []))[1]
+        cluster = self._clusters.get(bootstrap)
+        return [] if cluster is None else list(cluster.servers)
 
     def is_fresh(self, bootstrap: str) -> bool:
-        return bootstrap in self._servers and time.monotonic() - self._servers[bootstrap][0] < _FRESH_S
+        return bootstrap in self._clusters and self._clock() - self._clusters[bootstrap].updated_s < FRESH_S
 
-    def learn(self, bootstrap: str, addresses: Iterable[tuple[str, int]]) -> None:
-        """Add the brokers of a Metadata response. It omits those that are down, so earlier ones are kept."""
-        named = [f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host, port in addresses]
-        earlier = self.of(bootstrap)
+    def learn(self, bootstrap: str, cluster_id: str | None, addresses: Iterable[tuple[str, int]]) -> None:
+        """Add the brokers of a Metadata response. It omits those that are down, so earlier ones are kept a while."""
+        now_s, known = self._clock(), self._clusters.get(bootstrap)
+        earlier = known.servers if known is not None and known.id == cluster_id else {}
+        servers: dict[str, float | None] = {
+            f"[{host}]:{port}" if ":" in host else f"{host}:{port}": None for host, port in addresses
+        }
         # A single broker is the bootstrap server itself, perhaps under a name that cannot be reached from here.
-        servers = list(dict.fromkeys(named + earlier))[:KNOWN_MAX] if earlier or len(named) > 1 else []
-        self._servers[bootstrap] = time.monotonic(), servers
+        if not earlier and len(servers) == 1:
+            servers = {}
+        for server, since_s in earlier.items():
+            missing_since_s = now_s if since_s is None else since_s
+            if now_s - missing_since_s < MISSING_MAX_S:
+                servers.setdefault(server, missing_since_s)
+        self._clusters[bootstrap] = _Cluster(cluster_id, now_s, dict(islice(servers.items(), KNOWN_MAX)))
