@@ -152,6 +152,11 @@ class GroupMembership:
         self._stored_offsets |= {(each.topic, each.partition): each.offset for each in positions}
         self._renew_s = time.monotonic() + _RENEW_OFFSETS_S
 
+    def fetch_committed(self, place: Partition) -> int:
+        """The group's offset as the cluster has it now. Raises KafkaException."""
+        (stored,) = self._consumer.committed([TopicPartition(*place)], _REQUEST_TIMEOUT_S)
+        return stored.offset
+
     def subscribe(self, engine: StreamEngine) -> None:
         self._engine = engine
         keyed = {topic: engine.partitions[topic] for topic in keyed_topics(engine.plan)}

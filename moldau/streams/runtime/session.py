@@ -108,7 +108,6 @@ class WorkerSession:
         self._waiting: dict[Partition, int] = {}  # next offsets of the partitions that are not ready
         self._log_starts: dict[Partition, int] = {}  # of the partitions that are being opened
         self._fed = False
-        self._has_ever_fed = False
         self._tracer = tracer
         self.committed: dict[Partition, int] = {}  # the offsets of the last commit
         self._committed_ms = 0  # when the last transaction was committed
@@ -205,7 +204,7 @@ class WorkerSession:
                     logger.warning(
                         "%s-%d: offsets %d to %d were deleted before they were read", *key, gone.offset, first - 1
                     )
-                elif self._has_ever_fed:
+                elif gone.offset != self.group.fetch_committed(key):
                     raise  # the log went back, as after a restore: the state in memory may include lost records
                 else:
                     logger.warning("%s-%d ends before offset %d; reading it from its start", *key, gone.offset)
@@ -228,7 +227,7 @@ class WorkerSession:
         if not self._registry.admits(self._engine.schema_ids(*place, piece)):
             self._rest = records
             return
-        self._fed = self._has_ever_fed = True
+        self._fed = True
         if size < len(records):
             records, self._rest = piece, records.slice(size, len(records))
             self._parts[0] = part._replace(position=int(self._rest.offsets[0]))

@@ -161,7 +161,10 @@ class GlobalTableReader:
         try:
             self._parts.extend(each for part in self._reader.read(timeout_s) for each in pieces(part, _PIECE_RECORDS))
         except OffsetOutOfRange as gone:
-            self._reader.seek(self._reader.offsets([gone.key], EARLIEST))
+            starts = self._reader.offsets([gone.key], EARLIEST)
+            if gone.offset >= starts[gone.key]:
+                raise  # the log went back, as after a restore: the next session loads the table without lost rows
+            self._reader.seek(starts)
 
     def _add_partitions(self) -> None:
         self._check_s = time.monotonic() + _PARTITIONS_S

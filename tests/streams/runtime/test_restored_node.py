@@ -1,14 +1,19 @@
-"""A program that keeps running while its node goes back to an earlier state."""
+"""A program whose node goes back to an earlier state."""
 
 from __future__ import annotations
 
 import json
 import shutil
 import threading
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import msgspec
 import pytest
+from confluent_kafka import TopicPartition
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
@@ -27,38 +32,133 @@ class Visit(msgspec.Struct):
     page: str
 
 
-def test_a_running_program_drops_state_that_includes_lost_records(tmp_path: Path) -> None:
+class Page(msgspec.Struct):
+    title: str
+
+
+class Node:
+    """A broker that can go back to its backup, on the same port."""
+
+    def __init__(self, folder: Path, stack: ExitStack) -> None:
+        self._folder, self._stack = folder, stack
+        self._settings = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}
+        address = f"127.0.0.1:{stack.enter_context(InProcessBroker(folder / 'data', self._settings)).port}"
+        self._settings["listeners"] = f"PLAINTEXT://{address}"
+        self.connection = Connection.build(address, "")
+        for topic in ("in", "other", "out"):
+            Admin(self.connection).create_topic(topic, 1, 1, {})
+
+    def back_up(self) -> None:
+        shutil.copytree(self._folder / "data", self._folder / "backup")
+
+    def restore(self) -> None:
+        self._stack.close()
+        self._stack.enter_context(InProcessBroker(self._folder / "backup", self._settings))
+
+    def visit(self, times: int, topic: str = "in") -> None:
+        for _ in range(times):
+            produce_form.send(self.connection, topic, None, b'{"page": "a"}', [])
+
+    def results(self, field: str = "n") -> list[Any]:
+        return [json.loads(value)[field] for value in committed_values(self.connection, "out")]
+
+    @contextmanager
+    def running(self, app: App) -> Iterator[StreamWorker]:
+        stopping = ShutdownFlag()
+        worker = StreamWorker(app.plan(), self.connection, stopping, once=False)
+        thread = threading.Thread(target=worker.run, daemon=True)
+        thread.start()
+        try:
+            wait_until("it runs", lambda: worker.session is not None and worker.session.has_run)
+            yield worker
+        finally:
+            stopping.request()
+            thread.join()
+
+
+@pytest.fixture
+def node(tmp_path: Path) -> Iterator[Node]:
+    with ExitStack() as stack:
+        yield Node(tmp_path, stack)
+
+
+def counting() -> App:
+    app = App("counts")
+    app.stream("in", value=Visit).group_by("page").aggregate("visits", n=count()).to("out")
+    return app
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_a_running_program_drops_state_that_includes_lost_records(node: Node, is_restarted: bool) -> None:
+    with ExitStack() as program:
+        worker = program.enter_context(node.running(counting()))
+        node.back_up()
+        node.visit(3)
+        wait_until("they are counted", lambda: 3 in node.results())
+        if is_restarted:  # it has the state from the changelog, and has read no record itself
+            program.close()
+            worker = program.enter_context(node.running(counting()))
+        first_session = worker.session
+        node.restore()
+        wait_until("it notices", lambda: worker.session is not first_session)
+        node.visit(1)
+        wait_until("it is counted", node.results)
+        assert node.results() == [1]
+
+
+def test_a_global_table_drops_lost_rows(node: Node) -> None:
+    app = App("titles")
+    app.stream("in", value=Visit).join(app.global_table("other", value=Page), on="page", how="left").to("out")
+    node.back_up()
+    produce_form.send(node.connection, "other", b"a", b'{"title": "lost"}', [])
+    with node.running(app) as worker:
+        first_session = worker.session
+        node.restore()
+        wait_until("it notices", lambda: worker.session is not first_session)
+        node.visit(1)
+        wait_until("it is joined", lambda: node.results("title"))
+        assert node.results("title") == [None]
+
+
+def test_a_committed_offset_after_the_log_end_does_not_restart_the_program(node: Node) -> None:
+    """A new session would find the same offset."""
+    app = App("ahead")
+    for topic in ("in", "other"):
+        app.stream(topic, value=Visit).to("out")
+        node.visit(1, topic)
+    consumer = node.connection.consumer({"group.id": "ahead"})
+    consumer.commit(offsets=[TopicPartition("other", 0, 100)], asynchronous=False)
+    consumer.close()
+    with node.running(app) as worker:
+        first_session = worker.session
+        wait_until("both topics are read", lambda: len(node.results("page")) == 2)
+        assert worker.session is first_session
+
+
+def test_a_snapshot_from_the_lost_part_of_a_changelog_is_not_used(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     app = App("counts")
     app.stream("in", value=Visit).group_by("page").aggregate("visits", n=count()).to("out")
     settings = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}
-    stopping = ShutdownFlag()
 
-    def visit(times: int) -> None:
-        for _ in range(times):
-            produce_form.send(connection, "in", None, b'{"page": "a"}', [])
-
-    def counts() -> list[int]:
-        return [json.loads(value)["n"] for value in committed_values(connection, "out")]
+    def visit(broker: InProcessBroker, machine: str, page: str) -> object:
+        """Run the program for one more record, and return its last result."""
+        connection = Connection.build(f"127.0.0.1:{broker.port}", "")
+        produce_form.send(connection, "in", None, json.dumps({"page": page}).encode(), [])
+        own = replace(connection, settings={**connection.settings, "state.dir": str(tmp_path / machine)})
+        StreamWorker(app.plan(), own, ShutdownFlag(), once=True).run()
+        return json.loads(committed_values(connection, "out")[-1])
 
     with InProcessBroker(tmp_path / "data", settings) as broker:
-        settings["listeners"] = f"PLAINTEXT://127.0.0.1:{broker.port}"
-        connection = Connection.build(f"127.0.0.1:{broker.port}", "")
         for topic in ("in", "out"):
-            Admin(connection).create_topic(topic, 1, 1, {})
-        worker = StreamWorker(app.plan(), connection, stopping, once=False)
-        running = threading.Thread(target=worker.run, daemon=True)
-        running.start()
-        wait_until("it runs", lambda: worker.session is not None and worker.session.has_run)
+            Admin(Connection.build(f"127.0.0.1:{broker.port}", "")).create_topic(topic, 1, 1, {})
+        visit(broker, "one", "a")
         shutil.copytree(tmp_path / "data", tmp_path / "backup")
-        visit(3)
-        wait_until("they are counted", lambda: 3 in counts())
-        first_session = worker.session
-    with InProcessBroker(tmp_path / "backup", settings):
-        try:
-            wait_until("it notices", lambda: worker.session is not first_session)
-            visit(1)
-            wait_until("it is counted", counts)
-            assert counts() == [1]
-        finally:
-            stopping.request()
-            running.join()
+        visit(broker, "one", "a")
+    assert "is not used" not in caplog.text
+    with InProcessBroker(tmp_path / "backup", settings) as broker:
+        visit(broker, "two", "b")
+        visit(broker, "two", "b")
+        assert visit(broker, "one", "a") == {"page": "a", "n": 2}
+    assert "the changelog has another record at offset" in caplog.text
