@@ -79,6 +79,9 @@ class SchemasWriter:
             self._producer.abort_transaction(self._timeout_s)
         except KafkaException as other:
             why = other.args[0].str() if other.args[0].fatal() else error.str()
+            if error.code() == KafkaError.OUT_OF_ORDER_SEQUENCE_NUMBER:
+                # The log went back, as after a restore. A transaction with a rejected record is never committed.
+                raise NotWritten("the topic no longer has this writer's earlier records") from None
             raise WriteOutcomeUnknown(why) from None
         if error.code() == KafkaError.MSG_SIZE_TOO_LARGE:
             raise too_large(f"The schema is larger than a record of topic {self._topic} may be: {error.str()}")

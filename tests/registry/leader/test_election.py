@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
 from typing import cast
 
 import pytest
@@ -15,6 +17,7 @@ from moldau.registry.errors import RegistryError
 from moldau.registry.leader.election import LeaderElection, NotRegistryLeader
 from moldau.registry.store.topic import SchemasTopic, ensure_topic, read_to_end
 from moldau.registry.store.writer import NotWritten, SchemasWriter
+from tests.support.brokers.in_process import InProcessBroker
 from tests.support.clients.group_members import wait_until
 from tests.support.registry.memory_registry import joined_as
 
@@ -108,3 +111,20 @@ def refuses(leadership: LeaderElection) -> bool:
     except NotRegistryLeader:
         pass
     return False
+
+
+@pytest.mark.slow
+def test_the_first_registration_after_a_restore_of_the_node_succeeds(tmp_path: Path) -> None:
+    settings = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}
+    with ExitStack() as registry:
+        with InProcessBroker(tmp_path / "data", settings) as broker:
+            settings["listeners"] = f"PLAINTEXT://127.0.0.1:{broker.port}"
+            connection = Connection.build(f"127.0.0.1:{broker.port}", "", timeout_s=30.0)
+            leader = registry.enter_context(member(connection, "restored", "http://restored"))
+            wait_until("it leads", lambda: leader.leads)
+            assert register(leader, "kept") == 1
+            shutil.copytree(tmp_path / "data", tmp_path / "backup")
+            assert register(leader, "lost") == 2
+        with InProcessBroker(tmp_path / "backup", settings), registry:
+            wait_until("it has read the topic again", lambda: not leader._topic.view.state.versions("lost"))
+            assert register(leader, "new") == 2
