@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 import msgspec
-from confluent_kafka import KafkaError, KafkaException
+from confluent_kafka import KafkaError, KafkaException, Message
 
 from moldau.cli.common.ack_monitor import AckMonitor
 from moldau.cli.common.errors import CliError, Exit
@@ -37,6 +37,11 @@ _RECORD = 'a record is like {"key": "k", "value": "v", "headers": [{"key": "h", 
 _OTHER_FIELDS = frozenset({"topic", "partition", "offset", "timestamp", "key", "key_base64", "headers"})
 _ESCAPED = "--key-separator does not interpret escapes; for a tab, use -K $'\\t'"
 _RECODE = "save the input as UTF-8, or convert it with iconv -f WINDOWS-1252 -t UTF-8"
+_ADD_KEYS = "give the records a key, with --key or --key-separator"
+_RESTORE_KEYLESS = (
+    "to keep such records, restore into a new topic that is not compacted: "
+    "`moldau topic create NAME -p {partitions} -X cleanup.policy=delete -X retention.ms=-1`"
+)
 
 # key, value, headers, and the origin of a record that is restored
 ParsedRecord = tuple[bytes | None, bytes | None, Any, RecordOrigin | None]
@@ -173,6 +178,7 @@ class CliProducer:
         self.bytes = 0
         self.check: Callable[[], None] = _nothing  # called while waiting for the cluster; may raise to stop
         self._failed: KafkaError | None = None
+        self._has_rejected_keyless = False
         self._warnings = ClientErrorPrinter()
         self._trouble = FailureWatch(connection)
         self._acknowledgements = AckMonitor(self._trouble, connection.timeout_s)
@@ -346,9 +352,13 @@ class CliProducer:
         self._warnings(error)
         self._trouble(error)
 
-    def _on_delivery(self, error: KafkaError | None, _record: object) -> None:
-        if error is not None and self._failed is None:
+    def _on_delivery(self, error: KafkaError | None, record: Message) -> None:
+        if error is None:
+            return
+        if self._failed is None:
             self._failed = error
+        if error.code() == KafkaError.INVALID_RECORD and record.key() is None:
+            self._has_rejected_keyless = True
 
     def _check(self, *, waiting: bool) -> None:
         self.check()
@@ -356,8 +366,19 @@ class CliProducer:
         self._acknowledgements.check(self.records, len(self._producer), waiting=waiting)
 
     def _raise_failed(self) -> None:
-        if self._failed is not None:
-            raise KafkaException(self._failed)
+        if self._failed is None:
+            return
+        if self._has_rejected_keyless and self._is_compacted():
+            hint = _ADD_KEYS if self._restore is None else _RESTORE_KEYLESS.format(partitions=self._restore.partitions)
+            raise CliError(f"topic {self._topic} is compacted, and rejects records without a key", hint=hint)
+        raise KafkaException(self._failed)
+
+    def _is_compacted(self) -> bool:
+        try:
+            configs = Admin(self._connection).topic_configs(self._topic)
+        except (KafkaException, MoldauError):
+            return False
+        return any(entry.name == "cleanup.policy" and "compact" in (entry.value or "") for entry in configs)
 
 
 def _nothing() -> None:

@@ -38,6 +38,7 @@ from moldau.core.log.segments.preallocation import is_preallocated
 from moldau.core.offline.topic_layout import TopicLayout, held_partitions, topic_layout
 from moldau.core.offline.verify_repair import segments_of
 from moldau.core.protocol.batch import CONTROL, HEADER_SIZE, TRANSACTIONAL, Headers, Record, RecordBatch
+from moldau.security.tenants.tenant import NAME_SEPARATOR, some_of
 
 ProblemCallback = Callable[[str], None]
 
@@ -131,6 +132,7 @@ def missing_partitions(topic: str, directories: Sequence[str], count: int) -> li
 
 def _copies(files: Files, topic: str, directories: Sequence[str]) -> dict[int, list[_ReplicaFiles]]:
     copies: dict[int, list[_ReplicaFiles]] = {}
+    of_tenants: set[str] = set()
     for root in _roots(directories):
         checkpoints = [read_offsets(files, root, name) for name in _CHECKPOINTS]
         for name in os.listdir(root):
@@ -138,8 +140,15 @@ def _copies(files: Files, topic: str, directories: Sequence[str]) -> dict[int, l
             if key is not None and key[0] == topic and (segments := segments_of(f"{root}/{name}")):
                 start, synced, cleaned = (offsets.get(key, 0) for offsets in checkpoints)
                 copies.setdefault(key[1], []).append(_ReplicaFiles(f"{root}/{name}", segments, start, synced, cleaned))
+            elif key is not None and key[0].partition(NAME_SEPARATOR)[2] == topic:
+                of_tenants.add(key[0])
     if not copies:
-        raise StorageError(f"{', '.join(directories)}: there are no records of the topic {topic}")
+        hint = (
+            f". A tenant's topic is stored as TENANT.TOPIC; there is {some_of(sorted(of_tenants))}"
+            if of_tenants
+            else ""
+        )
+        raise StorageError(f"{', '.join(directories)}: there are no records of the topic {topic}{hint}")
     return copies
 
 

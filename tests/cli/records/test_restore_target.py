@@ -127,6 +127,22 @@ def test_a_limit_on_timestamps_does_not_reject_restored_records(moldau: Commands
     assert len(records(moldau, "again")) == 16
 
 
+def test_records_without_a_key_from_before_compaction_name_the_cause_and_a_way_out(
+    moldau: Commands, restore: Callable[..., str]
+) -> None:
+    moldau("topic alter prices -X cleanup.policy=delete -X retention.ms=-1")
+    producer = Producer({"bootstrap.servers": moldau.bootstrap})
+    producer.produce("prices", b"no key", partition=1)
+    producer.flush(60)
+    moldau("topic alter prices -X cleanup.policy=compact")
+    error = restore("again", expected=Exit.ERROR)
+    assert "topic again is compacted, and rejects records without a key" in error
+    moldau("topic create whole" + error.partition("topic create NAME")[2].partition("`")[0])
+    restore("whole")
+    assert len(records(moldau, "whole")) == 9
+    assert "--key-separator" in restore("again", "--as-new", expected=Exit.ERROR)
+
+
 def test_the_replication_factor_is_asked_for_and_a_lower_one_is_reported(
     moldau: Commands, restore: Callable[..., str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -66,6 +66,13 @@ def test_only_what_a_consumer_would_get(tmp_path: Path) -> None:
     assert "ends within a batch" in complaints[0]
 
 
+def test_the_stored_names_of_tenants_topics_are_suggested(tmp_path: Path) -> None:
+    for name in ("red.orders-0", "red.orders-1", "blue.orders-0", "red.old-orders-0"):
+        (tmp_path / name).mkdir()
+    with pytest.raises(StorageError, match=r"TENANT\.TOPIC; there is blue\.orders, red\.orders$"):
+        values([], tmp_path)
+
+
 @pytest.fixture
 def stopped(tmp_path: Path) -> Path:
     """A stopped node with three segments of one record each in orders-0, and none in orders-1."""
