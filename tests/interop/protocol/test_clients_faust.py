@@ -30,10 +30,13 @@ PATIENCE_S = 120.0  # on a busy machine a worker takes a while to start
 
 @contextmanager
 def worker(broker: BrokerProcess, prefix: str, directory: Path) -> Iterator[None]:
-    """A worker that runs meanwhile, its log in `directory`."""
-    arguments = (sasl_of(broker).bootstrap, prefix, str(directory / "data"), *ALICE, "worker", "-l", "info")
+    """A worker that has restored its table and runs meanwhile, its log in `directory`."""
+    # The `worker` command overrides the app's `web_enabled`, and would listen on a fixed port.
+    command = ("worker", "--without-web", "-l", "info")
+    arguments = (sasl_of(broker).bootstrap, prefix, str(directory / "data"), *ALICE, *command)
     line, place = foreign.command("faust", *arguments)
-    with (directory / f"worker-{uuid.uuid4().hex[:6]}.log").open("wb") as log:
+    log_path = directory / f"worker-{uuid.uuid4().hex[:6]}.log"
+    with log_path.open("wb") as log:
         process = subprocess.Popen(
             line,
             cwd=place,
@@ -42,7 +45,15 @@ def worker(broker: BrokerProcess, prefix: str, directory: Path) -> Iterator[None
             stderr=log,
             env={**os.environ, "PYTHONWARNINGS": "ignore"},
         )
+
+    def is_ready() -> bool:
+        assert process.poll() is None, log_path.read_text()
+        return "Worker ready" in log_path.read_text()
+
     try:
+        # After a restore Faust resumes its input before it seeks to the committed offsets. A record that it
+        # fetches during that seek never reaches the agent.
+        wait_until("the worker is ready", is_ready, PATIENCE_S)
         yield
     finally:
         process.send_signal(signal.SIGTERM)
