@@ -71,6 +71,7 @@ class FetchedPartition(NamedTuple):
     next_position: int
     batches: list[RecordBatch]  # data batches only, with verified checksums
     end: int  # the last stable offset or the high watermark, by isolation level
+    first_batch: RecordBatch | None = None  # of the response, even if it is a marker or aborted
 
     def records(self) -> Iterator[Record]:
         """Record by record, from `position` on. Raises CorruptData."""
@@ -337,9 +338,8 @@ class BulkReader:
         # has more data would starve the others.
         del self._positions[key]
         self._positions[key] = next_position = batches[-1].next_offset
-        return FetchedPartition(
-            *key, position, next_position, list(committed_batches(batches, data.aborted_transactions or [])), end
-        )
+        committed = list(committed_batches(batches, data.aborted_transactions or []))
+        return FetchedPartition(*key, position, next_position, committed, end, batches[0])
 
 
 def _readable(links: Iterable[BrokerConnection], timeout_s: float) -> list[BrokerConnection]:

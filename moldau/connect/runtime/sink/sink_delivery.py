@@ -11,9 +11,11 @@ from confluent_kafka import Message
 
 from moldau.connect.batching import BatchingSink, Reject, TargetUnavailable
 from moldau.connect.connector import BadRecords, SinkConnector
+from moldau.connect.fingerprinting import FingerprintingSink
 from moldau.connect.records import Offsets, SinkRecord, TopicPartition
 from moldau.connect.runtime.outage import Outage
 from moldau.connect.runtime.sink.dead_letter_queue import DeadLetterQueue, Failure, FailureStage
+from moldau.connect.runtime.sink.history_check import last_records
 from moldau.connect.runtime.sink.sink_conversion import SinkBatch
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, WorkerTask
 from moldau.worker.tracing import HEADER, Tracer
@@ -112,6 +114,8 @@ class SinkDelivery:
         self._count = _Count(len(batch.records))
         if isinstance(self._sink, BatchingSink):
             self._sink.reject = self._rejecter(batch.sources, self._count)
+        if isinstance(self._sink, FingerprintingSink):
+            self._sink.last_records = last_records(batch.sources, is_one_partition=len(batch.after) == 1)
         try:
             if self._tracer is None:
                 finish = self._sink.begin_put(batch.records)

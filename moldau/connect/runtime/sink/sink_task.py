@@ -26,12 +26,14 @@ from moldau.client.errors import NotFound, Unreachable
 from moldau.client.net.tls_renewal import TlsErrorLog, TlsWatch
 from moldau.connect.batching import BatchingSink, TargetUnavailable
 from moldau.connect.connector import SinkConnector
+from moldau.connect.fingerprinting import FingerprintingSink
 from moldau.connect.records import TopicPartition
 from moldau.connect.runtime.acls import require_sink_rights
 from moldau.connect.runtime.config import MAX_POLL_RECORDS, ConnectorConfig, SinkSettings
 from moldau.connect.runtime.outage import Outage, RegistryOutage
 from moldau.connect.runtime.sink.dead_letter_queue import DeadLetterQueue
 from moldau.connect.runtime.sink.deleted_records import DeletedRecords
+from moldau.connect.runtime.sink.history_check import SinkHistoryCheck
 from moldau.connect.runtime.sink.sink_conversion import SinkConversion
 from moldau.connect.runtime.sink.sink_delivery import SinkDelivery
 from moldau.connect.runtime.sink.topic_ids import SinkTopicIds
@@ -119,7 +121,10 @@ class SinkTask:
         self._ends: dict[TopicPartition, int] = {}  # with --once: the end offsets at the assignment
         # Only the consumer's login: an admin client warns about each of its other settings.
         login = {name: value for name, value in client.items() if name.startswith(_LOGIN)}
-        self._cluster = Admin(replace(connection, settings={**connection.settings, **login}))
+        logged_in = replace(connection, settings={**connection.settings, **login})
+        self._cluster = Admin(logged_in)
+        read_committed = self._connection.settings.get("isolation.level") != "read_uncommitted"
+        self._history = SinkHistoryCheck(logged_in, group_of(config.name), read_committed=read_committed)
         self._topic_ids = SinkTopicIds(self._cluster)
         self._outage = RegistryOutage(task, worker)
         self._held: list[Message] = []  # read, but not converted because the schema registry is unavailable
@@ -383,7 +388,11 @@ class SinkTask:
         self._deleted.check(self._consumer, messages, after)
         # A producer that is faster than the sink would keep --once from ever seeing the end.
         self._at_end.update(place for place, offset in after.items() if offset >= self._ends.get(place, math.inf))
-        self._delivery.put(self._conversion.convert(messages, after), after)
+        converted = self._conversion.convert(messages, after)
+        if isinstance(self._sink, FingerprintingSink):
+            # Only now, because messages that could not be converted yet come again.
+            self._history.advance(_last_offsets(messages[:1] if len(after) == 1 else messages[::-1]), after)
+        self._delivery.put(converted, after)
 
     def _commit(self, *, draining: bool) -> bool:
         """Flush the sink and commit the offsets that it returns. Returns False if the target is unavailable."""
@@ -431,6 +440,8 @@ class SinkTask:
             self._unopened = []
         except TargetUnavailable as error:
             self._target.failed(error)
+        if isinstance(self._sink, FingerprintingSink):
+            self._history.assign(self._sink, own)
         self._consumer.assign([KafkaPartition(*place, own.get(place, OFFSET_INVALID)) for place in places])
         self._assigned = set(places)
         self._deleted.assign(own)

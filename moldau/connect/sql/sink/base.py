@@ -18,7 +18,8 @@ from typing import TypeVar
 import sqlalchemy as sa
 
 from moldau.connect.batching import TargetUnavailable
-from moldau.connect.connector import BadRecords, SinkConnector
+from moldau.connect.connector import BadRecords
+from moldau.connect.fingerprinting import FingerprintingSink
 from moldau.connect.log_records import OmissionWarnings
 from moldau.connect.records import Offsets, RowRecords, SinkRecord, TopicPartition
 from moldau.connect.retries import RetryPolicy
@@ -46,7 +47,7 @@ class _TrialEnded(Exception):
     """Rolls back a transaction that only looked for bad records."""
 
 
-class BaseSqlSink(SinkConnector):
+class BaseSqlSink(FingerprintingSink):
     """A subclass declares the other settings, and translates them to `SinkOptions`."""
 
     insert_mode = Setting(
@@ -72,7 +73,6 @@ class BaseSqlSink(SinkConnector):
     )
     exact_numbers = True
     reads_log_keys = True
-    stores_offsets = True
     _database: Database | None = None
     _unfinished: ExitStack | None = None  # the transaction whose rows are sent but not yet committed
 
@@ -145,6 +145,12 @@ class BaseSqlSink(SinkConnector):
     def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
         return self._offsets.open(partitions, self.topic_ids)
 
+    def stored_fingerprints(self) -> Mapping[TopicPartition, str]:
+        return self._offsets.fingerprints
+
+    def mark_lost(self, offsets: Offsets) -> None:
+        self._offsets.mark_lost(offsets)
+
     def change_offsets(self, offsets: Mapping[TopicPartition, int | None] | None) -> None:
         self._offsets.change(offsets)
 
@@ -208,7 +214,7 @@ class BaseSqlSink(SinkConnector):
         def attempt() -> ExitStack:
             with ExitStack() as transaction:
                 transaction.enter_context(self._db.transaction())
-                self._offsets.move(after)  # first: a task that lost its partitions gets no further
+                self._offsets.move(after, self.last_records)  # first: a task that lost its partitions gets no further
                 self._write(records)
                 return transaction.pop_all()
 

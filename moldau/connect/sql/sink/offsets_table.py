@@ -1,13 +1,16 @@
 """The offsets of SQL sinks, stored in the target database and updated in the same transaction as the rows.
 
-    moldau_connect_offsets   connector | topic | partition | next_offset | topic_id
+    moldau_connect_offsets   connector | topic | partition | next_offset | topic_id | last_record
 
 An update requires the offset that this task last wrote, so a worker that lost a partition without noticing cannot
 duplicate its successor's rows. `topic_id` is NULL until a sink has opened the partition; earlier releases had no such
 column.
 
-Those releases also let columns round values. Their sinks keep doing so: when the column is added, each gets a row with
-the topic `moldau:rounds`, which is no valid topic name.
+`last_record` is `OFFSET:FINGERPRINT` of the record before `next_offset`, or `OFFSET:lost`. It counts only while its
+offset fits, because an earlier release moves `next_offset` alone.
+
+Earlier releases also let columns round values. Their sinks keep doing so: when `topic_id` is added, each gets a row
+with the topic `moldau:rounds`, which is no valid topic name.
 
 A sink that meets a constrained column such as `level` (see `own_columns`) notes its age in a row with the topic
 `moldau:new`: 1 if it had no offsets at its start, and otherwise 0.
@@ -22,6 +25,7 @@ from contextlib import suppress
 import sqlalchemy as sa
 from sqlalchemy.dialects import mysql
 
+from moldau.connect.fingerprinting import LOST, LastRecord
 from moldau.connect.records import Offsets, SinkRecord, TopicPartition
 from moldau.connect.sql.database import OFFSETS_TABLE, Database, TableName
 
@@ -40,6 +44,7 @@ _TABLE = sa.Table(
     sa.Column("partition", sa.Integer, primary_key=True, autoincrement=False),
     sa.Column("next_offset", sa.BigInteger, nullable=False),
     sa.Column("topic_id", sa.String(36)),
+    sa.Column("last_record", sa.String(40)),
     mysql_engine="InnoDB",
     mariadb_engine="InnoDB",
 )
@@ -54,6 +59,7 @@ _MOVE = (  # built once: SQLAlchemy takes longer to build it than to run it
     .values(next_offset=sa.bindparam("after"))
 )
 _MOVE_IN_TOPIC = _MOVE.where(_TABLE.c.topic_id == sa.bindparam("of_id"))
+_NOTICED_BY = {"topic_id": "a recreated topic", "last_record": "a topic that was restored from a backup"}
 
 
 class OffsetsMoved(RuntimeError):
@@ -65,6 +71,7 @@ class SinkOffsetsTable:
 
     def __init__(self, database: Database, connector: str) -> None:
         self.known: dict[TopicPartition, int] = {}
+        self.fingerprints: dict[TopicPartition, str] = {}  # as of the last `open`
         self._db = database
         self._connector = connector
         self._ids: Mapping[str, str] = {}
@@ -72,38 +79,43 @@ class SinkOffsetsTable:
         self._reopened: set[TopicPartition] = set()  # since the last batch
         self._is_age_noted = False
         self._create_table()
-        self._has_ids = self._has_id_column() or self._add_id_column()
+        self._has_ids = self._has_column("topic_id") or self._add_column("topic_id")
+        self._has_fingerprints = self._has_column("last_record") or self._add_column("last_record")
 
     def _create_table(self) -> None:
         try:
             with self._db.transaction():
                 _TABLE.create(self._db.connection, checkfirst=True)
         except (sa.exc.IntegrityError, sa.exc.ProgrammingError, sa.exc.OperationalError) as error:
-            if error.connection_invalidated or not self._has_id_column():  # else another task has just created it
+            if error.connection_invalidated or not self._has_column("topic_id"):  # else another task just created it
                 raise
 
-    def _has_id_column(self) -> bool:
+    def _has_column(self, column: str) -> bool:
         with self._db.transaction():
             table = self._db.find(_NAME)
-        return table is not None and "topic_id" in table.columns
+        return table is not None and column in table.columns
 
-    def _add_id_column(self) -> bool:
+    def _add_column(self, column: str) -> bool:
         try:
             with self._db.transaction():
-                self._db.add_columns(_NAME, {"topic_id": _TABLE.c.topic_id.type})
-                connectors = sa.select(_TABLE.c.connector).distinct().where(_TABLE.c.topic != _ROUNDS)
-                for connector in self._db.connection.scalars(connectors).all():
-                    row = {"connector": connector, "topic": _ROUNDS, "partition": 0, "next_offset": 0}
-                    self._db.connection.execute(_TABLE.insert().values(row))
+                self._db.add_columns(_NAME, {column: _TABLE.c[column].type})
+                if column == "topic_id":
+                    self._note_rounding_sinks()
         except self._db.statement_errors as error:
-            if not self._has_id_column():  # else another task has just added it
+            if not self._has_column(column):  # else another task has just added it
                 logger.warning(
-                    "%s cannot notice a recreated topic (%s); as the table's owner, run: "
-                    "ALTER TABLE %s ADD COLUMN topic_id varchar(36)",
-                    *(self._connector, str(error).partition("\n")[0], OFFSETS_TABLE),
+                    "%s cannot notice %s (%s); as the table's owner, run: ALTER TABLE %s ADD COLUMN %s %s",
+                    *(self._connector, _NOTICED_BY[column], str(error).partition("\n")[0]),
+                    *(OFFSETS_TABLE, column, str(_TABLE.c[column].type).lower()),
                 )
                 return False
         return True
+
+    def _note_rounding_sinks(self) -> None:
+        connectors = sa.select(_TABLE.c.connector).distinct().where(_TABLE.c.topic != _ROUNDS)
+        for connector in self._db.connection.scalars(connectors).all():
+            row = {"connector": connector, "topic": _ROUNDS, "partition": 0, "next_offset": 0}
+            self._db.connection.execute(_TABLE.insert().values(row))
 
     def rounds(self) -> bool:
         """Whether the connector began in a release that let columns round values."""
@@ -131,18 +143,23 @@ class SinkOffsetsTable:
         """The stored offsets of these partitions; 0 where the offset is that of another topic of the same name."""
         self._ids = dict(topic_ids) if self._has_ids else {}
         stored_id = _TABLE.c.topic_id if self._has_ids else sa.null()
-        mine = sa.select(_TABLE.c.topic, _TABLE.c.partition, _TABLE.c.next_offset, stored_id)
+        stored_record = _TABLE.c.last_record if self._has_fingerprints else sa.null()
+        mine = sa.select(_TABLE.c.topic, _TABLE.c.partition, _TABLE.c.next_offset, stored_id, stored_record)
+        self.fingerprints = {}
         wanted = set(partitions)
         offsets: dict[TopicPartition, int] = {}
         self._db.take_over(self._lock_names(partitions))
         with self._db.transaction():
             found = self._db.connection.execute(mine.where(_TABLE.c.connector == self._connector)).all()
-            for topic, number, offset, topic_id in found:
+            for topic, number, offset, topic_id, last_record in found:
                 place = TopicPartition(topic, number)
                 if place not in wanted:
                     continue
                 offsets[place] = offset
                 current = self._ids.get(topic, topic_id)
+                last_offset, _, fingerprint = (last_record or "").partition(":")
+                if last_offset == str(offset - 1) and topic_id in (None, current):
+                    self.fingerprints[place] = fingerprint
                 if current == topic_id:
                     continue
                 if topic_id is not None:
@@ -158,6 +175,18 @@ class SinkOffsetsTable:
         self._reopened |= self._opened & offsets.keys()
         self._opened |= wanted
         return offsets
+
+    def mark_lost(self, offsets: Offsets) -> None:
+        """Store that the records before these offsets are lost, if the table has the column for it."""
+        with self._db.transaction():
+            for place, offset in sorted(offsets.items()):
+                if lost := self._last_record_column(LastRecord(offset - 1, LOST)):
+                    row = _TABLE.update().where(self._of(place), _TABLE.c.next_offset == offset)
+                    self._db.connection.execute(row.values(lost))
+
+    def _last_record_column(self, record: LastRecord | None) -> dict[str, str | None]:
+        text = None if record is None else f"{record.offset}:{record.fingerprint}"
+        return {"last_record": text} if self._has_fingerprints else {}
 
     def close(self, partitions: Sequence[TopicPartition]) -> None:
         for place in partitions:
@@ -184,23 +213,27 @@ class SinkOffsetsTable:
             "the stored offsets have moved"
         )
 
-    def move(self, after: Offsets) -> None:
+    def move(self, after: Offsets, last_records: Mapping[TopicPartition, LastRecord]) -> None:
         """Compare and set the offsets, in a transaction. Raises OffsetsMoved."""
         self.hold(after)
         for place, offset in sorted(after.items()):  # in one order, or two tasks could deadlock
             known, topic_id = self.known.get(place), self._ids.get(place.topic)
+            columns = self._last_record_column(last_records.get(place))
             if known is None:
                 try:
-                    self._insert(place, offset, topic_id)
+                    self._insert(place, offset, topic_id, **columns)
                 except sa.exc.IntegrityError:
                     raise self._moved(place) from None
-            elif not self._compare_and_set(place, known, offset, topic_id):
+            elif not self._compare_and_set(place, known, offset, topic_id, **columns):
                 raise self._moved(place)
 
-    def _compare_and_set(self, place: TopicPartition, known: int, offset: int, topic_id: str | None) -> bool:
+    def _compare_and_set(
+        self, place: TopicPartition, known: int, offset: int, topic_id: str | None, **columns: str | None
+    ) -> bool:
         connection = self._db.connection
-        values = {"name": self._connector, "of_topic": place.topic, "of_partition": place.partition}
+        values: dict[str, object] = {"name": self._connector, "of_topic": place.topic, "of_partition": place.partition}
         values |= {"known": known, "after": offset, **({"of_id": topic_id} if topic_id else {})}
+        values |= columns  # a parameter with a column's name is added to SET
         move = _MOVE_IN_TOPIC if topic_id else _MOVE
         if connection.dialect.supports_sane_rowcount:
             return connection.execute(move, values).rowcount == 1
@@ -223,9 +256,11 @@ class SinkOffsetsTable:
                 if offset is not None:
                     self._insert(place, offset, None)
 
-    def _insert(self, place: TopicPartition, offset: int, topic_id: str | None) -> None:
+    def _insert(self, place: TopicPartition, offset: int, topic_id: str | None, **columns: str | None) -> None:
         row = {"connector": self._connector, "topic": place.topic, "partition": place.partition, "next_offset": offset}
-        self._db.connection.execute(_TABLE.insert().values(row | ({"topic_id": topic_id} if topic_id else {})))
+        self._db.connection.execute(
+            _TABLE.insert().values(row | columns | ({"topic_id": topic_id} if topic_id else {}))
+        )
 
     def _of(self, place: TopicPartition) -> sa.ColumnElement[bool]:
         columns = _TABLE.c

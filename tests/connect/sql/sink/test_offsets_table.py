@@ -9,9 +9,10 @@ import pytest
 import sqlalchemy as sa
 
 from moldau.connect import SinkRecord, TopicPartition
+from moldau.connect.fingerprinting import LastRecord
 from moldau.connect.sql.postgresql import takeover
 from moldau.connect.sql.sink.connector import SqlSink
-from moldau.connect.sql.sink.offsets_table import OffsetsMoved
+from moldau.connect.sql.sink.offsets_table import OffsetsMoved, SinkOffsetsTable
 from tests.connect.sql.conftest import Target
 from tests.support.apps.connect_rig import until
 
@@ -20,6 +21,7 @@ WITHOUT_TOPIC_IDS = """CREATE TABLE moldau_connect_offsets (
     connector VARCHAR(250) NOT NULL, topic VARCHAR(250) NOT NULL, "partition" INTEGER NOT NULL,
     next_offset BIGINT NOT NULL, PRIMARY KEY (connector, topic, "partition")
 )"""
+WITH_TOPIC_IDS = WITHOUT_TOPIC_IDS.replace("PRIMARY KEY", "topic_id VARCHAR(36), PRIMARY KEY")
 
 
 def _offset(target: Target, topic_id: str) -> int:
@@ -36,7 +38,7 @@ def test_an_offset_without_id_is_kept_and_one_of_another_topic_is_not(target: Ta
     target.sql(WITHOUT_TOPIC_IDS)
     target.sql("INSERT INTO moldau_connect_offsets VALUES ('c', 't', 0, 10)")
     assert [_offset(target, "first"), _offset(target, "first")] == [10, 10]
-    assert target.sql("SELECT * FROM moldau_connect_offsets WHERE topic = 't'") == [("c", "t", 0, 10, "first")]
+    assert target.sql("SELECT * FROM moldau_connect_offsets WHERE topic = 't'") == [("c", "t", 0, 10, "first", None)]
     assert _offset(target, "second") == 0
 
 
@@ -98,3 +100,44 @@ def test_a_task_that_froze_in_its_transaction_is_fenced(postgresql: Target, monk
     frozen.stop()
     successor.stop()
     assert postgresql.sql("SELECT count(*) FROM t") == [(10,)]
+
+
+def _fingerprints(target: Target) -> dict[TopicPartition, str]:
+    sink = _opened(target)
+    sink.stop()
+    return dict(sink.stored_fingerprints())
+
+
+def test_a_fingerprint_counts_only_for_the_offset_that_it_was_stored_with(target: Target) -> None:
+    target.sql(WITH_TOPIC_IDS)
+    sink = _opened(target)
+    for offset in (0, 1):  # the row is inserted, and then updated
+        sink.last_records = {PLACE: LastRecord(offset, "00112233aabbccdd")}
+        sink.put(_numbers(range(offset, offset + 1)))
+        assert _fingerprints(target) == {PLACE: "00112233aabbccdd"}
+    assert target.sql("SELECT * FROM moldau_connect_offsets") == [("c", "t", 0, 2, None, "1:00112233aabbccdd")]
+    sink.mark_lost({PLACE: 2})
+    sink.stop()
+    assert _fingerprints(target) == {PLACE: "lost"}
+    target.sql("UPDATE moldau_connect_offsets SET next_offset = 3")  # as an earlier release does
+    assert _fingerprints(target) == {}
+
+
+def test_a_sink_that_may_not_alter_its_offsets_table_works_without_fingerprints(
+    postgresql: Target, caplog: pytest.LogCaptureFixture
+) -> None:
+    postgresql.sql(WITH_TOPIC_IDS)
+    postgresql.sql("GRANT ALL ON moldau_connect_offsets TO pg_write_all_data")
+    sink = _opened(postgresql)
+    postgresql.sql("ALTER TABLE moldau_connect_offsets DROP COLUMN last_record")
+    with sink._db.transaction():
+        sink._db.execute("SET ROLE pg_write_all_data")
+    table = SinkOffsetsTable(sink._db, "c")
+    for offset in (1, 2):
+        table.open([PLACE], {})
+        with sink._db.transaction():
+            table.move({PLACE: offset}, {PLACE: LastRecord(offset - 1, "00112233aabbccdd")})
+    table.mark_lost({PLACE: 2})
+    sink.stop()
+    assert postgresql.sql("SELECT * FROM moldau_connect_offsets") == [("c", "t", 0, 2, None)]
+    assert "run: ALTER TABLE moldau_connect_offsets ADD COLUMN last_record varchar(40)" in caplog.text

@@ -1,0 +1,84 @@
+"""Fingerprints of records, which tell whether a stored offset still belongs to a partition's history.
+
+After a restore from a backup, or an unclean election, a topic keeps its id and new records take the offsets of the lost
+ones. Leader epochs can repeat too, so only the record itself shows the difference.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import struct
+import time
+from collections.abc import Callable, Mapping
+
+from moldau.client.config import Connection
+from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition, OffsetOutOfRange
+from moldau.client.model import PartitionKey
+from moldau.core.base.errors import ErrorCode, KafkaError
+
+_HEAD = struct.Struct(">?qq")
+_READ_S = 0.1
+_FETCH_BYTES = 16 << 10  # a broker returns a larger batch whole
+
+
+def fingerprint(timestamp: int, key: bytes | None, value: bytes | None, *, is_delivered: bool = True) -> str:
+    """16 hexadecimal digits. They are stored, so the formula must not change.
+
+    `is_delivered` is False for a transaction marker or an aborted record: a restore aborts the transactions that were
+    open at the backup, although their records were committed later.
+    """
+    digest = hashlib.sha256(_HEAD.pack(is_delivered, timestamp, len(key or b"")))
+    digest.update(key or b"")
+    digest.update(value or b"")
+    return digest.hexdigest()[:16]
+
+
+def read_fingerprints(
+    reader: BulkReader, offsets: Mapping[PartitionKey, int], waiting: Callable[[], None]
+) -> dict[PartitionKey, str]:
+    """The fingerprints of the records at `offsets`, except those that retention or compaction has removed.
+
+    The offsets must be before the high watermarks, and `reader` must have no other partitions. `waiting` is called
+    while a broker is down or a transaction is open, and may raise. Raises what `BulkReader.read` raises.
+    """
+    fingerprints: dict[PartitionKey, str] = {}
+    reader.seek(offsets)
+    while reader.positions:
+        try:
+            parts = reader.read(_READ_S)
+        except OffsetOutOfRange as deleted:
+            reader.forget([deleted.key])
+            continue
+        for part in parts:
+            reader.forget([(part.topic, part.partition)])
+            if first := _at_position(part):
+                fingerprints[part.topic, part.partition] = first
+        if not parts:
+            waiting()
+    return fingerprints
+
+
+def fetch_fingerprints(
+    connection: Connection, offsets: Mapping[PartitionKey, int], *, read_committed: bool = True
+) -> dict[PartitionKey, str]:
+    """`read_fingerprints` with a reader of its own. Raises KafkaError if nothing arrives within the timeout."""
+    deadline_s = time.monotonic() + connection.timeout_s
+
+    def waiting() -> None:
+        if time.monotonic() > deadline_s:
+            (topic, partition), offset = next(iter(reader.positions.items()))
+            reason = reader.problem or "a transaction is still open"
+            raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, f"cannot read {topic}-{partition}, offset {offset}: {reason}")
+
+    with BulkReader(connection, read_committed=read_committed, partition_max_bytes=_FETCH_BYTES) as reader:
+        return read_fingerprints(reader, offsets, waiting)
+
+
+def _at_position(part: FetchedPartition) -> str:
+    batch = part.first_batch
+    assert batch is not None
+    is_delivered = bool(part.batches) and part.batches[0] is batch
+    for record in batch.records():
+        if record.offset == part.position:
+            return fingerprint(record.timestamp, record.key, record.value, is_delivered=is_delivered)
+    return ""

@@ -1,0 +1,111 @@
+"""Stops a sink whose stored offsets belong to records that the topic has lost, as after a restore from a backup."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from confluent_kafka import Message
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.client.consumer.bulk_reader import BulkReader
+from moldau.client.consumer.fingerprints import fetch_fingerprints, fingerprint
+from moldau.client.errors import TlsFailed, UnsupportedApi
+from moldau.client.model import LATEST, PartitionKey
+from moldau.client.net.authentication import can_log_in
+from moldau.connect.fingerprinting import LOST, FingerprintingSink, LastRecord
+from moldau.connect.records import Offsets, TopicPartition
+from moldau.connect.runtime.tasks import ConnectorTaskFailed
+from moldau.core.base.errors import CorruptData, MoldauError
+
+logger = logging.getLogger("moldau.connect")
+
+_LISTED_MAX = 5
+
+
+class SinkHistoryLost(ConnectorTaskFailed):
+    """The sink would skip or repeat records. Only the user can choose where it continues."""
+
+
+class SinkLogWentBack(MoldauError):
+    """A running task got offsets that it had read before. Its restart checks the stored offsets."""
+
+
+def last_records(messages: Sequence[Any], *, is_one_partition: bool) -> dict[TopicPartition, LastRecord]:
+    """The last of the messages in each partition."""
+    messages = messages[-1:] if is_one_partition else messages
+    places = zip(map(Message.topic, messages), map(Message.partition, messages), strict=True)
+    last: dict[Any, Any] = dict(zip(places, messages, strict=True))
+    return {
+        TopicPartition(*place): LastRecord(
+            message.offset(), fingerprint(message.timestamp()[1], message.key(), message.value())
+        )
+        for place, message in last.items()
+    }
+
+
+class SinkHistoryCheck:
+    """Compares the offsets of one task's sink with its partitions."""
+
+    def __init__(self, connection: Connection, group: str, *, read_committed: bool) -> None:
+        self._connection = connection
+        self._group = group
+        self._read_committed = read_committed
+        self._next_offsets: dict[TopicPartition, int] = {}
+
+    def assign(self, sink: FingerprintingSink, offsets: Offsets) -> None:
+        """Check the offsets that `open` has returned. Raises SinkHistoryLost, Unreachable, KafkaError."""
+        self._next_offsets = {place: offset for place, offset in offsets.items() if offset > 0}
+        try:
+            lost = self._lost(sink)
+        except (UnsupportedApi, CorruptData, TlsFailed) as error:
+            # librdkafka supports older brokers and message formats, and may trust other certificates.
+            logger.warning("%s cannot notice a topic that was restored from a backup: %s", sink.name, error)
+            self._next_offsets.clear()
+            return
+        if lost:
+            sink.mark_lost(lost)  # the log grows, and retention or compaction may remove the evidence
+            raise SinkHistoryLost(self._explanation(sink.name, lost))
+
+    def advance(self, first: Mapping[PartitionKey, int], after: Offsets) -> None:
+        """Take note of a poll's first offsets and those after it. Raises SinkLogWentBack."""
+        for (topic, partition), offset in first.items():
+            if offset < self._next_offsets.get(TopicPartition(topic, partition), 0):
+                raise SinkLogWentBack(f"{topic}-{partition} went back to offset {offset}")
+        self._next_offsets.update(after)
+
+    def _lost(self, sink: FingerprintingSink) -> Offsets:
+        offsets, stored = dict(self._next_offsets), sink.stored_fingerprints()
+        if not offsets:
+            return {}
+        if not can_log_in(self._connection.settings):
+            raise UnsupportedApi("the check does not support its login or key store")
+        with BulkReader(self._connection) as reader:
+            ends = reader.offsets(offsets, LATEST, with_open=True)
+        lost = {place for place, offset in offsets.items() if offset > ends[place] or stored.get(place) == LOST}
+        if unproven := lost - stored.keys():
+            # Earlier releases stored no topic id either. A deleted topic takes its groups' offsets with it.
+            for place in unproven - Admin(self._connection).committed(self._group).keys():
+                logger.warning(
+                    "%s: %s-%d ends before the stored offset %d, and is taken for a new topic",
+                    *(sink.name, *place, self._next_offsets.pop(place)),
+                )
+                lost.remove(place)
+        wanted = {(place.topic, place.partition): offsets[place] - 1 for place in offsets.keys() & stored.keys() - lost}
+        for key, current in fetch_fingerprints(self._connection, wanted, read_committed=self._read_committed).items():
+            if current != stored[place := TopicPartition(*key)]:
+                lost.add(place)
+        return {place: offsets[place] for place in sorted(lost)}
+
+    def _explanation(self, name: str, lost: Offsets) -> str:
+        listed = [f"{topic}-{partition} at offset {offset - 1}" for (topic, partition), offset in lost.items()]
+        more = f" and {len(listed) - _LISTED_MAX} more" if len(listed) > _LISTED_MAX else ""
+        return (
+            f"{name} has written records that its topics no longer have ({', '.join(listed[:_LISTED_MAX])}{more}), as "
+            f"after a restore from a backup, and would skip or repeat records. To continue at the offsets of the group "
+            f"{self._group}, run `moldau connector stop {name}`, `moldau connector offsets {name} --output json > "
+            f"FILE`, `moldau connector offsets {name} --set FILE` and `moldau connector resume {name}`. Give a "
+            "partition that FILE lacks the offset 0. To write everything again, use --reset instead of --set"
+        )

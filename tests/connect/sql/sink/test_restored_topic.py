@@ -1,0 +1,171 @@
+"""A sink stops when its topic has lost records that it wrote, and only then."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.connect.runtime.config import validate_config
+from moldau.connect.runtime.offsets import offset_admin
+from moldau.connect.runtime.sink.history_check import SinkHistoryLost
+from moldau.connect.runtime.worker_settings import WorkerSettings
+from tests.connect.sql.conftest import Target
+from tests.support.apps.connect_rig import QUICK, ConnectRig, until
+from tests.support.brokers.in_process import InProcessBroker
+
+pytestmark = pytest.mark.slow
+
+PLACE = ("lines", 0)
+
+
+class Node:
+    """A broker that can go back to a backup, and a sink that reads from it."""
+
+    def __init__(self, directory: Path, target: Target) -> None:
+        self._directory = directory
+        self._target = target
+        self._settings = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}
+        self.broker = InProcessBroker(directory / "data", self._settings)
+        self.broker.start()
+        self._settings["listeners"] = f"PLAINTEXT://127.0.0.1:{self.broker.port}"
+        self.connection = Connection.build(f"127.0.0.1:{self.broker.port}", "")
+        self.admin = Admin(self.connection)
+        self.admin.create_topic("lines", 2, 1, {})
+        self.rig = ConnectRig(directory, self.connection)
+        self.config = {
+            "name": "c",
+            "connector.class": "JdbcSink",
+            "topics": "lines",
+            "connection.url": target.url,
+            "auto.create": "true",
+            "value.converter.schemas.enable": "false",
+        }
+
+    def produce(self, *numbers: int, partition: int = 0) -> None:
+        producer = self.connection.producer({})
+        for number in numbers:
+            producer.produce("lines", b'{"n":%d}' % number, partition=partition)
+        producer.flush()
+
+    def run_sink(self) -> BaseException | None:
+        return self.rig.once(self.config).failure
+
+    def back_up(self) -> None:
+        shutil.copytree(self._directory / "data", self._directory / "backup")
+
+    def restore(self) -> None:
+        self.broker.stop()
+        self.broker = InProcessBroker(self._directory / "backup", self._settings)
+        self.broker.start()
+        self.admin = Admin(self.connection)
+
+    def lose_written_records(self) -> None:
+        self.produce(1, 2)
+        assert self.run_sink() is None
+        self.back_up()
+        self.produce(3, 4)
+        self.produce(5, partition=1)
+        assert self.run_sink() is None
+        self.restore()
+
+    def rows(self) -> list[int]:
+        return [number for (number,) in self._target.sql('SELECT n FROM "lines" ORDER BY n')]
+
+
+@pytest.fixture
+def node(tmp_path: Path, sqlite: Target) -> Iterator[Node]:
+    started = Node(tmp_path, sqlite)
+    yield started
+    started.broker.stop()
+
+
+def test_other_records_at_its_offsets_stop_a_sink_until_the_offsets_are_set(node: Node) -> None:
+    node.lose_written_records()
+    node.produce(101, 102, 103)
+    node.produce(104, partition=1)
+    failure = node.run_sink()
+    assert isinstance(failure, SinkHistoryLost)
+    assert "(lines-0 at offset 3, lines-1 at offset 0)" in str(failure)
+    assert "moldau connector offsets c --set FILE" in str(failure)
+    assert node.rows() == [1, 2, 3, 4, 5]
+
+    settings = WorkerSettings(QUICK)
+    listed = offset_admin.list_offsets("c", settings, node.connection, is_source=False)
+    listed.append({"partition": {"kafka_topic": "lines", "kafka_partition": 1}, "offset": {"kafka_offset": 0}})
+    changes = offset_admin.parse_offset_changes({"offsets": listed})
+    offset_admin.alter_offsets(validate_config(node.config, settings), settings, node.connection, changes)
+    assert node.run_sink() is None
+    assert node.rows() == [1, 2, 3, 4, 5, 101, 102, 103, 104]
+
+
+def test_a_shorter_log_stops_a_sink_also_after_the_evidence_is_gone(node: Node) -> None:
+    node.lose_written_records()
+    assert isinstance(node.run_sink(), SinkHistoryLost)
+    node.produce(101, 102, 103)
+    node.admin.delete_records({PLACE: 4})
+    assert "lines-0 at offset 3" in str(node.run_sink())
+    assert node.rows() == [1, 2, 3, 4, 5]
+
+
+def test_a_shorter_log_stops_a_sink_with_offsets_of_an_earlier_release(node: Node, sqlite: Target) -> None:
+    node.lose_written_records()
+    sqlite.sql("ALTER TABLE moldau_connect_offsets DROP COLUMN last_record")
+    assert "lines-0 at offset 3" in str(node.run_sink())
+
+
+def test_an_offset_without_topic_id_does_not_stop_a_sink_of_a_recreated_topic(node: Node, sqlite: Target) -> None:
+    node.produce(1, 2, 3)
+    assert node.run_sink() is None
+    sqlite.sql("UPDATE moldau_connect_offsets SET topic_id = NULL, last_record = NULL")
+    node.admin.delete_topic("lines")
+    node.admin.create_topic("lines", 2, 1, {})
+    until(lambda: not node.admin.committed("connect-c"))
+    node.produce(4)
+    assert node.run_sink() is None
+    assert node.rows() == [1, 2, 3, 4]
+
+
+def test_a_sink_that_runs_through_a_restore_does_not_write_the_topic_again(node: Node) -> None:
+    with node.rig.worker() as worker:
+        (task,) = worker.create(node.config).tasks
+        node.produce(1, 2)
+        until(lambda: task.records == 2)
+        node.back_up()
+        node.produce(3, 4)
+        until(lambda: task.records == 4)
+        node.restore()
+        node.produce(101)
+        until(lambda: isinstance(task.failure, SinkHistoryLost) or len(node.rows()) > 4)
+    assert node.rows() == [1, 2, 3, 4]
+
+
+def test_transactions_dropped_records_and_retention_do_not_stop_a_sink(node: Node, sqlite: Target) -> None:
+    node.config |= {
+        "transforms": "drop",
+        "transforms.drop.type": "org.apache.kafka.connect.transforms.Filter",
+        "transforms.drop.predicate": "tombstone",
+        "predicates": "tombstone",
+        "predicates.tombstone.type": "org.apache.kafka.connect.transforms.predicates.RecordIsTombstone",
+    }
+    producer = node.connection.producer({"transactional.id": "p", "compression.type": "zstd"})
+    producer.init_transactions()
+    for number, end in ((1, producer.commit_transaction), (2, producer.abort_transaction)):
+        producer.begin_transaction()
+        producer.produce("lines", b'{"n":%d}' % number, b"key", partition=0)
+        producer.produce("lines", None, b"key", partition=0)
+        producer.flush()
+        end()
+    assert node.run_sink() is None
+    ((last_record,),) = sqlite.sql("SELECT last_record FROM moldau_connect_offsets")
+    assert last_record.startswith("0:")
+    node.produce(3)
+    assert node.run_sink() is None
+    node.produce(4)
+    node.admin.delete_records({PLACE: 7})
+    assert node.run_sink() is None
+    assert node.rows() == [1, 3, 4]
