@@ -10,6 +10,7 @@ from functools import partial
 from typing import TextIO
 
 from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition
+from moldau.client.consumer.fingerprints import read_fingerprints
 from moldau.client.model import EARLIEST, LATEST
 from moldau.client.pipeline.reports import RestoreProgress
 from moldau.core.protocol.batch import RecordBatch
@@ -79,17 +80,19 @@ class StateRestorer:
     def changelogs(
         self, logs: Collection[Partition], snapshots: StateSnapshotManager, shape: Callable[[str], str]
     ) -> dict[Partition, Changelog]:
-        """No record is fetched until a store asks for it."""
+        """Apart from each snapshot's last record, none is fetched until a store asks for it."""
         if not logs:
             return {}
         # A killed process may have left a transaction open before its successor's committed records.
         ends = self._reader.offsets(logs, LATEST, with_open=True)
         first = self._reader.offsets(logs, EARLIEST)
+        # Now, because a read may refresh the leaders of its own topic only.
+        topic_ids = {topic: self._reader.topic_id(topic) for topic, _ in logs}
+        fingerprints = partial(read_fingerprints, self._reader, waiting=self._poll)
         found = {}
         for log in logs:
-            saved = snapshots.find(
-                log, ChangelogExtent(self._reader.topic_id(log[0]), first[log], ends[log]), shape(log[0])
-            )
+            extent = ChangelogExtent(topic_ids[log[0]], first[log], ends[log])
+            saved = snapshots.find(log, extent, shape(log[0]), fingerprints)
             start = self._reached[log] = first[log] if saved is None else saved.offset
             timed = partial(self._batches, log, start, ends[log])
             found[log] = Changelog(partial(_without_times, timed), ends[log], saved, timed)

@@ -15,6 +15,7 @@ from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
+from moldau.client.consumer.fingerprints import fetch_fingerprints
 from moldau.client.diagnostics.authorization_errors import (
     TOPIC,
 )
@@ -79,7 +80,11 @@ class StreamWorker:
         self._registry = RegistryGate(plan, connection, stopping, wait_s)
         self._stopping = stopping
         self._directory = self.options.directory(plan.app, tenant=self.connection.tenant)
-        self._snapshots = StateSnapshotManager(self._directory, self.options.snapshot_interval_ms)
+        self._snapshots = StateSnapshotManager(
+            self._directory,
+            self.options.snapshot_interval_ms,
+            fingerprints=partial(fetch_fingerprints, self.connection),
+        )
         self._once = once
         self.ends_itself = True  # with `once`; else its owner watches `WorkerSession.activity`
         self._tracer = tracer_from_environment(plan.app)

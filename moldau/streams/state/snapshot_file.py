@@ -38,7 +38,10 @@ _BLOCK_BYTES = 8 << 20  # approximate; bounds the memory that writing needs
 
 
 class SnapshotFileHeader(msgspec.Struct, frozen=True, omit_defaults=True):
-    """`offset`: where to resume reading the changelog. `times`: the changelog's "times" value, or empty."""
+    """`offset`: where to resume reading the changelog. `times`: the changelog's "times" value, or empty.
+
+    `last_record`: the fingerprint of the record before `offset`; empty if it was removed, and in earlier releases.
+    """
 
     topic: str
     partition: int
@@ -48,6 +51,7 @@ class SnapshotFileHeader(msgspec.Struct, frozen=True, omit_defaults=True):
     times: bytes
     taken_ms: int
     spilled: str = ""
+    last_record: str = ""
 
 
 class PendingSnapshot(NamedTuple):

@@ -16,7 +16,9 @@ from threading import Thread
 from typing import NamedTuple, Protocol
 
 import polars as pl
+from msgspec import structs
 
+from moldau.core.base.errors import MoldauError
 from moldau.core.base.files import Files, OsFiles
 from moldau.streams.errors import SpillCorrupt
 from moldau.streams.state.snapshot_file import (
@@ -46,6 +48,8 @@ _MIN_PAUSE_FACTOR = 10
 _LAST_WRITE_S = 10.0
 
 Partition = tuple[str, int]
+# Reads the fingerprints of the records at these offsets, except those that are removed.
+FingerprintReader = Callable[[Mapping[Partition, int]], Mapping[Partition, str]]
 
 
 class Stateful(Protocol):
@@ -67,8 +71,15 @@ class ChangelogExtent(NamedTuple):
     end: int
 
 
+def _no_fingerprints(_offsets: Mapping[Partition, int]) -> Mapping[Partition, str]:
+    return {}
+
+
 class StateSnapshotManager:
-    """Not thread-safe. With `interval_ms` 0, snapshots are neither taken nor used."""
+    """Not thread-safe. With `interval_ms` 0, snapshots are neither taken nor used.
+
+    `fingerprints` is called on the thread that writes snapshots.
+    """
 
     def __init__(
         self,
@@ -76,7 +87,9 @@ class StateSnapshotManager:
         interval_ms: int,
         files: Files | None = None,
         now_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000,
+        fingerprints: FingerprintReader = _no_fingerprints,
     ) -> None:
+        self._fingerprints = fingerprints
         self._directory = directory
         self._interval_ms = interval_ms
         self._files = files or OsFiles()
@@ -88,8 +101,13 @@ class StateSnapshotManager:
         self._writing: Thread | None = None
         self.tombstones_ms: Callable[[str], int] = lambda _: MAX_SNAPSHOT_AGE_MS  # a topic's delete.retention.ms
 
-    def find(self, place: Partition, extent: ChangelogExtent, shape: str) -> LoadedSnapshot | None:
-        """A usable snapshot, or None. `shape`: the state schema that the program needs."""
+    def find(
+        self, place: Partition, extent: ChangelogExtent, shape: str, fingerprints: FingerprintReader = _no_fingerprints
+    ) -> LoadedSnapshot | None:
+        """A usable snapshot, or None. `shape`: the state schema that the program needs.
+
+        Raises what `fingerprints` raises.
+        """
         self._topic_ids[place] = extent.topic_id
         self._saved.pop(place, None)
         path = path_of(self._directory, *place)
@@ -101,6 +119,7 @@ class StateSnapshotManager:
             spilled = header.spilled and os.path.join(self._directory, header.spilled)
             if spilled and not self._files.is_directory(spilled):
                 reason = reason or f"{spilled} is missing"
+            reason = reason or _why_diverged(header, fingerprints)
             if not reason:
                 verify(self._files, path)
                 self._saved[place] = header.offset, header.taken_ms
@@ -153,15 +172,19 @@ class StateSnapshotManager:
     def _write(self, wanted: list[tuple[SnapshotFileHeader, PendingSnapshot]], now_ms: int) -> None:
         try:
             self._make_directory(self._directory)
+            last_records = self._fingerprints(
+                {(header.topic, header.partition): header.offset - 1 for header, _ in wanted if header.offset}
+            )
             while wanted:
                 header, snapshot = wanted[-1]
+                header = structs.replace(header, last_record=last_records.get((header.topic, header.partition), ""))
                 path = path_of(self._directory, header.topic, header.partition)
                 save(self._files, path, header, snapshot.frames())
                 self._saved[header.topic, header.partition] = snapshot.offset, now_ms
                 remove_snapshot_directories(self._directory, of=path, keep=header.spilled)
                 wanted.pop()  # the store may have spilled these rows meanwhile: free them now
             clean(self._directory, self._files, now_ms)
-        except OSError as error:
+        except (OSError, MoldauError) as error:
             logger.warning("cannot write snapshots to %s: %s", self._directory, error)
             for header, _ in wanted:
                 if header.spilled:  # its links would keep a full disk full
@@ -195,6 +218,14 @@ class _SavedFrames:
             with suppress(OSError):
                 self._files.unlink(self._path)
             raise SpillCorrupt(f"{self._path} cannot be read: {error}") from error
+
+
+def _why_diverged(header: SnapshotFileHeader, fingerprints: FingerprintReader) -> str:
+    """A changelog that was restored from a backup keeps its id, and grows past the snapshot with other records."""
+    place, offset = (header.topic, header.partition), header.offset - 1
+    if header.last_record and fingerprints({place: offset}).get(place, header.last_record) != header.last_record:
+        return f"the changelog has another record at offset {offset}, as after a restore from a backup"
+    return ""
 
 
 def _why_unusable(header: SnapshotFileHeader, place: Partition, extent: ChangelogExtent, shape: str) -> str:

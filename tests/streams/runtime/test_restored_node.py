@@ -143,12 +143,13 @@ def test_a_snapshot_from_the_lost_part_of_a_changelog_is_not_used(
     settings = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}
 
     def visit(broker: InProcessBroker, machine: str, page: str) -> object:
-        """Run the program for one more record, and return its last result."""
+        """Run the program for one more record, and return the page's last count."""
         connection = Connection.build(f"127.0.0.1:{broker.port}", "")
         produce_form.send(connection, "in", None, json.dumps({"page": page}).encode(), [])
         own = replace(connection, settings={**connection.settings, "state.dir": str(tmp_path / machine)})
         StreamWorker(app.plan(), own, ShutdownFlag(), once=True).run()
-        return json.loads(committed_values(connection, "out")[-1])
+        results = map(json.loads, committed_values(connection, "out"))
+        return [result["n"] for result in results if result["page"] == page][-1]
 
     with InProcessBroker(tmp_path / "data", settings) as broker:
         for topic in ("in", "out"):
@@ -160,5 +161,5 @@ def test_a_snapshot_from_the_lost_part_of_a_changelog_is_not_used(
     with InProcessBroker(tmp_path / "backup", settings) as broker:
         visit(broker, "two", "b")
         visit(broker, "two", "b")
-        assert visit(broker, "one", "a") == {"page": "a", "n": 2}
+        assert visit(broker, "one", "a") == 2
     assert "the changelog has another record at offset" in caplog.text

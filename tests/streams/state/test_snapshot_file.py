@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 
+import msgspec
 import polars as pl
 import pytest
 
@@ -128,3 +129,10 @@ def test_every_damaged_byte_is_noticed() -> None:
         files.write_file(PATH, whole[:length])
         with pytest.raises(CorruptStateSnapshot):
             read(files)
+
+
+@pytest.mark.parametrize("added", [{}, {"last_record": "00112233aabbccdd"}])
+def test_headers_with_and_without_a_fingerprint_are_read(added: dict[str, str]) -> None:
+    stored = {"topic": "t", "partition": 0, "topic_id": b"i" * 16, "offset": 5, "shape": "shape", "times": b""}
+    header = snapshot_file._header.decode(msgspec.msgpack.encode({**stored, "taken_ms": 1, **added}))
+    assert header == msgspec.structs.replace(OLD, **added)

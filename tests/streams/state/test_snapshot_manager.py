@@ -7,8 +7,9 @@ import logging
 import polars as pl
 import pytest
 
+from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.streams.state.snapshot_file import PendingSnapshot
-from moldau.streams.state.snapshot_manager import ChangelogExtent, StateSnapshotManager
+from moldau.streams.state.snapshot_manager import ChangelogExtent, FingerprintReader, StateSnapshotManager
 from tests.support.faults.memory_files import MemoryFiles
 
 PLACE = ("app-t-changelog", 3)
@@ -118,3 +119,31 @@ def test_a_full_disk_is_said_and_stops_nothing(caplog: pytest.LogCaptureFixture)
     rig.files.capacity = None
     rig.take(last=True)
     assert rig.started().find(PLACE, FITS, "n by page") is not None
+
+
+@pytest.mark.parametrize(
+    ("saved", "current", "is_used"),
+    [("a", "a", True), ("a", "b", False), ("a", None, True), (None, "b", True)],
+    ids=["same", "other", "compacted", "saved without"],
+)
+def test_a_snapshot_is_not_used_if_the_changelog_has_another_last_record(
+    saved: str | None, current: str | None, is_used: bool
+) -> None:
+    def changelog(last_record: str | None) -> FingerprintReader:
+        return lambda offsets: {PLACE: last_record} if last_record and offsets == {PLACE: 49} else {}
+
+    rig = Rig()
+    rig.snapshots._fingerprints = changelog(saved)
+    rig.take(last=True)
+    assert (rig.started().find(PLACE, FITS, "n by page", changelog(current)) is not None) is is_used
+
+
+def test_no_snapshot_is_written_while_its_last_record_cannot_be_read(caplog: pytest.LogCaptureFixture) -> None:
+    def unreachable(_offsets: object) -> dict[tuple[str, int], str]:
+        raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, "the broker is down")
+
+    rig = Rig()
+    rig.snapshots._fingerprints = unreachable
+    rig.take(last=True)
+    assert "the broker is down" in caplog.text
+    assert rig.started().find(PLACE, FITS, "n by page") is None
