@@ -85,6 +85,11 @@ class FileFollower:
         """Return whether a file or its rotations are known to have unread lines."""
         return any(not tracker.exhausted for tracker in self._context.trackers.of(key))
 
+    def has_ended(self, key: str, generation: str) -> bool:
+        """Return whether a generation is rotated or gone, and all of its bytes were returned."""
+        files = self._context.trackers.holders(key, generation)
+        return not any(file.offset < file.stat.size or (file.matched and file.path == key) for file in files)
+
     @property
     def is_skipping(self) -> bool:
         """Whether a file that is read from its end on has no position yet."""

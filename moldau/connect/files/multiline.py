@@ -1,8 +1,8 @@
 """Splits blocks into record values: single lines, or multiline events such as a log line with its traceback.
 
 An event is a line that `begins` accepts, plus the lines up to the next one. A file's last event may continue, so it
-is held back until the next one begins or `wait_ms` has passed. Its position is not stored meanwhile, so a restart reads
-it again.
+is held back until the next one begins, also in the file that follows a rotation, or `wait_ms` has passed. Its position
+is not stored meanwhile, so a restart reads it again.
 """
 
 from __future__ import annotations
@@ -72,15 +72,21 @@ class Assembler(ABC):
 
 
 class MultilineAssembler(Assembler):
-    """Assembles the multiline events of all followed files."""
+    """Assembles the multiline events of all followed files. `has_ended` tells that a block's file is complete."""
 
-    def __init__(self, begins: Callable[[str], object], wait_ms: int) -> None:
+    def __init__(
+        self, begins: Callable[[str], object], wait_ms: int, has_ended: Callable[[LineBlock], bool] = lambda _: True
+    ) -> None:
         super().__init__(wait_ms)
         self._begins = begins
+        self._has_ended = has_ended
+        self._held_by_key: dict[str, list[str]] = {}  # the generations in `_held`
 
     def whole(self, block: LineBlock, now_ms: int) -> list[LineBlock]:
-        found, known = [], 0  # bytes of the held event, whose lines were already matched
+        found = self._release_rotated(block)
+        known = 0  # bytes of the held event, whose lines were already matched
         if held := self._held.pop(block.generation, None):
+            self._forget(held[0])
             if held[0].start + len(held[0].data) == block.start and held[0].newline == block.newline:
                 known = last_line_end(held[0].data, block.feed)
                 block = block._replace(data=held[0].data + block.data, start=held[0].start)
@@ -95,9 +101,30 @@ class MultilineAssembler(Assembler):
         if len(rest.data) >= MAX_EVENT_BYTES:
             return [*found, block]
         self._held[block.generation] = rest, now_ms
+        self._held_by_key.setdefault(block.key, []).append(block.generation)
         return [*found, done] if size else found
+
+    def overdue(self, now_ms: int) -> list[LineBlock]:
+        blocks = super().overdue(now_ms)
+        for block in blocks:
+            self._forget(block)
+        return blocks
 
     def split(self, block: LineBlock, most: int) -> Iterator[tuple[LineBlock, list[str]]]:
         lines = block.texts()
         starts = [0, *(number for number, line in enumerate(lines) if number and self._begins(line))]
         return joined_lines(block, lines, starts, most)
+
+    def _release_rotated(self, block: LineBlock) -> list[LineBlock]:
+        """The last events of the rotations of a block's file, which must precede the block's own events."""
+        others = [self._held[name][0] for name in self._held_by_key.get(block.key, ()) if name != block.generation]
+        ended = list(filter(self._has_ended, others))
+        for held in ended:
+            del self._held[held.generation]
+            self._forget(held)
+        return ended
+
+    def _forget(self, held: LineBlock) -> None:
+        self._held_by_key[held.key].remove(held.generation)
+        if not self._held_by_key[held.key]:
+            del self._held_by_key[held.key]

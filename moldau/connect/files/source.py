@@ -33,6 +33,7 @@ from moldau.connect.files.records.stack_traces import MultilineRule, StackTraces
 from moldau.connect.files.records.values import FileValues
 from moldau.connect.files.settings import FileSettings, file_encoding
 from moldau.connect.files.watched_files import WatchedFiles
+from moldau.connect.parsing.expressions import has_doubtful_slashes
 from moldau.connect.parsing.values import CsvValueParser
 from moldau.connect.patterns import PatternTimeout
 from moldau.connect.records import Positions, SameKeyRecords, SourceBatch, SourceRecord
@@ -67,6 +68,10 @@ _LONG_LINE = (
 _REJECTED_LINE = (
     "%s: a line of %s exceeds line.max.bytes=%d and is not sent, because the transforms cannot filter it as a whole. "
     "To keep such lines, raise that setting. The counter rejected_lines has further ones."
+)
+_SLASHES = (
+    "%s: the slashes of multiline.start=%s match slashes in a line. If they are delimiters, as in Fluent Bit, remove "
+    "them. Otherwise write the first one as [/] to avoid this warning."
 )
 _REREAD = (
     "%s: %s begins like the file that it replaced, but is read from its start, so lines may be repeated. "
@@ -187,6 +192,8 @@ class FileSource(FileSettings, SourceConnector):
             headers=self._headers,
         )
         self._begins = self.start_pattern()
+        if has_doubtful_slashes(self._begins):
+            logger.warning(_SLASHES, self.name, self.begins)
         self._events: Assembler | None = None
         self._joiner: RecordJoiner | None = None
         if is_container or self.languages:
@@ -199,7 +206,7 @@ class FileSource(FileSettings, SourceConnector):
                 self._note_long_line if self.is_filtered else None,
             )
         elif self.begins is not None:
-            self._events = MultilineAssembler(self._is_first_line, self.wait_ms)
+            self._events = MultilineAssembler(self._is_first_line, self.wait_ms, self._has_ended)
         elif self._headers is not None:
             self._events = CsvRowAssembler(self._headers.table_of, self.wait_ms)
 
@@ -211,6 +218,10 @@ class FileSource(FileSettings, SourceConnector):
             if self.counts["pattern_timeouts"] == 1:
                 logger.warning("%s: %s. Such a line begins a record.", self.name, error)
             return True
+
+    def _has_ended(self, block: LineBlock) -> bool:
+        assert self._follower is not None
+        return self._follower.has_ended(block.key, block.generation)
 
     def _skips(self, file: FileStat, is_first_scan: bool) -> bool:
         """Whether the present lines of a file without a position are not wanted."""

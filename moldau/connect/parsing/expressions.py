@@ -26,7 +26,9 @@ _ASKS_FOR_LINES = re.compile(r"\(\?[ix]*m")
 # Without any of these, both readings of a pattern match the same in a line of printable ASCII.
 _READ_DIFFERENTLY = re.compile(r"\{[0-9,]+\}[+?]|\{,\}|\(\?[imx-]")
 _GROK_NAME = re.compile(r"%\{[A-Za-z_]")
-_DELIMITED_START = re.compile(r"/[\^(\\\[]")  # unlike /api/, which is part of a path
+# An anchor next to a slash could never match if the slash were a character, as it is in /api/ and /\w+/.
+_ANCHORED_IN_SLASHES = re.compile(r"/(?:\((?:\?:|\?<\w+>)?)*(?:\^|\\A).*|/.*[^\\]\$/[imx]*", re.DOTALL)
+_MAY_BE_DELIMITED = re.compile(r"/[(\\\[].*/[imx]*", re.DOTALL)
 
 
 _Capture = tuple[dict[str, Any], Match]  # the fields, and where they were found
@@ -65,6 +67,9 @@ class Expression:
         self._own_sources = [source]
         self.python: _Reading | None = None
         self._read()
+        # The second reading of a pattern that is valid for Python must not lose the slashes of a path.
+        if self.python and source.endswith("/") and not _ANCHORED_IN_SLASHES.fullmatch(source):
+            self._bare_source = source
         self._asks_for_lines = _ASKS_FOR_LINES.search(self._bare_source) is not None
         is_found_alike = self.is_grok or (source.startswith("^") and "|" not in source)
         self._reads_alike = is_found_alike and not any(map(_READ_DIFFERENTLY.search, self._own_sources))
@@ -169,12 +174,17 @@ class ExpressionParser:
 
 def line_pattern(setting: str, source: str, known: Mapping[str, str], timeout_ms: int) -> Pattern:
     """A pattern to search single lines for, in the syntax of Python, Logstash or Fluent Bit. Raises BadSettings."""
-    if _DELIMITED_START.match(source):
+    if _ANCHORED_IN_SLASHES.fullmatch(source):
         source = without_delimiters(source)
     expression = Expression(setting, source, known if _GROK_NAME.search(source) else None, "auto", timeout_ms)
     reading = expression.python or expression.onigmo
     assert reading is not None
     return reading.pattern
+
+
+def has_doubtful_slashes(pattern: Pattern) -> bool:
+    """Whether a `line_pattern` matches slashes as characters that may be meant as Fluent Bit's delimiters."""
+    return _MAY_BE_DELIMITED.fullmatch(pattern.pattern) is not None
 
 
 def _continues(whole: Mapping[str, Any], of_first_line: Mapping[str, Any]) -> bool:

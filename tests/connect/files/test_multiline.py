@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import re
+from pathlib import Path
 
 from hypothesis import given
 from hypothesis import strategies as st
 
 from moldau.connect.files.multiline import MultilineAssembler, lines_of
 from moldau.connect.files.positions import LineBlock
+from moldau.connect.files.source import FileSource
+from moldau.connect.testing import MemoryTopics
 
 EVENTS = st.lists(st.lists(st.sampled_from(["", "more", " x"]), max_size=3), min_size=1, max_size=8)
 
@@ -90,3 +93,25 @@ def test_a_line_that_comes_in_two_pieces_begins_one_event() -> None:
     assert joiner.whole(LineBlock("a", "g", b"E1\n m", 0), 0) == []
     assert joiner.whole(LineBlock("a", "g", b"Ere\n", 5), 0) == []
     assert joiner.overdue(1000) == [LineBlock("a", "g", b"E1\n mEre\n", 0)]
+
+
+def test_the_last_event_of_a_rotation_precedes_the_new_files_events(tmp_path: Path) -> None:
+    log, topics = tmp_path / "a.log", MemoryTopics()
+    settings = {"file": str(log), "topic": "t", "multiline.start": "^E", "multiline.wait.ms": "0"}
+    log.write_text("E1\n")
+    topics.run(FileSource("c", settings))
+    log.write_text("E1\nE2\n more\n")
+    log.rename(tmp_path / "a.log.1")
+    log.write_text("E3\nE4\n")
+    topics.run(FileSource("c", settings))
+    assert [record.value for record in topics.records] == ["E1", "E2\n more", "E3", "E4"]
+
+
+def test_lines_of_a_rotation_or_another_file_do_not_end_an_event_that_may_continue() -> None:
+    joiner = MultilineAssembler(re.compile("^E").search, 1000, lambda block: block.generation != "current")
+    assert joiner.whole(LineBlock("a", "current", b"E2\n", 0), 0) == []
+    assert joiner.whole(LineBlock("a", "rotated", b"E1\n", 0), 0) == []
+    assert joiner.whole(LineBlock("b", "other", b"E9\n", 0), 0) == []
+    blocks = joiner.whole(LineBlock("a", "current", b" more\nE3\n", 3), 0)
+    assert [block.data for block in blocks] == [b"E1\n", b"E2\n more\n"]
+    assert [block.data for block in joiner.overdue(1000)] == [b"E9\n", b"E3\n"]

@@ -149,3 +149,32 @@ def test_a_record_may_start_with_such_a_pattern(tmp_path: Path, start: str) -> N
     topics, settings = MemoryTopics(), {"multiline.start": start, "multiline.wait.ms": "0"}
     topics.run(FileSource("c", {"file": str(tmp_path), "topic": "t", **settings}))
     assert [record.value for record in topics.records] == records
+
+
+@pytest.mark.parametrize(
+    ("start", "is_warned_of"),
+    [
+        (r"/\w+/", True),
+        ("/[a-z]+/", True),
+        ("/(var|usr)/", True),
+        (r"[/]\w+/", False),
+        (r"/ \w$/", False),
+        (r"/\h$|z\z/", False),
+    ],
+)
+def test_a_start_pattern_keeps_slashes_that_can_match(
+    tmp_path: Path, start: str, is_warned_of: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    records = ["/var/ a\n see var too", "/usr/ b"]
+    (tmp_path / "a.log").write_text("\n".join([*records, ""]))
+    topics, settings = MemoryTopics(), {"multiline.start": start, "multiline.wait.ms": "0"}
+    topics.run(FileSource("c", {"file": str(tmp_path), "topic": "t", **settings}))
+    assert [record.value for record in topics.records] == records
+    assert ("If they are delimiters" in caplog.text) == is_warned_of
+
+
+def test_a_regex_keeps_slashes_that_can_match_unless_the_syntax_is_set() -> None:
+    assert parsed("regex", r"/(?<dir>\w+)/", "x /usr/ b") == ("x /usr/ b", {"dir": "usr"})
+    assert parsed("regex", r"/(?<dir>\w+)/", "no path") is None
+    assert parsed("regex", r"/(?<dir>\w+)/", "no path", "onigmo") == ("no path", {"dir": "no"})
+    assert parsed("regex", r"/^(?<dir>\w+)/", "no path") == ("no path", {"dir": "no"})
