@@ -1,7 +1,8 @@
 """Finds personal data and secrets in a text, in linear time.
 
 A detector also has `hints`, which searches many values at once, as UTF-8 or as MessagePack. It gives a position in
-each value in which `find` may find something, so only those need a closer look.
+each value in which `find` may find something, so only those need a closer look. A plus may stand for a
+space there.
 """
 
 from __future__ import annotations
@@ -25,6 +26,8 @@ class Detector(NamedTuple):
     find: Callable[[str], Spans]
     hints: Hints | None = None
     shortest: int = 1  # no shorter text has a match
+    reads_escapes: bool = True  # whether it also searches the decoded forms of a text
+    is_delimited: bool = False  # whether the text around a match decides where it ends
 
 
 def positions(content: bytes, part: bytes) -> Iterator[int]:
@@ -201,8 +204,8 @@ BUILT_IN = {
         Detector("card", _checked(_CARD, _card_length), _card_hints, 13),
         Detector("ipv4", _checked(_IPV4, _whole), _hints_by(rb"\.(?=[0-9]{1,3}\.[0-9]{1,3}\.[0-9])"), 7),
         Detector("ipv6", _checked(_IPV6, _ipv6_length), _hints_by(rb":(?=:|(?:[0-9A-Fa-f]{1,4}:){5})"), 3),
-        Detector("iban", _checked(_IBAN, _iban_length), _hints_by(rb"[A-Z](?=[A-Z][0-9]{2}[ 0-9A-Z]{11})"), 15),
+        Detector("iban", _checked(_IBAN, _iban_length), _hints_by(rb"[A-Z](?=[A-Z][0-9]{2}[ +0-9A-Z]{11})"), 15),
         Detector("phone", _checked(_PHONE, _whole), _hints_by(rb"\+(?=[1-9])|-(?<=[0-9]{3}-)(?=[0-9]{4})"), 9),
-        Detector("secret", find_secrets, _secret_hints, 6),
+        Detector("secret", find_secrets, _secret_hints, 6, is_delimited=True),
     )
 }

@@ -346,7 +346,7 @@ def _custom(name: str, pattern: Pattern) -> Detector:
         pattern.sub(note, text)  # unlike a loop of searches, this has one time limit for the whole text
         return ((start, end) for start, end in spans if start < end)
 
-    return Detector(name, find)
+    return Detector(name, find, reads_escapes=False)
 
 
 def _has_other_names(data: Any, before: Any) -> bool:

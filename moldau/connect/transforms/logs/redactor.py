@@ -9,14 +9,15 @@ from bisect import bisect_right
 from collections import Counter, deque
 from collections.abc import Callable, Mapping, Sequence
 from decimal import Decimal
-from itertools import accumulate
+from itertools import accumulate, chain
 from typing import Any, Protocol
 
 import msgspec
 
 from moldau.connect.encoded_records import JsonValues
 from moldau.connect.records import Texts
-from moldau.connect.transforms.logs.detectors import Detector, is_card, positions
+from moldau.connect.transforms.logs.detectors import Detector, Hints, is_card, positions
+from moldau.connect.transforms.logs.escapes import decoded_forms, matches_in, percent_decoded
 from moldau.connect.transforms.logs.secrets import is_paired_secret, is_secret_name, is_secret_option
 from moldau.connect.transforms.removal.copies import is_json, scalar_text, unused_name
 from moldau.connect.transforms.removal.cut_words import LAST_MARK
@@ -75,6 +76,9 @@ class Redactor:
             for at in hints:
                 index = bisect_right(starts, at) - 1
                 found.setdefault(first + index, []).append(at - starts[index])
+            if b"%" in content:
+                for index in _hinted_when_decoded(chunk, searches):
+                    found.setdefault(first + index, []).append(chunk[index].index(b"%"))
         return found
 
     def hinted_json(self, content: bytes, hints: Sequence[int]) -> bytes | None:
@@ -135,22 +139,20 @@ class Redactor:
             return text
         if text[0] in '{["' and is_json(text):
             return self._json(text, False)
-        spans = [
-            (start, -end, each.name)
-            for each in self._detectors
-            if len(text) >= each.shortest
-            for start, end in each.find(text)
-        ]
+        spans = self._find(text)
         if self.known_secrets:
             searched = SearchedText(text)
-            spans += [(start, -end, "secret") for known in self.known_secrets for start, end in searched.find(known)]
+            known = (span for secret in self.known_secrets for span in searched.find(secret))
+            spans += [(start, -end, "secret", text[start:end]) for start, end in known]
         if not spans:
             return text
         parts: list[str] = []
         at = 0
-        for start, negated_end, name in sorted(spans):
+        for start, negated_end, name, decoded in sorted(spans):
             if start >= at:
-                parts += (text[at:start], self.replacement(name, text[start:-negated_end]))
+                parts += (text[at:start], replacement := self.replacement(name, decoded))
+                if (written := text[start:-negated_end]) != decoded:  # a copy may have either form
+                    self.matches.append((name, written, replacement, False))
             at = max(at, -negated_end)  # a match that overlaps the previous one goes with it
         return "".join(parts) + text[at:]
 
@@ -163,7 +165,23 @@ class Redactor:
 
     def spans(self, text: str) -> dict[tuple[int, int], str]:
         """The matches in a plain text, with the names of their detectors."""
-        return {span: detector.name for detector in self._detectors for span in detector.find(text)}
+        return {(start, -negated_end): name for start, negated_end, name, _ in self._find(text)}
+
+    def _find(self, text: str) -> list[tuple[int, int, str, str]]:
+        """Each match's start, negated end, detector and decoded text: sorted, the longest at a start comes first."""
+        forms = decoded_forms(text)
+        detectors = [detector for detector in self._detectors if len(text) >= detector.shortest]
+        if not forms:  # the same, but faster
+            return [
+                (start, -end, detector.name, text[start:end])
+                for detector in detectors
+                for start, end in detector.find(text)
+            ]
+        return [
+            (start, -end, detector.name, decoded)
+            for detector in detectors
+            for (start, end), decoded in matches_in(detector, text, forms).items()
+        ]
 
     def _items(self, items: Sequence[Any], is_secret: bool, *, is_nested: bool) -> Any:
         is_pair = is_nested and len(items) == 2
@@ -252,6 +270,15 @@ class Redactor:
 
         clean = _JSON_TOKEN.sub(redact, text)
         return text if clean == text else clean
+
+
+def _hinted_when_decoded(values: Sequence[bytes], searches: Sequence[Hints]) -> set[int]:
+    """The indexes of the values with a hint after the escapes of URLs are decoded. Many clean lines have those."""
+    decoded = {index: plain for index, value in enumerate(values) if (plain := percent_decoded(value)) is not None}
+    indexes, content = list(decoded), b"\n".join(decoded.values())
+    starts = list(accumulate((len(plain) + 1 for plain in decoded.values()), initial=0))
+    hints = chain(positions(content, b"\\u"), positions(content, b"\\x"), *(search(content) for search in searches))
+    return {indexes[bisect_right(starts, at) - 1] for at in hints}
 
 
 def _strings_at(content: bytes, hints: Sequence[int]) -> list[tuple[int, int]] | None:

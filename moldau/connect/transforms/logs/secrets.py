@@ -54,7 +54,7 @@ _VALUE_OF_NAME = re.compile(rf"{QUOTE},\s{{0,64}}+{QUOTE}value{QUOTE}:\s{{0,64}}
 _FORMS = [
     re.compile(form, re.ASCII | re.DOTALL)
     for form in (
-        r"Bearer ([\w.~+/=-]{8,}+)",
+        r"Bearer ([\w.~+/=-]{8,}+(?:%(?:2[BbFf]|3[Dd])[\w.~+/=-]*+)*+)",
         r"://[^\s/:@]{0,256}+:([^\s/]{1,256})@",
         r"""://[^\s/:@\[]{0,256}+:(?![0-9]*+[/?#])([^\s@"']{1,256}+)@""",  # a slash, unless it follows a port
         r":([^\s@]{1,256}+)@tcp\(",  # the connection string of Go's MySQL driver
@@ -70,6 +70,7 @@ SIGNS = (
     *b"pass pwd secret token authorization cookie key identified bearer :// :\\ eyj akia asia".split(),
     *b"ghp_ gho_ ghu_ ghs_ ghr_ github_pat_ glpat- xox k_live_ @tcp(".split(),
     b"curl ",
+    b"curl+",
 )
 
 

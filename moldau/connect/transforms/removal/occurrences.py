@@ -16,7 +16,7 @@ _BACKSLASHED = re.compile(r"(?:\\u[0-9a-fA-F]{4})+|(?:\\x[0-9a-fA-F]{2})+|\\.|\"
 _PERCENT_ENCODED = re.compile(r"(?:%[0-9a-fA-F]{2})+")
 _FORM_ENCODED = re.compile(rf"{_PERCENT_ENCODED.pattern}|\+")
 _CONTROLS = {"n": "\n", "r": "\r", "t": "\t", "b": "\b", "f": "\f", '"': '"', "'": "'", "\\": "\\", "/": "/", "]": "]"}
-_MOST_LEVELS = 3  # JSON in JSON in JSON
+MOST_LEVELS = 3  # JSON in JSON in JSON
 _ZEROS = re.compile(r"(?:\.0)?0*+")
 
 
@@ -24,8 +24,8 @@ class SearchedText:
     """A text and its decoded forms, which know the position of each character in the original."""
 
     def __init__(self, text: str) -> None:
-        self._forms = [_Form(text)]
-        for _ in range(_MOST_LEVELS):
+        self._forms = [TextForm(text)]
+        for _ in range(MOST_LEVELS):
             if not self._decode(_BACKSLASHED):
                 break
         self._url = self._forms[-1]
@@ -50,7 +50,7 @@ class SearchedText:
                     yield form.original(start, is_end=False), form.original(end, is_end=True)
 
     @cached_property
-    def _query(self) -> _Form:
+    def _query(self) -> TextForm:
         """The form in which a plus is a space, as in a URL's query."""
         return self._url.decoded(_FORM_ENCODED)
 
@@ -62,14 +62,16 @@ class SearchedText:
         return True
 
 
-class _Form:
-    def __init__(self, text: str, encoded: _Form | None = None, changes: Sequence[tuple[Span, Span]] = ()) -> None:
+class TextForm:
+    """A text, which may be the decoded form of another."""
+
+    def __init__(self, text: str, encoded: TextForm | None = None, changes: Sequence[tuple[Span, Span]] = ()) -> None:
         self.text = text
         self._encoded = encoded
         self._changes = changes  # the span of each escape here, and in the encoded form
         self._starts = [start for (start, _), _ in changes]
 
-    def decoded(self, escapes: re.Pattern[str]) -> _Form:
+    def decoded(self, escapes: re.Pattern[str]) -> TextForm:
         changes: list[tuple[Span, Span]] = []
         shift = 0
 
@@ -80,7 +82,7 @@ class _Form:
             shift += len(escape[0]) - len(plain)
             return plain
 
-        return _Form(escapes.sub(decode, self.text), self, changes)
+        return TextForm(escapes.sub(decode, self.text), self, changes)
 
     def original(self, position: int, *, is_end: bool) -> int:
         """A position within a run of escapes moves outwards."""
@@ -123,6 +125,8 @@ def _unescaped(escape: str) -> str:
         return " "
     if escape[0] == "%":
         return unquote(escape, errors="backslashreplace")
+    if escape[0] == "#":
+        return chr(int(escape[1:], 8))
     if escape[0] != "\\":
         return '"' if escape == '""' else ""
     if len(escape) == 2:

@@ -6,6 +6,7 @@ import json
 from decimal import Decimal
 from random import Random
 from typing import Any
+from urllib.parse import quote, quote_plus
 
 import msgspec
 import pytest
@@ -15,6 +16,7 @@ from moldau.connect.encoded_records import JsonValues
 from moldau.connect.records import Texts
 from moldau.connect.transforms import Record
 from moldau.connect.transforms.logs.detectors import BUILT_IN
+from moldau.connect.transforms.logs.redact import _Mask
 from moldau.connect.transforms.logs.redactor import Redactor
 from tests.support.apps.log_transforms import any_value, as_batch, chain_of, one_by_one
 
@@ -68,6 +70,28 @@ FOUND = {
         "«-----BEGIN RSA PRIVATE" + " KEY-----\nabc\n-----END RSA PRIVATE KEY-----» end",
     ],
 }
+ESCAPED = {
+    "email": ["q=%22«ann%2Elee%40m%C3%BCller%2Ede»%22"],
+    "card": ["q=«4111%2D1111%2D1111%2D1111»&r=«4111%C2%A01111%C2%A01111%C2%A01111»"],
+    "ipv4": [r"from%20«10.1.2.3» %20«8.8.8.8» \x22«8.8.8.8»\x22 a#012«10.1.2.3» «10%2E1%2E2%2E3» 100%25 1%2E2%2E3"],
+    "ipv6": [r"ip=%5B«2001%3Adb8%3A%3A17»%5D \x22«2001:db8::17»\x22 a\n«fe80::1» 10%3A20%3A30", "\x1b[32m«fe80::1»"],
+    "iban": [
+        "«DE89+3704+0044+0532+0130+00»&a=1",
+        "«DE89%203704%200044%200532%200130%2000» ab",  # in MessagePack, its length is a percent sign
+        r"\x22«GB82WEST12345698765432»\x22 to#011«GB82WEST12345698765432» DE89+3704+0044+0532+0130+01",
+    ],
+    "phone": [
+        "q=%22«%2B420601123456»%22&r=«%2B420+601+123+456»&s=«%252B420%2B601%2B123%2B456» t=10%3A11%3A12%2B01000000",
+        r"\x22«+420601123456»\x22 #033[1m«415-555-2671» «%28415%29+555-2671»",
+    ],
+    "secret": [
+        r"u=https%3A%2F%2Fann%3A«hunter2»%40h%2Fx pg:\/\/ann:«x»@db",
+        "h=Bearer%20«abcdefgh1234» i=Bearer+«abcdefgh1234» Bearer «abcdefgh%2B1234» curl+-u+ann:«x»",
+        "password=«%28a%20b»&n=1 HTTP/1.1",
+        'token:«#011"a b»" n=1',
+    ],
+}
+FOUND = {name: texts + ESCAPED[name] for name, texts in FOUND.items()}
 CASES = [(name, text) for name, texts in FOUND.items() for text in texts]
 
 
@@ -84,6 +108,27 @@ def test_what_a_pattern_finds(name: str, text: str) -> None:
     chain = chain_of("Redact", {"patterns": name})
     assert one_by_one(chain, [unmarked(text)]) == [X.join(part.rpartition("»")[2] for part in text.split("«"))]
     assert chain.counts[f"transforms.t.{name}"] == text.count("«")
+
+
+@pytest.mark.parametrize(("name", "text"), [(name, text) for name, texts in ESCAPED.items() for text in texts])
+def test_a_batch_shows_each_escaped_match(name: str, text: str) -> None:
+    for word in (word for word in (text, *text.split()) if word.count("«") == word.count("»") > 0):
+        given = unmarked(word)
+        clean = Redactor([BUILT_IN[name]], _Mask(X)).text(given)
+        for values in ([given], Texts([given.encode()]), JsonValues([msgspec.json.encode([given])])):
+            assert clean == given or Redactor([BUILT_IN[name]], _Mask(X)).suspects(values), word
+
+
+@pytest.mark.parametrize("match", ["+420 601 123 456", "2001:db8::17", "ann+a@example.com"])
+def test_an_escaped_match_has_the_hash_of_the_plain_one(match: str) -> None:
+    forms = [match, quote(match), quote_plus(match), quote(quote(match))]
+    assert len(set(redacted(forms, patterns="phone,ipv6,email", **HASHED))) == 1
+
+
+def test_copies_of_an_escaped_match_are_masked() -> None:
+    url = "/?ip=2001%253Adb8%253A%253A17"
+    line = {"timestamp": 1, "severity": "info", "message": f"GET {url} by 2001:db8::17", "url": url}
+    assert redacted(line, patterns="ipv6", fields="url")["message"] == f"GET /?ip={X} by {X}"
 
 
 def test_all_types_are_searched_and_kept() -> None:
@@ -218,6 +263,7 @@ def test_long_and_malformed_values_end_in_linear_time() -> None:
     """With quadratic time, each would take minutes."""
     chain = chain_of("Redact", {"patterns": ",".join(BUILT_IN)})
     units = ("a", "@", "a@a.", "4", "4111 ", ":", "1.", "AA11 ", "eyJ", "://a:", 'token="\\', "[", '{"a":', "+1")
+    units += ("%25", "%C3", "a+", "%208.8.8.8", "token%3D%28")
     for unit in (*units, "token", "token=[", "<token ", "--token ", "cookie:a;", "token:a b=", "\\", "password:x\n"):
         (clean,) = as_batch(chain, [f"{unit * (60_000 // len(unit))} {MAIL}"])
         assert MAIL not in clean

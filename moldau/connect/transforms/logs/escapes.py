@@ -1,0 +1,72 @@
+"""Lets a detector see a text without its escapes: those of URLs, nginx, rsyslog and string literals, and colours."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from urllib.parse import unquote_to_bytes
+
+from moldau.connect.transforms.logs.detectors import Detector
+from moldau.connect.transforms.removal.assignments import Span
+from moldau.connect.transforms.removal.occurrences import MOST_LEVELS, TextForm
+
+# An ASCII character is decoded alone, so that a match does not take the escapes around it. Escaped quotes and
+# backslashes stay: they hide nothing, and they show where a secret ends.
+_ESCAPE = re.compile(
+    r"%[0-7][0-9a-fA-F]|%[89a-fA-F][0-9a-fA-F](?:%[89a-fA-F][0-9a-fA-F])*+|#0[0-3][0-7]|\x1b\[[0-9;:]{0,32}[mK]"
+    r"|\\(?:[nrt/]|x[0-7][0-9a-fA-F]|x[89a-fA-F][0-9a-fA-F](?:\\x[89a-fA-F][0-9a-fA-F])*+"
+    r"|u(?![dD][89a-fA-F])[0-9a-fA-F]{4})"
+)
+_PLUS = re.compile(r"\+(?<=\S.)(?=\S)(?![0-9]{2}:[0-9]{2})")  # a space in a URL's query; not the offset of a time
+_QUERY_ESCAPE = re.compile(f"{_ESCAPE.pattern}|{_PLUS.pattern}")
+_LONGEST_ESCAPE = len(r"\u0022")
+_PERCENT_ESCAPE = re.compile(rb"%[0-9a-fA-F]{2}")
+_PACKED_LENGTH = re.compile(rb"%(?:(?<=[\xc4\xd9]%)|(?<=[\xc5\xda][\x00-\x7f]%))")  # 37 in MessagePack; never UTF-8
+
+
+def decoded_forms(text: str) -> Sequence[TextForm]:
+    """Return the text with one level of escapes after another decoded; none for a plain text."""
+    if _QUERY_ESCAPE.search(text) is None:
+        return ()
+    forms, form = [], TextForm(text)
+    for _ in range(MOST_LEVELS):
+        if _PLUS.search(form.text):
+            forms.append(form.decoded(_QUERY_ESCAPE))
+        if _ESCAPE.search(form.text) is None:
+            break
+        forms.append(form := form.decoded(_ESCAPE))
+    return forms
+
+
+def matches_in(detector: Detector, text: str, forms: Sequence[TextForm]) -> dict[Span, str]:
+    """Return the spans of the matches in a text and in its `decoded_forms`, each with its decoded text."""
+    matches = {(start, end): text[start:end] for start, end in detector.find(text)}
+    for form in forms if detector.reads_escapes else ():
+        starts = {end: start for start, end in matches}
+        delimited = {start for start, _ in matches} if detector.is_delimited else ()
+        for first, last in detector.find(form.text):
+            start, end = form.original(first, is_end=False), form.original(last, is_end=True)
+            if start in delimited:
+                continue  # a decoded quote or bracket is a part of the value, and does not delimit it
+            if end in starts and _is_in_escape_before(text, starts[end], start):
+                matches.pop((starts[end], end), None)  # %208.8.8.8 is not the address 208.8.8.8
+            matches[start, end] = form.text[first:last]
+    return matches
+
+
+def percent_decoded(content: bytes) -> bytes | None:
+    """Return UTF-8 or MessagePack without the escapes of URLs, for hints. None if it has none."""
+    if _PERCENT_ESCAPE.search(content) is None:
+        return None
+    content = _PACKED_LENGTH.sub(b" ", content)
+    for _ in range(MOST_LEVELS):
+        is_nested = b"%25" in content
+        content = unquote_to_bytes(content)
+        if not is_nested:
+            break
+    return content
+
+
+def _is_in_escape_before(text: str, position: int, end: int) -> bool:
+    starts = range(max(0, end - _LONGEST_ESCAPE), position + 1)
+    return position < end and any(_ESCAPE.fullmatch(text, start, end) for start in starts)
