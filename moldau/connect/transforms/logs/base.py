@@ -29,12 +29,12 @@ class LogTransform(Transform):
         }
         super().__init__({name: text for name, text in settings.items() if name not in self.named}, on_key=on_key)
 
-    def expression(self, setting: str, default: object = None) -> Expression:
+    def expression(self, setting: str, default: object = None, *, is_test: bool = False) -> Expression:
         """The compiled setting, which gives `default` if it is not set. Raises BadSettings."""
         source = self.named[setting] if setting in self.named else self.settings[setting]
         if source is None:
             return lambda _value, _record: default
-        return compile_expression(setting, source, self.timeout_ms, self.named_fields)
+        return compile_expression(setting, source, self.timeout_ms, self.named_fields, is_test=is_test)
 
     def kept(self, records: SameKeyRecords, keeps: Sequence[Any]) -> SameKeyRecords:
         """The records for which `keeps` is true. It counts the others."""

@@ -25,7 +25,7 @@ class Condition(Predicate):
 
     def prepare(self) -> None:
         self.named_fields: list[NamedField] = []
-        self._test = compile_expression("condition", self.condition, self.timeout_ms, self.named_fields)
+        self._test = compile_expression("condition", self.condition, self.timeout_ms, self.named_fields, is_test=True)
 
     def test(self, record: Record) -> bool:
         return bool(self._test(readable(record.value), record))
@@ -39,7 +39,7 @@ class Keep(LogTransform):
     filters = True
 
     def prepare(self) -> None:
-        self._test = self.expression("condition")
+        self._test = self.expression("condition", is_test=True)
 
     def apply(self, record: Record) -> Record | None:
         if bool(self._test(readable(record.value), record)) is not self.drops_when:
@@ -73,7 +73,7 @@ class Route(LogTransform):
         if not TOPIC_NAME.fullmatch("x".join(self._texts)):
             raise BadSettings({"topic": "use letters, digits, '.', '_', '-', and expressions in braces"})
         self._parts = [compile_expression("topic", each, self.timeout_ms, self.named_fields) for each in parts[1::2]]
-        self._test = self.expression("condition", True)
+        self._test = self.expression("condition", True, is_test=True)
         self._topics: set[str] = set()
 
     def apply(self, record: Record) -> Outcome:

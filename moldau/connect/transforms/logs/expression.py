@@ -44,11 +44,12 @@ _ARITHMETIC: dict[type, Binary] = {
 
 
 def compile_expression(
-    setting: str, source: str, timeout_ms: int, named_fields: list[NamedField] | None = None
+    setting: str, source: str, timeout_ms: int, named_fields: list[NamedField] | None = None, *, is_test: bool = False
 ) -> Expression:
     """Raises BadSettings with the position of the mistake. The result raises only PatternTimeout.
 
-    The fields of the value that the expression reads are appended to `named_fields`.
+    The fields of the value that the expression reads are appended to `named_fields`. `is_test`: only the result's
+    truth is needed.
     """
     if not source.strip():
         raise BadSettings({setting: "must not be empty"})
@@ -67,7 +68,8 @@ def compile_expression(
         raise _mistake(setting, source, line, column, why + hint) from None
     except (ValueError, RecursionError, MemoryError):
         raise BadSettings({setting: "the expression is nested too deeply, or has a null character"}) from None
-    return _Compiler(setting, source, timeout_ms, [] if named_fields is None else named_fields).compile(tree.body)
+    compiler = _Compiler(setting, source, timeout_ms, [] if named_fields is None else named_fields)
+    return compiler.compile(tree.body, is_test=is_test)
 
 
 def _mistake(setting: str, source: str, line: int, column: int, why: str) -> BadSettings:
@@ -83,13 +85,21 @@ class _Compiler:
         self._timeout_ms = timeout_ms
         self._depth = 0
 
-    def compile(self, node: ast.expr) -> Expression:
+    def compile(self, node: ast.expr, *, is_test: bool = False) -> Expression:
         self._depth += 1
         if self._depth > _MOST_DEPTH:
             self._reject(node, f"the expression is nested more than {_MOST_DEPTH} levels deep")
-        compiled = self._compile(node)
+        compiled = self._compile_test(node) if is_test else self._compile(node)
         self._depth -= 1
         return compiled
+
+    def _compile_test(self, node: ast.expr) -> Expression:
+        match node:
+            case ast.BoolOp():
+                return _first([self.compile(part, is_test=True) for part in node.values], isinstance(node.op, ast.Or))
+            case ast.Compare() | ast.UnaryOp(op=ast.Not()):
+                return self._compile(node)
+        return _applied(operations.is_true, self._compile(node))
 
     def _compile(self, node: ast.expr) -> Expression:
         match node:
@@ -106,16 +116,19 @@ class _Compiler:
             case ast.List(elts=items) | ast.Tuple(elts=items):
                 parts = list(map(self.compile, items))
                 return lambda value, record: [each(value, record) for each in parts]
+            case ast.BoolOp(op=ast.Or()):  # it gives a default, which must not replace the text "false"
+                return _first(list(map(self.compile, node.values)), True)
             case ast.BoolOp():
-                return _first(list(map(self.compile, node.values)), isinstance(node.op, ast.Or))
+                return _first(list(map(self.compile, node.values)), False, operations.is_true)
             case ast.UnaryOp(op=ast.Not()):
-                return _applied(operator.not_, self.compile(node.operand))
+                return _applied(operator.not_, self.compile(node.operand, is_test=True))
             case ast.UnaryOp(op=ast.USub()):
                 return _applied(_ARITHMETIC[ast.Sub], self.compile(ast.Constant(0)), self.compile(node.operand))
             case ast.BinOp() if type(node.op) in _ARITHMETIC:
                 return self._arithmetic(node)
             case ast.IfExp():
-                test, then, otherwise = map(self.compile, (node.test, node.body, node.orelse))
+                test = self.compile(node.test, is_test=True)
+                then, otherwise = self.compile(node.body), self.compile(node.orelse)
                 return lambda value, record: (then if test(value, record) else otherwise)(value, record)
             case ast.Compare():
                 lefts = [node.left, *node.comparators]
@@ -224,13 +237,13 @@ def _applied(function: Callable[..., Any], first: Expression, second: Expression
     return lambda value, record: function(first(value, record), second(value, record))
 
 
-def _first(parts: list[Expression], truth: bool) -> Expression:
+def _first(parts: list[Expression], truth: bool, truth_of: Callable[[Any], bool] = bool) -> Expression:
     """The first result that has this truth, or else the last: Python's `or` and `and`."""
 
     def evaluate(value: Any, record: Record) -> Any:
         result = None
         for part in parts:
-            if bool(result := part(value, record)) is truth:
+            if truth_of(result := part(value, record)) is truth:
                 break
         return result
 

@@ -74,6 +74,11 @@ def as_text(value: Any) -> str | None:
         return None
 
 
+def is_true(value: Any) -> bool:
+    """Python's truth, except for the text "false": logfmt, CSV and headers have no other way to write it."""
+    return bool(value) and not (type(value) is str and len(value) == 5 and value.lower() == "false")
+
+
 def as_severity(value: Any) -> Any:
     """The severity that a level such as "WARN" means. Anything else is unchanged."""
     return (type(value) in (str, int) and severity.severity_of_level(value)) or value

@@ -65,7 +65,7 @@ class Sample(LogTransform):
     most_keys = Setting("max.keys", int, 100_000, least=1, doc="The different values whose repetitions are counted.")
 
     def prepare(self) -> None:
-        self._by, self._is_exempt = self.expression("by"), self.expression("except")
+        self._by, self._is_exempt = self.expression("by"), self.expression("except", is_test=True)
         self._rate, self._field = self.rate, self.rate_field
         self._most_keys = self.most_keys
         self._repetitions: dict[bytes, int] = {}
@@ -146,7 +146,7 @@ class _Windowed(LogTransform):
     most_keys = Setting("max.keys", int, 100_000, least=1, doc="Beyond this many, the oldest is forgotten.")
 
     def prepare(self) -> None:
-        self._by, self._is_exempt = self.expression("by"), self.expression("except")
+        self._by, self._is_exempt = self.expression("by"), self.expression("except", is_test=True)
         self._own_time, self._most_keys = self.clock == "record", self.most_keys
         self._window_ms: int = self.settings["window.ms"]
         self._known: OrderedDict[Any, Any] = OrderedDict()

@@ -86,6 +86,18 @@ def test_a_mistake_is_found_at_validation(source: str, why: str) -> None:
     assert why in raised.value.problems["transforms.t.condition"]
 
 
+@pytest.mark.parametrize("condition", ["ok", "ok or missing", "n and ok", "not not ok", "1 if ok else 0", "value.ok"])
+def test_the_text_false_is_false_as_a_condition(condition: str) -> None:
+    values = [{"ok": ok, "n": 1} for ok in ("false", "False", "true", "other")]
+    assert as_batch(chain_of("Drop", {"condition": condition}), values) == values[:2]
+    assert one_by_one(chain_of("Keep", {"condition": condition}), values)[-2:] == values[2:]
+
+
+@pytest.mark.parametrize("source", ["ok", "ok or 'unknown'", "ok and 'true'"])
+def test_the_text_false_stays_as_a_value(source: str) -> None:
+    assert compile_expression("e", source, 1000)({"ok": "false"}, Record("t", {})) == "false"
+
+
 def test_attributes_are_only_fields() -> None:
     assert compile_expression("e", "topic.__class__ or ''.__class__ or __builtins__", 1)({}, Record("t", {})) is None
 
