@@ -83,6 +83,7 @@ class SqlTable:
         self.columns = dict(columns)
         self.primary_key: frozenset[str] | None = None  # read only by a sink that needs it
         self.generated: frozenset[str] = frozenset()  # the columns that the database computes, and no sink may write
+        self.always_numbered: frozenset[str] = frozenset()  # GENERATED ALWAYS AS IDENTITY, which a sink can override
         self.kinds: dict[str, ColumnKind] = {column: kind_of(type_) for column, type_ in columns.items()}
         self._folded = {column.casefold(): column for column in columns}
 
@@ -194,6 +195,8 @@ class Database(ABC):
             return None
         table = SqlTable(name, {str(column["name"]): column["type"] for column in found}, shape)
         table.generated = frozenset(str(column["name"]) for column in found if "computed" in column)
+        identities = {str(column["name"]): column["identity"] for column in found if "identity" in column}
+        table.always_numbered = frozenset(column for column, identity in identities.items() if identity.get("always"))
         return table
 
     @abstractmethod

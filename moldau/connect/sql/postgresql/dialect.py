@@ -71,6 +71,7 @@ class PostgreSQL(Database):
         psycopg.DataError,
         psycopg.IntegrityError,
         psycopg.errors.ProgramLimitExceeded,
+        psycopg.errors.TooManyColumns,  # dropped ones count too
         psycopg.errors.RaiseException,  # by a trigger of the user's
         psycopg.errors.WithCheckOptionViolation,
     )
@@ -156,6 +157,7 @@ class PostgreSQL(Database):
                     columns[column] = catalog.underlying(types[column]) or type_
         table = _PostgreSQLTable(name, columns, found.shape)
         table.traits, table.types, table.generated = traits, types, found.generated
+        table.always_numbered = found.always_numbered
         return table
 
     def shape(self, name: TableName) -> object:

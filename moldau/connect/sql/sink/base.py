@@ -121,6 +121,10 @@ class BaseSqlSink(FingerprintingSink):
         self._writer = BatchWriter(self._database, options, self.name, may_round=may_round)
         self._warnings = dict(_WARNINGS)
         self._omissions = OmissionWarnings(f"add the column, or set {options.names.evolves}")
+        self._crowded_out = OmissionWarnings(
+            "drop fields that have ids in their names with DropFields, and write to a new table",
+            "has the most columns that the database allows, and lacks",
+        )
         self._misfits = OmissionWarnings("rename the field, or change the column", "cannot store some values of")
         self._kept_out = OmissionWarnings(
             "to store it, set moldau.log.columns.required=true",
@@ -239,6 +243,7 @@ class BaseSqlSink(FingerprintingSink):
     def _report_changed_values(self) -> None:
         for warnings, omitted in (
             (self._omissions, self._writer.rows.omitted),
+            (self._crowded_out, self._writer.rows.crowded_out),
             (self._misfits, self._writer.rows.logs.misfits),
             (self._kept_out, self._writer.rows.logs.kept_out),
         ):

@@ -33,7 +33,14 @@ class BatchWriter:
     def write(self, records: Sequence[SinkRecord]) -> None:
         """Call it in a transaction. Raises the database's `data_errors` for a bad record, and NeedsDdl."""
         logs = self.rows.logs
-        for counts in (self.counts, self.rows.omitted, logs.misfits, logs.kept_out, self.rows.rounded):
+        for counts in (
+            self.counts,
+            self.rows.omitted,
+            self.rows.crowded_out,
+            logs.misfits,
+            logs.kept_out,
+            self.rows.rounded,
+        ):
             counts.clear()
         if isinstance(records, RowRecords) and not may_be_events(records.rows.fields):
             self.rows.write_rows(records)

@@ -5,6 +5,7 @@ Any other record is rejected for what is tolerated here. What is left out is cou
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any
@@ -12,7 +13,7 @@ from typing import Any
 import sqlalchemy as sa
 
 from moldau.connect.log_records import has_log_fields, is_log_record, may_hold_line
-from moldau.connect.parsing.common_fields import REPEATED_FIELDS
+from moldau.connect.parsing.common_fields import REPEATED_FIELDS, SOURCE_OF
 from moldau.connect.parsing.parsed_line import COMMON
 from moldau.connect.records import SinkRecord
 from moldau.connect.sql.database import Database, SqlTable, TableName
@@ -20,9 +21,12 @@ from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.own_columns import OwnColumns
 from moldau.connect.sql.sink.statement_groups import RowChange
 from moldau.connect.sql.sink.tables import TargetTables
-from moldau.connect.sql.values import ValueChanged, in_zone
+from moldau.connect.sql.values import ColumnKind, ValueChanged, in_zone
 
 _GAINED_FIELDS = REPEATED_FIELDS | {"timestamp_missing"}
+_TIME_FIELDS = frozenset(field for field in REPEATED_FIELDS if SOURCE_OF[field] == "timestamp")
+# Parsers keep such a time. A coarser one may be other data that is a whole number of hours from `timestamp` by chance.
+_PRECISE_LOCAL_TIME = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9]{2}:[0-9]{2}:[0-9]{2}[.,][0-9]{4,9}")
 _ValuesOf = Callable[[str], Sequence[Any]]  # a field's value in each row
 
 
@@ -47,23 +51,18 @@ class LogColumns:
         records: Sequence[SinkRecord],
     ) -> Collection[str]:
         """Return the fields that need a column: all but those of log records, which get one if the settings allow."""
-        table = None if self._options.evolves else self._tables.get(name)
-        if table is None or None not in map(table.column, fields):
+        table = self._tables.get(name)
+        missing = _without_column(table, fields)
+        if not missing or ((table is None or self._options.evolves) and len(missing) <= self._tables.room(table)):
             return fields
-        table = self._tables.current(table)
-        of_logs: dict[str, list[Any]] = {
-            field: [] for field in fields if table.column(field) is None and field not in keys
-        }
-        for index, row in enumerate(rows):
-            present = of_logs.keys() & row.keys()
-            # The row comes first, because RowRecords must decode a record to return it.
-            if present and not has_log_fields(row) and not is_log_record(records[index]):
-                of_logs = {field: values for field, values in of_logs.items() if field not in present}
-                continue
-            for field in present:
-                if row[field] is not None:
-                    of_logs[field].append(row[field])
-        if self._options.adds_log_columns:
+        if table is not None:
+            missing = _without_column(table := self._tables.current(table), fields)
+        of_logs = _values_of_logs([field for field in missing if field not in keys], rows, records)
+        if table is None or self._options.evolves:
+            room = max(0, self._tables.room(table) - (len(missing) - len(of_logs)))
+            surplus = sorted(of_logs, key=lambda field: (field not in COMMON, -len(of_logs[field])))[room:]
+            of_logs = {field: of_logs[field] for field in surplus}
+        elif self._options.adds_log_columns:
             # Text takes every value. A type inferred from this batch could make a later line stop the sink.
             types = {
                 field: sa.Boolean() if field == "timestamp_missing" else sa.Text()
@@ -115,6 +114,23 @@ class LogColumns:
             result[index] = RowChange({own.get(field, field): value for field, value in row.items()}, key)
         return result
 
+    def zoneless_times(self, table: SqlTable, fields: Collection[str], values_of: _ValuesOf) -> list[str]:
+        """Return the fields for which `with_zones` may be needed."""
+        times = (field for field in _TIME_FIELDS.intersection(fields) if "timestamp" in fields)
+        zoned = (field for field in times if table.kinds.get(table.column(field) or "") is ColumnKind.TIMESTAMP)
+        return [field for field in zoned if any(map(_is_zoneless, values_of(field)))]
+
+    def with_zones(self, change: RowChange, record: SinkRecord, times: Sequence[str]) -> RowChange:
+        """Give a time that `timestamp` was read from the offset that the source's time zone had."""
+        row = change.fields
+        if row is None or not is_log_record(record):
+            return change
+        offsets = {field: self.own.offset_ms(field, row) for field in times if _is_zoneless(row.get(field))}
+        zoned = {
+            field: row[field] + _offset_text(offset_ms) for field, offset_ms in offsets.items() if offset_ms is not None
+        }
+        return RowChange({**row, **zoned}, {field: zoned.get(field, value) for field, value in change.key.items()})
+
     def _storable(
         self, name: TableName, table: SqlTable | None, row: Mapping[str, Any], keys: Collection[str]
     ) -> dict[str, Any]:
@@ -136,6 +152,9 @@ class LogColumns:
         if table is not None:
             if table.generated:
                 misfits.update(field for field in fields if table.column(field) in table.generated)
+            if table.always_numbered:  # a line's `id` is not the number of its row, unless a setting says so
+                numbered = (field for field in fields if table.column(field) in table.always_numbered)
+                misfits.update(field for field in numbered if field not in self._options.whitelist)
             repeated = REPEATED_FIELDS.intersection(fields)
             misfits.update(field for field in repeated if not self._all_fit(table, field, values_of(field)))
         return misfits
@@ -176,6 +195,36 @@ class LogColumns:
             names[field] = free
             taken.add(self._column(table, free))
         return names
+
+
+def _without_column(table: SqlTable | None, fields: Iterable[str]) -> list[str]:
+    return [field for field in fields if table is None or table.column(field) is None]
+
+
+def _values_of_logs(
+    fields: Iterable[str], rows: Iterable[Mapping[str, Any]], records: Sequence[SinkRecord]
+) -> dict[str, list[Any]]:
+    """Those of the fields that only log records have, with their values that are not null."""
+    of_logs: dict[str, list[Any]] = {field: [] for field in fields}
+    for index, row in enumerate(rows):
+        present = of_logs.keys() & row.keys()
+        # The row comes first, because RowRecords must decode a record to return it.
+        if present and not has_log_fields(row) and not is_log_record(records[index]):
+            of_logs = {field: values for field, values in of_logs.items() if field not in present}
+            continue
+        for field in present:
+            if row[field] is not None:
+                of_logs[field].append(row[field])
+    return of_logs
+
+
+def _is_zoneless(value: Any) -> bool:
+    return type(value) is str and _PRECISE_LOCAL_TIME.fullmatch(value) is not None
+
+
+def _offset_text(offset_ms: int) -> str:
+    hours, minutes = divmod(abs(offset_ms) // 60_000, 60)
+    return f"{'-' if offset_ms < 0 else '+'}{hours:02}:{minutes:02}"
 
 
 def _stored_apart(table: SqlTable | None, fields: Iterable[str]) -> dict[str, str]:

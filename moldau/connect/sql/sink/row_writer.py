@@ -32,6 +32,7 @@ class RowWriter:
 
     def __init__(self, database: Database, options: SinkOptions, tables: TargetTables, *, may_round: bool) -> None:
         self.omitted: Counter[tuple[TableName, str]] = Counter()  # the values of log records without a column
+        self.crowded_out: Counter[tuple[TableName, str]] = Counter()  # those for which no column can be added
         self.rounded: Counter[tuple[TableName, str]] = Counter()  # by table and column
         self._may_round = may_round
         self.logs = LogColumns(database, options, tables, may_round=may_round)
@@ -51,13 +52,15 @@ class RowWriter:
         def types_of(missing: Sequence[str]) -> Types:
             return self._types([], list(values()), False, missing)
 
-        if self.logs.needs_adapting(
-            name, fields, lambda field: list(map(itemgetter(fields.index(field)), rows)), records
-        ):
-            self.write(name, list(records))
-            return
-        required = self.logs.required(name, fields, (), values(), records)
-        self._write_alike(self._tables.fitted(name, required, (), types_of), fields, rows)
+        def values_of(field: str) -> list[Any]:
+            return list(map(itemgetter(fields.index(field)), rows))
+
+        if not self.logs.needs_adapting(name, fields, values_of, records):
+            table = self._tables.fitted(name, self.logs.required(name, fields, (), values(), records), (), types_of)
+            if not self.logs.zoneless_times(table, fields, values_of):
+                self._write_alike(table, fields, rows)
+                return
+        self.write(name, list(records))
 
     def write(self, name: TableName, records: Sequence[SinkRecord], *, captured: bool = False) -> None:
         """`captured`: the records are the rows of Debezium's envelopes."""
@@ -76,14 +79,18 @@ class RowWriter:
         schemas = {each: field_schemas(options, record, changes[0].key) for each, record in samples.items()}
         known = list(schemas.values())
         written, fields = _written(changes)
-        if not captured and self.logs.needs_adapting(
-            name, fields, lambda field: [row.get(field) for row in written], records
-        ):
+
+        def values_of(field: str) -> list[Any]:
+            return [row.get(field) for row in written]
+
+        if not captured and self.logs.needs_adapting(name, fields, values_of, records):
             changes = self.logs.adapted(name, changes, records)
             written, fields = _written(changes)
         fill = partial(self._fill, known) if captured else None
         required = fields if captured else self.logs.required(name, fields, keys, written, records)
         table = self._tables.fitted(name, required, keys, partial(self._types, known, written, captured), fill)
+        if not captured and (times := self.logs.zoneless_times(table, fields, values_of)):
+            changes = [self.logs.with_zones(*pair, times) for pair in zip(changes, records, strict=True)]
         readers = {each: self._readers(table, fields, found, captured) for each, found in schemas.items()}
         if any(readers.values()):
             changes = [_read_change(readers[each], change) for each, change in zip(ids, changes, strict=True)]
@@ -180,7 +187,8 @@ class RowWriter:
             if column is None:
                 as_it_is = False
                 # It is a field of log records, or null in all records so far and so has no type.
-                self.omitted[table.name, field] += sum(value is not None for value in values)
+                omitted = self.omitted if self._tables.room(table) else self.crowded_out
+                omitted[table.name, field] += sum(value is not None for value in values)
                 continue
             if column in columns:
                 raise ValueError(f"two of its fields map to the column {column}")

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from contextlib import nullcontext
+from itertools import islice
 from typing import Any
 
 import sqlalchemy as sa
@@ -20,6 +22,7 @@ _SEPARATOR = re.compile(r"\.(?![^{]*\})")  # a dot outside of placeholders
 _QUOTED = re.compile(r'"(.+)"|`(.+)`')
 _UNADDABLE_MAX = 10_000
 _SYSTEM_COLUMNS = {"postgresql": ("tableoid", "xmin", "cmin", "xmax", "cmax", "ctid")}
+_COLUMNS_MAX = {"postgresql": 1600, "sqlite": 2000, "mysql": 1017}
 
 Types = Mapping[str, TypeEngine[Any]]
 
@@ -96,6 +99,10 @@ class TargetTables:
         is_reserved = not name or name in _SYSTEM_COLUMNS.get(self._db.family, ())
         return f"no column can have the name {name!r}: rename the field" if is_reserved else None
 
+    def room(self, table: SqlTable | None) -> int:
+        """The number of columns that the database allows this table, or a new one, to gain."""
+        return max(0, _COLUMNS_MAX.get(self._db.family, sys.maxsize) - (0 if table is None else len(table.columns)))
+
     def forget(self) -> None:
         """Call it after a rollback, which may have undone DDL."""
         self._known.clear()
@@ -148,7 +155,7 @@ class TargetTables:
                 raise ValueError(f"it has only nulls, so the column types of table {name} cannot be inferred")
         elif not types:
             return table
-        elif not options.evolves:
+        elif not options.evolves and self.room(table):
             raise ValueError(
                 f"the table {name} has no column {next(iter(types))}: add it, or set {options.names.evolves}"
             )
@@ -157,6 +164,11 @@ class TargetTables:
         # Names that differ only in case may share a column. A record that has both is rejected later.
         firsts = set({self.comparable_name(field): field for field in reversed(list(types))}.values())
         columns = {self.identifier(field): each for field, each in types.items() if field in firsts}
+        if len(columns) > self.room(table):
+            raise ValueError(
+                f"the table {name} has no room for the column {list(columns)[self.room(table)]}, because the database "
+                f"allows {self.room(None)} columns: drop fields with a transform, or put them into one object"
+            )
 
         def widen() -> None:
             self._db.add_columns(name, columns)
@@ -175,6 +187,7 @@ class TargetTables:
             for field, type_ in types.items()
             if (name, self.identifier(field)) not in self._unaddable
         }
+        columns = dict(islice(columns.items(), self.room(table)))
         if not columns:
             return
 

@@ -122,6 +122,74 @@ def with_columns(columns: str) -> str:
     return f"{LOG_TABLE.removesuffix(')')}, {columns})"
 
 
+@batches
+@pytest.mark.parametrize("settings", [{}, {"db.timezone": "Europe/Prague"}, {"moldau.log.columns.required": "true"}])
+def test_a_kept_time_without_a_zone_is_the_instant_of_the_timestamp(
+    postgresql: Target, batch: Any, settings: dict[str, str]
+) -> None:
+    postgresql.sql(with_columns('level text, "time" timestamptz, ts timestamp'))
+    local = ["2026-01-05 19:11:12.123456", "2026-01-05T06:41:12.123456", "2026-01-05 10:11:12.123456"]
+    with started(postgresql.url, settings) as sink:
+        sink.put(batch(*(PRECISE | {"time": text, "ts": text} for text in local)))
+    instant = datetime.fromisoformat(str(PRECISE["time"]))
+    assert postgresql.sql('SELECT "time", ts FROM t') == [(instant, datetime.fromisoformat(text)) for text in local]
+
+
+def test_any_other_time_without_a_zone_is_in_the_zone_of_the_database(postgresql: Target) -> None:
+    postgresql.sql(with_columns('level text, "time" timestamptz'))
+    values = [
+        PRECISE | {"time": "2026-01-05 19:11:13.123456"},
+        PRECISE | {"time": "2026-01-05 19:11:12", "timestamp": 1_767_607_872_000},
+        {"time": "2026-01-05 19:11:12.123456", "timestamp": PRECISE["timestamp"]},
+    ]
+    with started(postgresql.url) as sink:
+        sink.put(records(*values))
+    assert [at.astimezone(UTC).hour for (at,) in postgresql.sql('SELECT "time" FROM t')] == [19] * 3
+
+
+@batches
+@pytest.mark.parametrize(
+    ("value", "settings", "stored"),
+    [
+        (LINE, {}, 1),
+        (LINE, {"fields.whitelist": "id,message"}, 777),
+        (LINE, {"pk.mode": "record_value", "pk.fields": "id"}, 777),
+        ({"message": "a row"}, {}, 777),
+    ],
+)
+def test_the_id_of_a_line_does_not_override_an_identity_column_unless_a_setting_names_it(
+    postgresql: Target, batch: Any, value: dict[str, Any], settings: dict[str, str], stored: int
+) -> None:
+    postgresql.sql(with_columns("id bigint GENERATED ALWAYS AS IDENTITY"))
+    with started(postgresql.url, settings) as sink:
+        sink.put((records if settings else batch)(value | {"id": 777}))
+    assert (postgresql.sql("SELECT id FROM t"), sink.counts["omitted_log_fields"]) == ([(stored,)], stored == 1)
+
+
+def numbered_fields(count: int, first: int = 0) -> dict[str, bool]:
+    return {f"u{number}": True for number in range(first, first + count)}
+
+
+@pytest.mark.parametrize("settings", [CREATES, CREATES | {"auto.evolve": "true"}])
+@pytest.mark.parametrize("at_first", [1590, 1700])
+def test_log_records_lose_only_the_fields_beyond_the_column_limit(
+    postgresql: Target, settings: dict[str, str], at_first: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    with started(postgresql.url, settings) as sink:
+        sink.put(records(numbered_fields(at_first) | LINE, LINE))
+        sink.put(records(LINE | {"message": "b"} | numbered_fields(20, 5000)))
+    assert postgresql.sql("SELECT message FROM t") == [("a",), ("a",), ("b",)]
+    assert sink.counts["omitted_log_fields"] == at_first + 20 + len(LINE) - 1600
+    assert len(postgresql.sql("SELECT * FROM t")[0]) == 1600
+    assert "the most columns that the database allows" in caplog.text
+    assert "add the column" not in caplog.text
+
+
+def test_any_other_record_beyond_the_column_limit_is_rejected(postgresql: Target) -> None:
+    with started(postgresql.url, CREATES) as sink, pytest.raises(BadRecords, match="no room for the column u1600"):
+        sink.put(records(numbered_fields(1601)))
+
+
 def as_left_by_bfc23334(target: Target, *stored: dict[str, Any]) -> None:
     with started(target.url) as sink:
         sink.put(records(*stored))
