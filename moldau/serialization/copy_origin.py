@@ -7,14 +7,21 @@ header has the topic's id besides its name, because a share's name can move to a
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 
 from moldau.client.admin.metadata import describe_topic
 from moldau.client.admin.tenancy import may_be_foreign
 from moldau.client.config import Connection
+from moldau.client.errors import Unreachable
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import MoldauError
-from moldau.serialization.wire_format import ORIGIN_HEADER, TOPIC_ID_SEPARATOR, UNIQUE_IDS_FROM, frame
+from moldau.serialization.wire_format import (
+    ORIGIN_HEADER,
+    TOPIC_ID_SEPARATOR,
+    UNIQUE_IDS_FROM,
+    frame,
+    marked_origin,
+    origin_mark,
+)
 
 
 class OriginMarker:
@@ -25,36 +32,55 @@ class OriginMarker:
 
     def __init__(self, connection: Connection, topic_ids: Mapping[str, str] | None = None) -> None:
         self._connection = connection
-        self._topic_ids = dict(topic_ids or {})
+        self._origins: dict[str, str] = {}
         self._is_foreign: dict[str, bool] = {}
+        self.use_topic_ids(topic_ids or {})
 
     def use_topic_ids(self, topic_ids: Mapping[str, str]) -> None:
         """Take note that the records now come from these topics."""
-        self._topic_ids |= topic_ids
+        self._origins |= {topic: f"{topic}{TOPIC_ID_SEPARATOR}{topic_id}" for topic, topic_id in topic_ids.items()}
         self._is_foreign.clear()
 
     def added_headers(
         self, topic: str, key: bytes | None, value: bytes | None, headers: Sequence[tuple[str, bytes | str | None]]
     ) -> list[tuple[str, bytes]]:
         """The headers to append to a copy of this record of `topic`; usually none."""
-        if not (_has_imported_id(value, headers, is_key=False) or _has_imported_id(key, headers, is_key=True)):
+        if not (_needs_mark(value, headers, is_key=False) or _needs_mark(key, headers, is_key=True)):
             return []
+        if not self.may_be_foreign(topic):
+            return []
+        if topic not in self._origins:
+            self._origins[topic] = self._look_up_origin(topic)
+        origin = self._origins[topic]
+        return [(ORIGIN_HEADER, origin_mark(origin, key, value))] if origin else []
+
+    def may_be_foreign(self, topic: str) -> bool:
+        """False if no record of the topic needs a mark."""
         if topic not in self._is_foreign:
-            self._look_up(topic)
-        # An earlier mark outlives the bytes that it was for, so the registry needs the later topics too.
-        is_needed = self._is_foreign[topic] or any(name == ORIGIN_HEADER for name, _ in headers)
-        if not is_needed or topic not in self._topic_ids:
-            return []
-        return [(ORIGIN_HEADER, f"{topic}{TOPIC_ID_SEPARATOR}{self._topic_ids[topic]}".encode())]
+            self._is_foreign[topic] = self._look_up_owner(topic)
+        return self._is_foreign[topic]
 
-    def _look_up(self, topic: str) -> None:
-        self._is_foreign[topic] = True  # if the cluster does not tell: a needless mark does less harm than none
-        with suppress(MoldauError), BrokerPool(self._connection) as brokers:
-            self._is_foreign[topic] = may_be_foreign(brokers, topic)
-            if topic not in self._topic_ids:
-                self._topic_ids[topic] = describe_topic(brokers, topic).id
+    def _look_up_owner(self, topic: str) -> bool:
+        try:
+            with BrokerPool(self._connection) as brokers:
+                return may_be_foreign(brokers, topic)
+        except MoldauError:
+            return True  # a needless mark does less harm than none
+
+    def _look_up_origin(self, topic: str) -> str:
+        """The header's value. Empty for a topic that this login does not see, such as one of another cluster."""
+        try:
+            with BrokerPool(self._connection) as brokers:
+                return f"{topic}{TOPIC_ID_SEPARATOR}{describe_topic(brokers, topic).id}"
+        except Unreachable:
+            return topic  # the name alone is right until a share's name is reused
+        except MoldauError:
+            return ""
 
 
-def _has_imported_id(data: bytes | None, headers: Sequence[tuple[str, bytes | str | None]], *, is_key: bool) -> bool:
+def _needs_mark(data: bytes | None, headers: Sequence[tuple[str, bytes | str | None]], *, is_key: bool) -> bool:
+    """Whether it has an imported id, and no earlier copy has marked it."""
     framed = None if data is None else frame(data, headers, is_key=is_key)
-    return framed is not None and isinstance(framed.schema, int) and 0 < framed.schema < UNIQUE_IDS_FROM
+    if framed is None or not isinstance(framed.schema, int) or not 0 < framed.schema < UNIQUE_IDS_FROM:
+        return False
+    return not any(name == ORIGIN_HEADER and marked_origin(mark, data, is_key=is_key) for name, mark in headers)

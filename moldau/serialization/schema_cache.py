@@ -84,7 +84,7 @@ class SchemaCache:
         """The schema of an id or GUID. Raises InvalidData if the registry still does not know it after a delay.
 
         Pass the record's `topic`: the same id may mean another schema in another tenant's topic. If the
-        record may be a dead letter, pass `wire_format.schema_topics(topic, headers)`.
+        record may be a dead letter, pass `wire_format.schema_topics(topic, headers, data)`.
         """
 
         def fetch(client: RegistryClient) -> CachedSchema:

@@ -74,7 +74,7 @@ class SchemaDecoder:
         found = None if data is None else frame(data, headers, is_key=is_key)
         if found is None:
             return None
-        schema = self._schema(found.schema, schema_topics(topic, headers))
+        schema = self._schema(found.schema, schema_topics(topic, headers, data, is_key))
         if isinstance(schema, _FailedLookup):
             return DecodedValue(None, found.schema, "", schema.problem)
         try:

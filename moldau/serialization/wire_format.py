@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 import uuid
+import zlib
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
@@ -22,12 +23,13 @@ BY_ID, BY_GUID = 0, 1  # the first byte
 ID_BYTES, GUID_BYTES = 5, 17  # including the first byte
 KEY_HEADER, VALUE_HEADER = "__key_schema_id", "__value_schema_id"
 UNIQUE_IDS_FROM = 1_000_000  # lower ids are imported, so they can mean another schema in another tenant
-ORIGIN_HEADER = "moldau.schema.origin"  # NAME@ID of the topic that the bytes were copied from
+ORIGIN_HEADER = "moldau.schema.origin"  # NAME@ID:KEYCRC:VALUECRC, the topic that these bytes were copied from
 ORIGIN_HEADERS = (ORIGIN_HEADER, "__connect.errors.topic", "__streams.errors.topic")  # Kafka's have only the name
 ORIGINS_MAX = 4
 TOPIC_SEPARATOR, TOPIC_ID_SEPARATOR = ",", "@"  # no topic has them in its name
 TO_WRITE = "*"  # after a topic that is named for a lookup: the record is yet to be written, so it need not exist
-_TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}(@[A-Za-z0-9_-]{22})?")
+_TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}")
+_MARK = re.compile(rf"(?P<origin>{_TOPIC.pattern}(@[A-Za-z0-9_-]{{22}})?):(?P<key>[0-9a-f]*):(?P<value>[0-9a-f]*)")
 
 Headers = Mapping[str, bytes | str | None] | Iterable[tuple[str, bytes | str | None]]
 
@@ -62,22 +64,63 @@ def frame(data: bytes, headers: Headers | None = None, *, is_key: bool = False) 
     return _split_schema_id(data)
 
 
-def schema_topics(topic: str, headers: Headers | None) -> str:
-    """What to name as `topic` when a record's schema is looked up: its topic, then its origins, the latest first.
+def schema_topics(topic: str, headers: Headers | None, data: bytes | None, is_key: bool = False) -> str:
+    """What to name as `topic` when the schema of `data` is looked up: its topic, then its origins, the latest first.
 
     A byte copy, such as a dead letter, may have an id of the tenant whose shared topic it came from.
     """
     if not headers or not topic:
         return topic
-    pairs = headers.items() if isinstance(headers, Mapping) else headers
-    values = [value for name, value in pairs if name in ORIGIN_HEADERS and value]
-    if not values:
+    names: list[str] = []
+    for name, value in headers.items() if isinstance(headers, Mapping) else headers:
+        if name not in ORIGIN_HEADERS or not value:
+            continue
+        if name != ORIGIN_HEADER:
+            names += filter(_TOPIC.fullmatch, [_text(value)])
+        elif origin := marked_origin(value, data, is_key=is_key):
+            names.append(origin)
+            break  # later copies have not changed it
+        else:
+            names.clear()  # it was serialized again since then
+    if not names:
         return topic
-    names = (value.decode("latin-1") if isinstance(value, bytes) else value for value in reversed(values))
     origins: dict[str, str] = {}  # by name: the latest header counts, and ours follows Kafka's
-    for origin in filter(_TOPIC.fullmatch, names):
+    for origin in reversed(names):
         origins.setdefault(origin.partition(TOPIC_ID_SEPARATOR)[0], origin)
     return TOPIC_SEPARATOR.join([topic, *origins.values()][: ORIGINS_MAX + 1])
+
+
+def origin_mark(origin: str, key: bytes | None, value: bytes | None) -> bytes:
+    """The value of ORIGIN_HEADER. It holds only for these bytes, since serializers keep a record's headers."""
+    return f"{origin}:{_checksum(key)}:{_checksum(value)}".encode()
+
+
+def marked_origin(mark: bytes | str | None, data: bytes | None, *, is_key: bool) -> str:
+    """The origin in a value of ORIGIN_HEADER; empty unless it was written for this key or value."""
+    match = _MARK.fullmatch(_text(mark or ""))
+    is_valid = match is not None and data is not None and match["key" if is_key else "value"] == _checksum(data)
+    return match["origin"] if match and is_valid else ""
+
+
+def without_origin(headers: Iterable[tuple[str, bytes | None]], *, is_key: bool) -> list[tuple[str, bytes | None]]:
+    """The headers for a key or value that was serialized again, which may by chance give the same bytes."""
+
+    def revoked(mark: bytes | None) -> bytes | None:
+        match = _MARK.fullmatch(_text(mark or ""))
+        if match is None:
+            return mark
+        start, end = match.span("key" if is_key else "value")
+        return (match[0][:start] + match[0][end:]).encode()
+
+    return [(name, revoked(value) if name == ORIGIN_HEADER else value) for name, value in headers]
+
+
+def _checksum(data: bytes | None) -> str:
+    return "" if data is None else f"{zlib.crc32(data):08x}"
+
+
+def _text(value: bytes | str) -> str:
+    return value.decode("latin-1") if isinstance(value, bytes) else value
 
 
 def _split_schema_id(data: bytes) -> SchemaFrame | None:

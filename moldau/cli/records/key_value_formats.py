@@ -122,7 +122,7 @@ class OutputDecoder:
         found = wire_format.frame(data, headers, is_key=is_key)
         if found is None:
             raise InvalidData(f"not valid as {form.name}: it has no schema id")
-        topics = wire_format.schema_topics(record.topic(), headers)
+        topics = wire_format.schema_topics(record.topic(), headers, data, is_key)
         try:
             schema = self._cache.schema(found.schema, topics)
         except RegistryUnavailable as first:

@@ -24,7 +24,7 @@ from moldau.client.producer.batch_limit import batch_settings
 from moldau.core.base.errors import MoldauError
 from moldau.serialization.copy_origin import OriginMarker
 from moldau.serialization.schemas import exact_json
-from moldau.serialization.wire_format import header_name
+from moldau.serialization.wire_format import header_name, without_origin
 
 _UNKNOWN_TOPIC = frozenset({3, 5, 100})
 # How long to wait for automatic topic creation.
@@ -43,6 +43,7 @@ _RESTORE_KEYLESS = (
     "`moldau topic create NAME -p {partitions} -X cleanup.policy=delete -X retention.ms=-1`"
 )
 
+_Headers = list[tuple[str, bytes | None]]
 # key, value, headers, and the origin of a record that is restored
 ParsedRecord = tuple[bytes | None, bytes | None, Any, RecordOrigin | None]
 
@@ -95,7 +96,9 @@ class InputLineParser:
         self._tombstones = shape.tombstones
         self._lines = 0
         self._topic = topic
-        self._origins = None if shape.encode_value and shape.encode_value.has_schema else origins
+        self._origins = origins
+        self._has_key_schema = bool(shape.encode_key and shape.encode_key.has_schema)
+        self._has_value_schema = bool(shape.encode_value and shape.encode_value.has_schema)
         self._encode_key, self._encode_value = shape.encode_key, shape.encode_value
         # Readers prefer a schema id in a header to the one before the data, so it must not outlive its bytes.
         self._stale_headers = {
@@ -155,8 +158,7 @@ class InputLineParser:
             if self._stale_headers:
                 headers = [header for header in headers if header[0] not in self._stale_headers]
             key, value = _content(item, "key", self._encode_key), _content(item, "value", self._encode_value)
-            if self._origins is not None and isinstance(source := item.get("topic"), str) and source != self._topic:
-                headers += self._origins.added_headers(source, key, value, headers)
+            headers = self._with_origin(item.get("topic"), key, value, headers)
             if key is None:
                 key = _encoded(self._key, "key", self._encode_key)
             return key, value, headers + (self._headers or []) or None, origin_of(item)
@@ -168,6 +170,16 @@ class InputLineParser:
             raise InvalidLine("is not UTF-8 text", _RECODE) from None
         except (ValueError, TypeError, AttributeError, KeyError, RecursionError):
             raise InvalidLine("is not a record", _RECORD) from None
+
+    def _with_origin(self, source: object, key: bytes | None, value: bytes | None, headers: _Headers) -> _Headers:
+        """Only what is copied as bytes has an origin."""
+        if self._has_key_schema:
+            key, headers = None, without_origin(headers, is_key=True)
+        if self._has_value_schema:
+            value, headers = None, without_origin(headers, is_key=False)
+        if self._origins is not None and isinstance(source, str) and source != self._topic:
+            headers += self._origins.added_headers(source, key, value, headers)
+        return headers
 
 
 class CliProducer:

@@ -120,10 +120,13 @@ class _Reader:
         )
 
     def _of_copy(self, topic: str, origins: list[str]) -> RegistryRequest:
-        """The origin decides, unless the record was serialized again on its way, which keeps its headers too."""
+        """The origin decides, unless the record was serialized again on its way, which keeps its headers too.
+
+        For an origin with an id, the reader has ruled that out.
+        """
         own, source = self._own, topic
         for origin in origins:
-            if self._has_subject_with_id(source):
+            if TOPIC_ID_SEPARATOR not in origin and self._has_subject_with_id(source):
                 break
             source = self._callers_name(origin, topic)
         chosen = self._of_record(source)

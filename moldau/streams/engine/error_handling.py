@@ -87,7 +87,7 @@ class ErrorPolicy:
         self._write = write
         self._clock = clock
         self._recent = recent
-        self._origins = origins
+        self.origins = origins
 
     def remember(self, reason: str, place: tuple[str, int, int | None], message: str = "") -> None:
         """Keep the topic, partition and offset of a dropped record as an example."""
@@ -116,8 +116,8 @@ class ErrorPolicy:
         told |= {"partition": str(record.partition), "offset": str(-1 if record.offset is None else record.offset)}
         headers: Headers = [each for each in unpack_headers(record.headers) if not each[0].startswith(_ERRORS)]
         headers += [(f"{_ERRORS}{name}", text.encode(errors="replace").decode()) for name, text in told.items()]
-        if self._origins is not None and record.offset is not None:
-            headers += self._origins.added_headers(record.topic, record.key, record.value, headers)
+        if self.origins is not None and record.offset is not None:
+            headers += self.origins.added_headers(record.topic, record.key, record.value, headers)
         # The timestamp may be the very reason why the broker rejected the record.
         time = record.timestamp if 0 <= (record.timestamp or 0) <= self._clock.now_ms else None
         try:

@@ -38,6 +38,7 @@ from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.topology import SinkNode, Step, steps
 from moldau.streams.dsl.values.timestamps import event_times
+from moldau.streams.engine.copied_bytes import output_headers
 from moldau.streams.engine.error_handling import (
     LATE,
     NULL_KEY,
@@ -188,8 +189,8 @@ class StreamReader:
         rejections = DroppedRecords(self.flow.policy, len(records), original)
         batch = self._projected(records) or self._decoded(records) or self._one_by_one(records, rejections)
         if batch is not None:
-            if records.headers is not None:
-                batch.frame = batch.frame.with_columns(records.headers.gather(batch.frame[ORIGIN]).alias(HEADERS))
+            if (headers := output_headers(records, self.flow.policy, self.flow.root.value)) is not None:
+                batch.frame = batch.frame.with_columns(headers.gather(batch.frame[ORIGIN]).alias(HEADERS))
             partitions = np.broadcast_to(np.int64(self._place[1]), len(records))
             self.flow.run(batch, rejections, partitions, records.offsets)
         self.flow.sinks.flush_tombstones(rejections)

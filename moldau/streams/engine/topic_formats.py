@@ -128,7 +128,7 @@ def _of_dead_letters(topic: str, records: RecordColumns) -> SchemaIds:
     if headers is None or not any(headers.bin.contains(name.encode()).any() for name in ORIGIN_HEADERS):
         return set()
     return {
-        (schema_topics(topic, unpack_headers(cell)), int.from_bytes(value[1:ID_BYTES]))
+        (schema_topics(topic, unpack_headers(cell), value), int.from_bytes(value[1:ID_BYTES]))
         for cell, value in zip(headers.to_list(), records.values, strict=True)
         if value is not None and len(value) >= ID_BYTES and value[0] == BY_ID
     }

@@ -20,12 +20,13 @@ from confluent_kafka.serialization import MessageField, SerializationContext
 from moldau.cli.records.formatters import as_json
 from moldau.cli.records.key_value_formats import OutputDecoder
 from moldau.cli.records.record_reader import CliConsumer
-from moldau.cli.records.record_writer import CliProducer, ProduceOptions
+from moldau.cli.records.record_writer import CliProducer, InputEncoder, ProduceOptions
 from moldau.client.admin import tenants
 from moldau.client.admin.acls import create_acls
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.tenant_deletion import delete_tenant
 from moldau.client.config import Connection
+from moldau.client.errors import Unreachable
 from moldau.console.forms import produce_form
 from moldau.console.site import ConsoleOptions
 from moldau.core.base.errors import ConfigError
@@ -40,6 +41,7 @@ from moldau.serialization.schema_cache import SchemaCache, wait_for_registry
 from moldau.serialization.schema_decoder import SchemaDecoder
 from moldau.serialization.serdes import RegistryDeserializer, RegistrySerializer
 from moldau.serialization.settings import SerializerSettings
+from moldau.serialization.wire_format import schema_topics
 from moldau.streams import App
 from moldau.streams.runtime.internal_topics import prepare_topics
 from moldau.streams.runtime.worker import StreamWorker
@@ -591,8 +593,8 @@ def decoded_copy(served: Served, user: str = "blue/admin", topic: str = "dlq") -
     return result.problem or result.value
 
 
-def copy_by_commands(connection: Connection, source: str, target: str) -> None:
-    producer = CliProducer(connection, target, ProduceOptions(form="ndjson"))
+def copy_by_commands(connection: Connection, source: str, target: str, encoder: InputEncoder | None = None) -> None:
+    producer = CliProducer(connection, target, ProduceOptions(form="ndjson", encode_value=encoder))
     producer.write([msgspec.json.encode(as_json(first_record(connection, source)))])
     producer.finish()
 
@@ -619,11 +621,19 @@ def copy_by_stream_program(served: Served, _: Path) -> None:
     StreamWorker(app.plan(), served.site.connection("blue/admin"), ShutdownFlag(), once=True).run()
 
 
+def copy_by_raw_stream(served: Served, _: Path) -> None:
+    app = App("raw")
+    app.stream("red-pay", value=bytes).to("dlq")
+    StreamWorker(app.plan(), served.site.connection("blue/admin"), ShutdownFlag(), once=True).run()
+
+
 def copy_by_produce(served: Served, _: Path) -> None:
     copy_by_commands(served.site.connection("blue/admin"), "red-pay", "dlq")
 
 
-@pytest.mark.parametrize("copy", [copy_by_console, copy_by_sink, copy_by_stream_program, copy_by_produce])
+@pytest.mark.parametrize(
+    "copy", [copy_by_console, copy_by_sink, copy_by_stream_program, copy_by_raw_stream, copy_by_produce]
+)
 def test_a_byte_copy_keeps_its_owners_schema_when_the_shares_name_is_reused(
     served: Served, tmp_path: Path, copy: Callable[[Served, Path], None]
 ) -> None:
@@ -656,10 +666,50 @@ def test_only_imported_ids_of_other_tenants_topics_are_marked(served: Served) ->
     assert not blue.added_headers("red-pay", b"key", b"\0\1\0\0\0 has a unique id", [])
 
 
-def test_a_record_that_was_serialized_again_is_copied_with_its_new_schema(served: Served) -> None:
-    marker = OriginMarker(colliding_payments(served))
-    headers = marker.added_headers("red-pay", None, PAYMENT, [])
-    headers += marker.added_headers("pay", None, PAYMENT, headers)
-    result = SchemaDecoder(served.client("blue/admin")).decode(PAYMENT, headers, topic="dlq")
-    assert result is not None
-    assert result.value == OF_BLUE
+def test_a_mark_holds_only_for_the_bytes_that_were_copied(served: Served) -> None:
+    headers = OriginMarker(colliding_payments(served)).added_headers("red-pay", PAYMENT, PAYMENT, came_from("red-pay"))
+    served.topic("blue", "dlq")
+    decode = partial(SchemaDecoder(served.client("blue/admin")).decode, headers=came_from("red-pay") + headers)
+    key, value = decode(PAYMENT, is_key=True, topic="dlq"), decode(PAYMENT[:5] + b"\2\4", topic="dlq")
+    assert key is not None
+    assert value is not None
+    assert (key.value, value.value) == (OF_RED, {"customer": 1, "cents": 2})
+
+
+def test_a_copy_keeps_its_owners_schema_in_a_topic_that_has_another_with_its_id(served: Served) -> None:
+    blue = colliding_payments(served)
+    import_payment(served.client("blue/admin"), "replayed-value", OF_BLUE)
+    for source, target in (("red-pay", "dlq"), ("dlq", "replayed")):
+        served.topic("blue", target)
+        copy_by_commands(blue, source, target)
+    assert decoded_copy(served, topic="replayed") == OF_RED
+
+
+def test_a_copy_that_was_serialized_to_the_same_bytes_is_read_with_its_new_schema(served: Served) -> None:
+    blue = colliding_payments(served)
+    served.topic("blue", "dlq")
+    served.topic("blue", "fixed")
+    copy_by_stream_program(served, Path())
+    copy_by_commands(blue, "dlq", "fixed", InputEncoder(lambda _: PAYMENT, takes_json=True, has_schema=True))
+    assert decoded_copy(served, topic="fixed") == OF_BLUE
+
+
+def test_a_key_that_a_stream_passes_on_keeps_its_owners_schema(served: Served) -> None:
+    blue = colliding_payments(served)
+    produce_form.send(served.site.connection("red/admin"), "pay", PAYMENT, PAYMENT, [])
+    copying_worker(served, "red-pay", ShutdownFlag(), once=True).run()
+    with CliConsumer(blue, ["out"], start="start", stop=False, count=2, group=None, partitions=()) as reader:
+        copies = {copy.key(): copy.headers() for batch in reader.batches() for copy in batch}
+    assert not copies[b"key"]
+    key = SchemaDecoder(served.client("blue/admin")).decode(PAYMENT, copies[PAYMENT], is_key=True, topic="out")
+    assert key is not None
+    assert key.value == OF_RED
+
+
+def test_a_copy_is_marked_by_name_while_the_cluster_is_unreachable(monkeypatch: pytest.MonkeyPatch) -> None:
+    def unreachable(_: Connection) -> None:
+        raise Unreachable("no broker answers")
+
+    monkeypatch.setattr("moldau.serialization.copy_origin.BrokerPool", unreachable)
+    headers = OriginMarker(Connection("", {})).added_headers("red-pay", None, PAYMENT, [])
+    assert schema_topics("dlq", headers, PAYMENT) == "dlq,red-pay"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from itertools import repeat
 from operator import itemgetter
 from typing import Any, NamedTuple
 
@@ -115,7 +116,8 @@ class SinkConversion:
         rows = self._config.value_converter.decode_rows(list(map(Message.value, messages)))
         if rows is None:
             return None
-        _decode_all(self._config.key_converter, self._keys(messages), messages)  # a bad key is an error here too
+        # A bad key is an error here too.
+        _decode_all(self._config.key_converter, self._keys(messages), messages, is_key=True)
 
         def record(index: int) -> SinkRecord:
             (found,) = self._decoded(messages[index : index + 1])
@@ -131,8 +133,10 @@ class SinkConversion:
 
     def _decoded(self, messages: Sequence[Message]) -> list[SinkRecord]:
         """Convert a batch without a Python loop. Raises ConversionFailed."""
-        keys, key_schemas = _decode_all(self._config.key_converter, self._keys(messages), messages)
-        values, value_schemas = _decode_all(self._config.value_converter, self._values(messages), messages)
+        keys, key_schemas = _decode_all(self._config.key_converter, self._keys(messages), messages, is_key=True)
+        values, value_schemas = _decode_all(
+            self._config.value_converter, self._values(messages), messages, is_key=False
+        )
         return list(
             map(
                 SinkRecord,
@@ -166,10 +170,11 @@ class SinkConversion:
     def decoded_alone(self, message: Message) -> SinkRecord | Failure:
         """One message after the converters. Raises RegistryUnavailable."""
         stage, topic = FailureStage.KEY_CONVERTER, message.topic() or ""
-        topics = schema_topics(topic, headers_of(message))
         try:
+            topics = schema_topics(topic, headers_of(message), message.key(), is_key=True)
             key, key_schema = self._config.key_converter.decode_from(topics, *self._keys([message]))
             stage = FailureStage.VALUE_CONVERTER
+            topics = schema_topics(topic, headers_of(message), message.value())
             value, value_schema = self._config.value_converter.decode_from(topics, *self._values([message]))
         except ConversionFailed as error:
             return Failure(stage, error, f"its {stage.value} cannot be read: {error}")
@@ -187,13 +192,14 @@ class SinkConversion:
 
 
 def _decode_all(
-    converter: Converter, contents: list[bytes | None], messages: Sequence[Message]
+    converter: Converter, contents: list[bytes | None], messages: Sequence[Message], *, is_key: bool
 ) -> tuple[Sequence[Any], Iterable[Schema | None]]:
     if not converter.reads_by_topic:
         return converter.decode_all(contents)
     topics, headers = [message.topic() or "" for message in messages], all_headers(messages)
     if any(headers):
-        topics = list(map(schema_topics, topics, headers))
+        data = map(Message.key if is_key else Message.value, messages)
+        topics = list(map(schema_topics, topics, headers, data, repeat(is_key)))
     decoded = list(map(converter.decode_from, topics, contents))
     return list(map(itemgetter(0), decoded)), map(itemgetter(1), decoded)
 

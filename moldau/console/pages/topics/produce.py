@@ -27,7 +27,7 @@ from moldau.core.base.errors import MoldauError
 from moldau.serialization.copy_origin import OriginMarker
 from moldau.serialization.schemas import exact_json
 from moldau.serialization.schemas.errors import SchemaError
-from moldau.serialization.wire_format import frame, header_name
+from moldau.serialization.wire_format import frame, header_name, without_origin
 
 SUGGESTED_MAX = 500
 EXAMPLE = "This is an example made from the schema. Edit it before you produce it."
@@ -179,7 +179,11 @@ def _headers(text: str, key: RecordField, value: RecordField) -> produce_form.He
     """The form's headers. A schema id in one is left out where the form writes the id before the data."""
     fields = ((True, key), (False, value))
     stale = {header_name(is_key=is_key) for is_key, field in fields if field.form == produce_form.SCHEMA}
-    return [header for header in produce_form.headers_from(text) if header[0] not in stale]
+    headers = [header for header in produce_form.headers_from(text) if header[0] not in stale]
+    for is_key, field in fields:
+        if field.form == produce_form.SCHEMA:
+            headers = without_origin(headers, is_key=is_key)
+    return headers
 
 
 def resend(context: PageContext) -> Response:

@@ -1,0 +1,37 @@
+"""Marks the keys and values that a stream may copy from another tenant's topic without decoding them."""
+
+from __future__ import annotations
+
+from itertools import repeat
+
+import polars as pl
+
+from moldau.serialization.wire_format import UNIQUE_IDS_FROM
+from moldau.streams.columnar.headers import headers_column, pack_headers, unpack_headers
+from moldau.streams.columnar.records import RecordColumns
+from moldau.streams.columnar.value_decoders import schema_ids
+from moldau.streams.dsl.topology import REGISTRY_FORMATS
+from moldau.streams.dsl.values.schema import ValueType
+from moldau.streams.engine.error_handling import ErrorPolicy
+
+_SMALL_ID = b"\0\0"  # how data with an imported schema id begins
+
+
+def output_headers(records: RecordColumns, policy: ErrorPolicy, value_type: ValueType) -> pl.Series | None:
+    """The headers that the results of these records inherit. A mark has no effect on bytes that a step has changed."""
+    origins, topic = policy.origins, policy.source.topic
+    has_schemas = policy.source.format in REGISTRY_FORMATS
+    is_raw = value_type.type is bytes and not has_schemas
+    if origins is None or not (is_raw or has_schemas) or not origins.may_be_foreign(topic):
+        return records.headers
+    copies_values = is_raw and any(schema_id < UNIQUE_IDS_FROM for schema_id in schema_ids(records))
+    if not copies_values and not records.keys.bin.starts_with(_SMALL_ID).any():
+        return records.headers
+    values = records.values if copies_values else repeat(None)
+    cells = repeat(None) if records.headers is None else records.headers.to_list()
+    marked = []
+    for key, value, cell in zip(records.keys.to_list(), values, cells, strict=False):
+        headers = unpack_headers(cell)
+        added = origins.added_headers(topic, key, value, headers)
+        marked.append(pack_headers([*headers, *added]) if added else cell)
+    return headers_column(marked)
