@@ -105,7 +105,6 @@ class SourceConnector(Connector, ABC):
     fixed_schemas = False  # set by the worker: a registry checks schemas, so they must not depend on the values
     record_bytes: int | None = None  # set by the worker: room for a key and a value in `split_topic`, if it is small
     later_removed: Collection[str] = ()  # set by the worker: the fields that transforms drop or mask by name
-    is_filtered = False  # set by the worker: a transform drops or routes records by their content
     node: str | None = None  # set by the worker: the setting `node`, for sources that add it to their records
     share: Mapping[str, str] = {}  # set by the worker: this task's element of what `divide` returned
     divide_interval_s: float | None = None  # how often the worker calls `divide` again; None: never

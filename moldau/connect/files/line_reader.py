@@ -113,21 +113,20 @@ class LineReader:
 
     def _lines(self, tracker: TrackedFile, handle: int, data: bytes, newline: str) -> LineBlock:
         block = self._block_at(tracker, handle, data, newline)
-        if block.is_piece:  # the last one
+        if block.long_line is not None:  # its last piece
             block, tracker.exhausted = block.cut(1)[0], False
         block = self._advance(tracker, handle, block)
-        tracker.is_in_long_line = False
+        tracker.long_line = None
         return block
 
     def _piece(self, tracker: TrackedFile, handle: int, data: bytes) -> LineBlock:
         if len("\n".encode(tracker.encoding)) == 1:
             data = data[: boundary_before(data.decode("latin-1"), len(data))]
         block = self._block_at(tracker, handle, data[: whole_characters(data, tracker.encoding)])
-        block = self._advance(tracker, handle, block._replace(is_piece=True))
-        if not tracker.is_in_long_line:
-            tracker.is_in_long_line = True
+        if tracker.long_line is None:
+            tracker.long_line = block.start
             self._context.notices.long_lines.append(tracker.path)
-        return block
+        return self._advance(tracker, handle, block._replace(long_line=tracker.long_line))
 
     def _begins(self, tracker: TrackedFile, handle: int) -> bool:
         """Whether a file of which nothing was read can be read now."""
@@ -207,10 +206,10 @@ class LineReader:
             is_after_cr = self._files.pread(handle, width, max(0, tracker.offset - width)) == both[:width]
             # After a restart, only its length tells that the last block was a piece of a long line.
             is_short = tracker.position is not None and tracker.offset - tracker.position.start < _READ_BYTES
-            if is_short and not (skipped or is_after_cr or tracker.is_in_long_line):
+            if is_short and not (skipped or is_after_cr) and tracker.long_line is None:
                 self._context.notices.split_lines[tracker.path] = True
             tracker.offset += skipped
-            tracker.line_ended, tracker.is_in_long_line = True, tracker.is_in_long_line and not skipped
+            tracker.line_ended, tracker.long_line = True, None if skipped else tracker.long_line
         room = most if tracker.limit is None else min(most, tracker.limit - tracker.offset)
         return self._files.pread(handle, room, tracker.offset) if room > 0 else b""
 
@@ -238,7 +237,7 @@ class LineReader:
             start = LineBlock("", "", self._files.pread(handle, _EDGE_BYTES, 0), 0, tracker.encoding, newline)
             tracker.header = start.cut(_HEADER_LINES)[0].data  # again while they may have grown
         place = (tracker.key, tracker.generation or "", data, tracker.offset)
-        return LineBlock(*place, tracker.encoding, newline, tracker.header, is_piece=tracker.is_in_long_line)
+        return LineBlock(*place, tracker.encoding, newline, tracker.header, long_line=tracker.long_line)
 
     def _advance(self, tracker: TrackedFile, handle: int, block: LineBlock) -> LineBlock:
         generations, now_ms = self._context.generations, self._context.clock.now_ms

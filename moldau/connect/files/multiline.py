@@ -11,10 +11,9 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import pairwise
 
+from moldau.connect.files.follow_context import MAX_LINE_BYTES
 from moldau.connect.files.positions import LineBlock, last_line_end
 from moldau.connect.records import Texts
-
-MAX_EVENT_BYTES = 1 << 19
 
 
 def lines_of(block: LineBlock, most: int) -> Iterator[tuple[LineBlock, Sequence[str]]]:
@@ -68,47 +67,62 @@ class Assembler(ABC):
     def overdue(self, now_ms: int) -> list[LineBlock]:
         """Release the held events that have not grown for `wait_ms`."""
         late = [name for name, (_, since_ms) in self._held.items() if now_ms - since_ms >= self._wait_ms]
-        return [self._held.pop(name)[0] for name in late]
+        return list(map(self._release, late))
+
+    def before(self, piece: LineBlock) -> list[LineBlock]:
+        """Release the held events that precede a piece of a long line, which is an event of its own."""
+        return [self._release(piece.generation)] if piece.generation in self._held else []
+
+    def _release(self, generation: str) -> LineBlock:
+        return self._held.pop(generation)[0]
 
 
 class MultilineAssembler(Assembler):
-    """Assembles the multiline events of all followed files. `has_ended` tells that a block's file is complete."""
+    """Assembles the multiline events of all followed files. `has_ended` tells that a block's file is complete.
+
+    An event is ended once it has `most_bytes`, and `too_long` gets its key.
+    """
 
     def __init__(
-        self, begins: Callable[[str], object], wait_ms: int, has_ended: Callable[[LineBlock], bool] = lambda _: True
+        self,
+        begins: Callable[[str], object],
+        wait_ms: int,
+        has_ended: Callable[[LineBlock], bool] = lambda _: True,
+        most_bytes: int = MAX_LINE_BYTES,
+        too_long: Callable[[str], None] = lambda _: None,
     ) -> None:
         super().__init__(wait_ms)
         self._begins = begins
         self._has_ended = has_ended
+        self._most_bytes = most_bytes
+        self._too_long = too_long
         self._held_by_key: dict[str, list[str]] = {}  # the generations in `_held`
 
     def whole(self, block: LineBlock, now_ms: int) -> list[LineBlock]:
         found = self._release_rotated(block)
         known = 0  # bytes of the held event, whose lines were already matched
-        if held := self._held.pop(block.generation, None):
-            self._forget(held[0])
-            if held[0].start + len(held[0].data) == block.start and held[0].newline == block.newline:
-                known = last_line_end(held[0].data, block.feed)
-                block = block._replace(data=held[0].data + block.data, start=held[0].start)
+        if block.generation in self._held:
+            held = self._release(block.generation)
+            if held.start + len(held.data) == block.start and held.newline == block.newline:
+                known = last_line_end(held.data, block.feed)
+                block = block._replace(data=held.data + block.data, start=held.start)
             else:  # its last line had no line end, which was skipped since
-                found.append(held[0])
+                found.append(held)
         new = block._replace(data=block.data[known:], start=block.start + known)
         lines, first = new.texts(), 0 if known else 1
         last = next((number for number in range(len(lines) - 1, first - 1, -1) if self._begins(lines[number])), None)
         size = 0 if last is None else known + len(new.cut(last)[0].data)
         done = block._replace(data=block.data[:size])
         rest = block._replace(data=block.data[size:], start=block.start + size)
-        if len(rest.data) >= MAX_EVENT_BYTES:
+        if len(rest.data) >= self._most_bytes:
+            self._too_long(block.key)
             return [*found, block]
         self._held[block.generation] = rest, now_ms
         self._held_by_key.setdefault(block.key, []).append(block.generation)
         return [*found, done] if size else found
 
-    def overdue(self, now_ms: int) -> list[LineBlock]:
-        blocks = super().overdue(now_ms)
-        for block in blocks:
-            self._forget(block)
-        return blocks
+    def before(self, piece: LineBlock) -> list[LineBlock]:
+        return self._release_rotated(piece) + super().before(piece)
 
     def split(self, block: LineBlock, most: int) -> Iterator[tuple[LineBlock, list[str]]]:
         lines = block.texts()
@@ -118,13 +132,11 @@ class MultilineAssembler(Assembler):
     def _release_rotated(self, block: LineBlock) -> list[LineBlock]:
         """The last events of the rotations of a block's file, which must precede the block's own events."""
         others = [self._held[name][0] for name in self._held_by_key.get(block.key, ()) if name != block.generation]
-        ended = list(filter(self._has_ended, others))
-        for held in ended:
-            del self._held[held.generation]
-            self._forget(held)
-        return ended
+        return [self._release(held.generation) for held in others if self._has_ended(held)]
 
-    def _forget(self, held: LineBlock) -> None:
-        self._held_by_key[held.key].remove(held.generation)
+    def _release(self, generation: str) -> LineBlock:
+        held = super()._release(generation)
+        self._held_by_key[held.key].remove(generation)
         if not self._held_by_key[held.key]:
             del self._held_by_key[held.key]
+        return held

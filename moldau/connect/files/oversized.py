@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -43,6 +43,9 @@ class SplitValues(list[Any]):
     A piece has no fields to drop or mask. So such transforms get `whole`, and `fitted` splits what they return.
     Pieces are parts of a value's JSON, or of its `text_field` if that loses nothing. `as_json` asks for the first in
     any case. `are_lines` says that the text is the whole line, so it has all that the other fields have.
+
+    A line can be too long even to be read whole. `long_lines` has an id of that line for the index of each value in
+    `whole` that is only a piece of it, so that filters decide once for the line.
     """
 
     def __init__(
@@ -58,6 +61,7 @@ class SplitValues(list[Any]):
     ) -> None:
         super().__init__(values)
         self.whole = whole
+        self.long_lines: Mapping[int, Hashable] = {}
         self._most = most
         self._measure = measure
         self._text_field = text_field

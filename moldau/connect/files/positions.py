@@ -42,7 +42,7 @@ class LineBlock(NamedTuple):
     newline: str = "\n"  # or CR, in a file without line feeds
     header: bytes | None = None  # the generation's first lines, if the follower was asked for it
     is_skipped: bool = False  # not to be sent: it only marks the position at which reading begins
-    is_piece: bool = False  # it has only a part of a line that is too long
+    long_line: int | None = None  # if it has only a piece of a line that is too long: where that line starts
 
     @property
     def feed(self) -> bytes:

@@ -76,7 +76,7 @@ class FileSettings(ParserSettings):
         int,
         MAX_LINE_BYTES,
         least=8192,
-        doc="A longer line is read in pieces, or rejected if a transform may drop records.",
+        doc="A longer line or multiline record is read in pieces.",
     )
 
     def start_pattern(self) -> Pattern:

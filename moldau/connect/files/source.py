@@ -10,6 +10,7 @@ import os
 import time
 from collections import deque
 from collections.abc import Iterable, Sequence
+from functools import partial
 from typing import Any
 
 from moldau.connect.connector import SourceConnector
@@ -63,11 +64,11 @@ _UNREAD_AT_STOP = (
 )
 _LONG_LINE = (
     "%s: a line of %s exceeds line.max.bytes=%d, so it is read in pieces, which are parsed separately. "
-    "The counter long_lines has further ones."
+    "Filters decide by its first piece. The counter long_lines has further ones."
 )
-_REJECTED_LINE = (
-    "%s: a line of %s exceeds line.max.bytes=%d and is not sent, because the transforms cannot filter it as a whole. "
-    "To keep such lines, raise that setting. The counter rejected_lines has further ones."
+_LONG_RECORD = (
+    "%s: a multiline record of %s reaches line.max.bytes=%d, so its further lines are parsed and filtered as another "
+    "record. Check the multiline settings, or raise that limit. The counter long_records has further ones."
 )
 _SLASHES = (
     "%s: the slashes of multiline.start=%s match slashes in a line. If they are delimiters, as in Fluent Bit, remove "
@@ -203,10 +204,16 @@ class FileSource(FileSettings, SourceConnector):
                 StackTraces(self.languages) if self.languages else rule,
                 JoinLimits(self.batch_size, self.most_bytes, self.wait_ms, self.partial_wait_ms, self.line_max_bytes),
                 self.counts,
-                self._note_long_line if self.is_filtered else None,
+                self._note_too_long,
             )
         elif self.begins is not None:
-            self._events = MultilineAssembler(self._is_first_line, self.wait_ms, self._has_ended)
+            self._events = MultilineAssembler(
+                self._is_first_line,
+                self.wait_ms,
+                self._has_ended,
+                self.line_max_bytes,
+                partial(self._note_too_long, is_line=False),
+            )
         elif self._headers is not None:
             self._events = CsvRowAssembler(self._headers.table_of, self.wait_ms)
 
@@ -248,13 +255,16 @@ class FileSource(FileSettings, SourceConnector):
                 if self._headers is not None:
                     self._headers.of(block)  # the next generation may need it
                 self._batches.append(offsets.batch_at([], block.generation, block.position(now_ms)))
-        # A rejected line stores no position, so that a restart does not take its rest for a line.
-        wanted = [block for block in blocks if not (block.is_skipped or (block.is_piece and self.is_filtered))]
+        wanted = [block for block in blocks if not block.is_skipped]
         if self._joiner is None:
             self._queue_lines(wanted, now_ms)
         else:
             for block in wanted:
-                self._queue_joined(self._joiner.add(block, now_ms), now_ms)
+                if block.long_line is None or self.container_format is not None:
+                    self._queue_joined(self._joiner.add(block, now_ms), now_ms)
+                else:
+                    self._queue_joined(self._joiner.end(block.key), now_ms)
+                    self._queue_lines([block], now_ms)
             is_end = self.once and not blocks
             self._queue_joined(
                 self._joiner.flush() if is_end else self._joiner.overdue(now_ms, follower.has_more), now_ms
@@ -299,9 +309,11 @@ class FileSource(FileSettings, SourceConnector):
     def _queue_lines(self, blocks: list[LineBlock], now_ms: int) -> None:
         if self._headers is not None:
             blocks = [section for block in blocks for section in self._headers.sections(block)]
-        if self._events is not None:
-            blocks = [whole for block in blocks for whole in self._events.whole(block, now_ms)]
-            blocks += self._events.overdue(now_ms)
+        if (events := self._events) is not None:
+            complete: list[LineBlock] = []
+            for block in blocks:
+                complete += events.whole(block, now_ms) if block.long_line is None else [*events.before(block), block]
+            blocks = complete + events.overdue(now_ms)
         split = lines_of if self._events is None else self._events.split
         for block in blocks:
             for piece, texts in split(block, self.batch_size):
@@ -335,7 +347,7 @@ class FileSource(FileSettings, SourceConnector):
             self.counts.update(["split_lines"] if is_sure else [])
             self._warn_once(_SPLIT_LINE if is_sure else _OPEN_LINE, path)
         while notices.long_lines:
-            self._note_long_line(notices.long_lines.pop())
+            self._note_too_long(notices.long_lines.pop(), is_line=True)
         while notices.reread:
             self.counts["reread_files"] += 1
             logger.warning(_REREAD, self.name, printable(notices.reread.pop()))
@@ -350,9 +362,9 @@ class FileSource(FileSettings, SourceConnector):
             self._warned.add((message, path))
             logger.warning(message, self.name, printable(path), *details)
 
-    def _note_long_line(self, path: str) -> None:
-        self.counts["rejected_lines" if self.is_filtered else "long_lines"] += 1
-        self._warn_once(_REJECTED_LINE if self.is_filtered else _LONG_LINE, path, self.line_max_bytes)
+    def _note_too_long(self, path: str, is_line: bool) -> None:
+        self.counts["long_lines" if is_line else "long_records"] += 1
+        self._warn_once(_LONG_LINE if is_line else _LONG_RECORD, path, self.line_max_bytes)
 
     def _most_value_bytes(self, key: str) -> int:
         if self.record_bytes is None:

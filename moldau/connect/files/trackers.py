@@ -30,7 +30,7 @@ class TrackedFile:
     replaces_unread: bool = False  # whether it is a copy of a deleted file of which no line was read
     was_copy_sought: bool = False  # for a last time, after it was deleted
     moved_ms: int = 0  # when it was last renamed or deleted
-    is_in_long_line: bool = False  # whether the last block was a piece of a line that is too long, and continues
+    long_line: int | None = None  # the start of a line that is too long, while further pieces of it may follow
     held_line: LineBlock | None = None  # a copy of its last line, while that waits for a newline
 
     @property

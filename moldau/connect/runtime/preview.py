@@ -104,8 +104,7 @@ def _source(config: ConnectorConfig) -> SourceConnector:
     source = config.make()
     assert isinstance(source, SourceConnector)
     source.previewing = source.once = True
-    chain = config.make_chain()
-    source.later_removed, source.is_filtered = chain.removed_by_name, chain.filters
+    source.later_removed = config.make_chain().removed_by_name
     source.fixed_schemas = config.key_converter.fixed_schemas or config.value_converter.fixed_schemas
     return source
 

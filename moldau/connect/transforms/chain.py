@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from itertools import groupby, repeat
 from typing import Any, NamedTuple
 
@@ -21,6 +21,7 @@ from moldau.connect.records import SameKeyRecords
 from moldau.connect.transforms.base import Outcome, Predicate, Record, Transform, TransformFailed
 from moldau.connect.transforms.data import parsed
 from moldau.connect.transforms.json_columns import Column, reshaped
+from moldau.connect.transforms.line_decisions import Apply, LineDecisions
 from moldau.connect.transforms.missing_fields import MissingFields
 from moldau.connect.transforms.removal.earlier_values import EarlierValues, values_at_risk
 from moldau.worker.user_code import describe_user_error
@@ -87,6 +88,7 @@ class Chain:
         self.redacted_keys: dict[str, str] = {}  # and of other keys, in the order of the steps
         self._first_batch_s: float | None = None
         self._stepwise = EarlierValues()  # of the record that `apply_step` follows
+        self._line_decisions = LineDecisions()
         self._warns_of_unparsed = bool(self.removed_by_name)
         self._masks_copies = any(step.transform.masks_copies for step in steps)
 
@@ -132,19 +134,23 @@ class Chain:
             for watch in watches:
                 watch.warn()
 
-    def apply(self, records: list[Record]) -> Transformed:
-        """Transform records, which it may change."""
+    def apply(self, records: list[Record], long_lines: Mapping[int, Hashable] | None = None) -> Transformed:
+        """Transform records, which it may change. `long_lines` names the line of each index that is only a piece."""
         self.masked_keys.clear()
         self.redacted_keys.clear()
-        if not self._masks_copies:
+        if not (self._masks_copies or long_lines):
             return self._apply(self.steps, records)
         results: list[Record] = []
         origins: list[int] = []
         rejected: dict[int, Rejection] = {}
         start = 0
-        for are_logs, alike in groupby(records, _enters_as_log):  # a sink may read logs and rows
-            self._announce(are_logs)
-            result = self._apply(self.steps, run := list(alike))
+        are_logs = map(_enters_as_log, records) if self._masks_copies else repeat(False)  # a sink may read rows too
+        lines = map((long_lines or {}).get, range(len(records)))
+        for (is_log, line), alike in groupby(zip(are_logs, lines, strict=False)):
+            if self._masks_copies:
+                self._announce(is_log)
+            run = records[start : start + sum(1 for _ in alike)]
+            result = self._apply(self.steps, run, long_line=line)
             results += result.records
             origins += map(start.__add__, result.origins)
             rejected |= {start + index: rejection for index, rejection in result.rejected.items()}
@@ -195,12 +201,21 @@ class Chain:
             self.steps[done:], list(map(Record, repeat(records.topic), records.values, repeat(records.key)))
         )
 
-    def _apply(self, steps: Sequence[Step], records: list[Record], earlier: EarlierValues | None = None) -> Transformed:
+    def _apply(
+        self,
+        steps: Sequence[Step],
+        records: list[Record],
+        earlier: EarlierValues | None = None,
+        long_line: Hashable = None,
+    ) -> Transformed:
         given, earlier = len(records), earlier or EarlierValues()
         result = Transformed(records, range(given), {})
         for step in steps:
             earlier.before_step(step.transform, result.records, result.origins)
-            result = _run(step, result)
+            apply: Apply = step.transform.apply if step.predicate is None else step.apply
+            if long_line is not None and step.transform.filters:
+                apply = self._line_decisions.once(long_line, step.name, apply)
+            result = _run(step, apply, result)
         for step in steps:
             step.transform.earlier_values = {}  # an id is valid only while its record lives
         out = len(result.origins) if isinstance(result.origins, range) else len(set(result.origins))
@@ -278,9 +293,9 @@ def _look_at_columns(records: SameKeyRecords, steps: Sequence[Step]) -> None:
             fields = step.transform.reshape(fields.copy(), records.topic)
 
 
-def _run(step: Step, before: Transformed) -> Transformed:
+def _run(step: Step, apply: Apply, before: Transformed) -> Transformed:
     step.look_at((record.key for record in before.records), (record.value for record in before.records))
-    outcomes = _outcomes(step.transform.apply if step.predicate is None else step.apply, before.records)
+    outcomes = _outcomes(apply, before.records)
     if set(map(type, outcomes)) == {Record}:
         return Transformed(outcomes, before.origins, before.rejected)  # type: ignore[arg-type]
     records: list[Record] = []
@@ -306,7 +321,7 @@ def _run(step: Step, before: Transformed) -> Transformed:
     return Transformed(records, origins, rejected)
 
 
-def _outcomes(apply: Callable[[Record], Outcome], records: list[Record]) -> list[Outcome | Exception]:
+def _outcomes(apply: Apply, records: list[Record]) -> list[Outcome | Exception]:
     outcomes: list[Outcome | Exception] = []
     for record in records:
         try:

@@ -49,8 +49,8 @@ def test_events_come_out_whole_and_in_order(events: list[list[str]], cuts: list[
 
 
 def test_an_event_that_is_too_long_is_not_held_back() -> None:
-    joiner = MultilineAssembler(re.compile("^E").search, 1000)
-    block = LineBlock("a", "g", b"E\n" + b"x" * 99 + b"\n" * (1 << 19), 0)
+    joiner = MultilineAssembler(re.compile("^E").search, 1000, most_bytes=200)
+    block = LineBlock("a", "g", b"E\n" + b"x" * 99 + b"\n" * 99, 0)
     assert joiner.whole(block, 0) == [block]
     assert not joiner.waiting
 

@@ -7,9 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 
-from moldau.connect.files.multiline import MAX_EVENT_BYTES, Assembler, joined_lines, lines_of
+from moldau.connect.files.multiline import Assembler, joined_lines, lines_of
 from moldau.connect.files.positions import LineBlock
 from moldau.connect.parsing.csv_lines import CsvTable
+
+_OPEN_ROW_BYTES_MAX = 1 << 19
 
 
 class CsvRowAssembler(Assembler):
@@ -28,7 +30,7 @@ class CsvRowAssembler(Assembler):
                 complete.append(held[0])
         if self._has_quotes(block) and (first_open := self._row_starts(block, block.texts())[1]) is not None:
             done, rest = block.cut(first_open)
-            if len(rest.data) < MAX_EVENT_BYTES:
+            if len(rest.data) < _OPEN_ROW_BYTES_MAX:
                 self._held[block.generation] = rest, now_ms
                 return [*complete, done] if done.data else complete
         return [*complete, block]

@@ -49,6 +49,7 @@ class Joined:
     lines: list[str] = field(default_factory=list)  # empty once it has become part of an earlier record
     state: str = ""
     is_open: bool = True
+    long_line: object = None  # the same object for the pieces of one line that is too long
 
 
 class Released(NamedTuple):
@@ -61,6 +62,7 @@ class Released(NamedTuple):
 
 @dataclass(slots=True)
 class _File:
+    key: str
     blocks: deque[tuple[LineBlock, int, int]] = field(default_factory=deque)  # with their line count and read time
     records: deque[Joined] = field(default_factory=deque)
     partial: dict[str | None, Joined] = field(default_factory=dict)  # by stream
@@ -75,7 +77,8 @@ class _File:
 class RecordJoiner:
     """Joins the records of all followed files. Without `unwrap`, lines are plain text.
 
-    A line of more than `line_bytes` becomes several records. With `reject` it becomes none, and that gets its key.
+    A line or a multiline record of more than `line_bytes` becomes several records. `too_long` then gets the file's key,
+    and whether it was a line.
     """
 
     def __init__(
@@ -84,10 +87,11 @@ class RecordJoiner:
         rule: MultilineRule | None,
         limits: JoinLimits,
         counts: Counter[str],
-        reject: Callable[[str], None] | None = None,
+        too_long: Callable[[str, bool], None],
     ) -> None:
-        self._reject = reject
-        self._rejected: set[tuple[str, str | None]] = set()  # the key and the stream of each such line that continues
+        self._too_long = too_long
+        self._long_lines: dict[tuple[str, str | None], object] = {}  # those that continue, by key and stream
+        self._multiline_bytes = max(limits.line_bytes, limits.record_bytes)
         self._unwrap = unwrap
         self._rule = rule
         self._limits = limits
@@ -102,10 +106,10 @@ class RecordJoiner:
 
     def add(self, block: LineBlock, now_ms: int) -> Iterator[Released]:
         """Take a file's next lines, and release what they complete."""
-        file = self._files.setdefault(block.key, _File())
+        file = self._files.setdefault(block.key, _File(block.key))
         count = 0
         for fragment in self._fragments(file, block):
-            self._take(block.key, file, fragment, file.end + count, now_ms)
+            self._take(file, fragment, file.end + count, now_ms)
             count += 1
         file.blocks.append((block, count, now_ms))
         file.end += count
@@ -132,10 +136,14 @@ class RecordJoiner:
                     self._close(file, stream)
             yield from self._release(key)
 
+    def end(self, key: str) -> Iterator[Released]:
+        """Release everything of one file."""
+        return self._shrink(key, 0)
+
     def flush(self) -> Iterator[Released]:
         """Release everything."""
         for key in list(self._files):
-            yield from self._shrink(key, 0)
+            yield from self.end(key)
 
     def _fragments(self, file: _File, block: LineBlock) -> Iterator[Fragment]:
         lines, unwrap = block.lines(), self._unwrap
@@ -158,7 +166,7 @@ class RecordJoiner:
                 found = (found[0] + b"\r", *found[1:])  # within a line, CR is text
             yield found
 
-    def _take(self, key: str, file: _File, fragment: Fragment, number: int, now_ms: int) -> None:
+    def _take(self, file: _File, fragment: Fragment, number: int, now_ms: int) -> None:
         text, continues, stream, time_ms, attributes = fragment
         file.time_ms = time_ms
         record = file.partial.pop(stream, None)
@@ -170,15 +178,20 @@ class RecordJoiner:
         record.fragments.append(text)
         record.size += len(text) + 1
         is_too_long = continues and record.size >= self._limits.line_bytes
-        if self._reject is not None and (is_too_long or (key, stream) in self._rejected):
-            if (key, stream) not in self._rejected:
-                self._reject(key)
-            (self._rejected.add if continues else self._rejected.discard)((key, stream))
-            record.is_open, record.fragments = False, []
-        elif continues and not is_too_long:
+        if is_too_long or self._long_lines:
+            self._mark_piece(file.key, record, is_too_long=is_too_long, continues=continues)
+        if continues and not is_too_long:
             file.partial[stream] = record
         else:
             self._end_line(file, record, is_whole=not continues)
+
+    def _mark_piece(self, key: str, record: Joined, *, is_too_long: bool, continues: bool) -> None:
+        record.long_line = self._long_lines.pop((key, record.stream), None)
+        if is_too_long and not record.long_line:
+            record.long_line = object()
+            self._too_long(key, True)
+        if continues and record.long_line:
+            self._long_lines[key, record.stream] = record.long_line
 
     def _end_line(self, file: _File, record: Joined, *, is_whole: bool) -> None:
         if not is_whole:
@@ -194,11 +207,13 @@ class RecordJoiner:
         earlier = file.multiline.get(record.stream)
         if earlier is not None:
             state = self._rule.next(earlier.state, line)
-            if state is not None and earlier.size + record.size <= self._limits.record_bytes:
+            if state is not None and earlier.size + record.size <= self._multiline_bytes and not record.long_line:
                 earlier.lines.append(line)
                 earlier.state, earlier.size = state, earlier.size + record.size
                 earlier.last, earlier.read_ms, earlier.last_ms = record.last, record.read_ms, record.last_ms
                 return
+            if state is not None and not record.long_line:
+                self._too_long(file.key, False)
             earlier.is_open = False
         record.lines.append(line)
         record.state, record.is_open = self._rule.first(line), True

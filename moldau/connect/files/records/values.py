@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from functools import lru_cache
 from typing import Any
 
@@ -55,6 +55,12 @@ class FileValues:
 
     def of_block(self, file: str, block: LineBlock, texts: Sequence[str], most: int, now_ms: int) -> Sequence[Any]:
         """The values of `texts`, which are the block's lines or multiline records. A header has none."""
+        values = self._of_block(file, block, texts, most, now_ms)
+        if block.long_line is None:
+            return values
+        return self._with_long_lines(values, {0: (block.generation, block.long_line)}, most)
+
+    def _of_block(self, file: str, block: LineBlock, texts: Sequence[str], most: int, now_ms: int) -> Sequence[Any]:
         if block.header is None or self._headers is None:
             return self.of_lines(file, texts, len(block.data), most, now_ms)
         parser, header_starts = self._headers.of(block)
@@ -102,10 +108,21 @@ class FileValues:
             if record.attributes:
                 own = own | {f"attrs.{name}": value for name, value in record.attributes.items()}
             values.append(self._parser.value(text, own, now_ms, record.time_ms))
+        fitting: Sequence[Any]
         if self.are_encoded:
-            return self._fitting_json(file, texts, list(map(_encode, values)), fields, most)
-        has_attributes = any(record.attributes for record in records)
-        return self._fitting(file, texts, values, fields, most, measure_all=has_attributes)
+            fitting = self._fitting_json(file, texts, list(map(_encode, values)), fields, most)
+        else:
+            has_attributes = any(record.attributes for record in records)
+            fitting = self._fitting(file, texts, values, fields, most, measure_all=has_attributes)
+        long_lines = {index: record.long_line for index, record in enumerate(records) if record.long_line}
+        return self._with_long_lines(fitting, long_lines, most) if long_lines else fitting
+
+    def _with_long_lines(self, values: Sequence[Any], long_lines: Mapping[int, Hashable], most: int) -> Sequence[Any]:
+        if not isinstance(values, oversized.SplitValues):
+            whole = list(map(msgspec.json.decode, values)) if self.are_encoded else values
+            values = oversized.SplitValues(values, whole, most, text_field=UNPARSED if self._as_data else "message")
+        values.long_lines = long_lines
+        return values
 
     def _data(self, fields: dict[str, Any] | None, file: str, text: str, most: int) -> list[dict[str, Any]]:
         if fields is not None and oversized.size_of(fields) <= most:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence, Set
+from collections.abc import Collection, Hashable, Mapping, Sequence, Set
 from contextlib import suppress
 from itertools import groupby
 from operator import attrgetter
@@ -72,7 +72,6 @@ class SourceConversion:
         self._counts = task.counts
         self._chain = config.make_chain(task.counts)
         self.removed_by_name = self._chain.removed_by_name
-        self.filters = self._chain.filters
         self._pending: tuple[Sequence[SourceRecord], _Transformed] | None = None  # transformed, but not yet converted
 
     @property
@@ -128,7 +127,7 @@ class SourceConversion:
             return self._chained(given)
         assert isinstance(given, SameKeyRecords)
         assert isinstance(given.values, SplitValues)
-        fitted, result = given.values.fitted, self._chained(whole)
+        fitted, result = given.values.fitted, self._chained(whole, given.values.long_lines)
         if isinstance(records := result.records, SameKeyRecords):
             values = [piece for value in records.values for piece in fitted(value)]
             return _Transformed(SameKeyRecords(records.topic, records.key, values), range(len(values)), result.failed)
@@ -141,15 +140,15 @@ class SourceConversion:
                 origins.append(origin)
         return _Transformed(pieces, origins, result.failed)
 
-    def _chained(self, given: Sequence[SourceRecord]) -> _Transformed:
+    def _chained(self, given: Sequence[SourceRecord], long_lines: Mapping[int, Hashable] | None = None) -> _Transformed:
         if isinstance(given, EncodedSameKeyRecords):
             given = SameKeyRecords(given.topic, given.plain_key, JsonValues(given.values))
-        if isinstance(given, SameKeyRecords):
+        if isinstance(given, SameKeyRecords) and not long_lines:
             given, result = self._chain.apply_same_key(given)
             if result is None:
                 return _Transformed(given, range(len(given)), ())
         else:
-            result = self._chain.apply([Record(*each) for each in map(_FIELDS, given)])
+            result = self._chain.apply([Record(*each) for each in map(_FIELDS, given)], long_lines)
         failed = [
             FailedRecord(f"a record for topic {given[index].topic}: {rejection.why}", given[index].value)
             for index, rejection in sorted(result.rejected.items())

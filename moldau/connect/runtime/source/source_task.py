@@ -115,7 +115,7 @@ class SourceTask:
         if type(source).converters is None and source.converters is None:
             source.converters = self._conversion.direct_converters
         source.fixed_schemas = self._config.key_converter.fixed_schemas or self._config.value_converter.fixed_schemas
-        source.later_removed, source.is_filtered = self._conversion.removed_by_name, self._conversion.filters
+        source.later_removed = self._conversion.removed_by_name
         if self._batch_bytes is not None:
             source.record_bytes = self._batch_bytes - _ENVELOPE_BYTES
         if source.split_topic is not None and self._settings.tolerance == "none":

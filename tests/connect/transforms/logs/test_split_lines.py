@@ -54,7 +54,7 @@ def written(
     settings = {"file": str(path), "topic": "t", **settings}
     conversion = conversion_of({"connector.class": "FileStreamSource", **settings, **transforms})
     source = FileSource("s", settings)
-    source.converters, source.is_filtered = conversion.direct_converters, conversion.filters
+    source.converters = conversion.direct_converters
     results = [conversion.convert(batch) for batch in batches_of(source)]
     assert not any(failed for _, failed in results)
     if counts is not None:
@@ -176,15 +176,55 @@ def test_a_filter_keeps_or_drops_a_long_line_whole(kind: str, words: int, condit
     assert (text.count("x "), text.count("END"), text.endswith("short")) == (words, 1, True)
 
 
+JOINING = [{}, {"multiline.start": "^2026"}, {"multiline.rules": "java"}]
+
+
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_line_above_the_limit_is_rejected_whole_if_there_is_a_filter(
-    kind: str, tmp_path: Path, caplog: pytest.LogCaptureFixture
+@pytest.mark.parametrize("joining", JOINING)
+@pytest.mark.parametrize(("name", "condition"), [("Keep", "severity >= 'error'"), ("Drop", "severity == 'info'")])
+def test_a_filter_decides_by_the_first_piece_of_a_line_above_the_limit(
+    kind: str, joining: dict[str, str], name: str, condition: str, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     (tmp_path / "a").write_text(long_lines(kind, 20_000))
-    counts, keep = Counter[str](), settings_of("Keep", {"condition": "severity >= 'error'"})
-    values = written(tmp_path / "a", KINDS[kind] | {"line.max.bytes": str(MOST)}, keep, counts)
-    assert [json.loads(value)["message"][-5:] for value in values] == ["short"]
-    assert (counts["rejected_lines"], caplog.text.count("exceeds line.max.bytes=8192 and is not sent")) == (2, 1)
+    settings = KINDS[kind] | joining | {"line.max.bytes": str(MOST), "multiline.wait.ms": "0"}
+    values = written(tmp_path / "a", settings, settings_of(name, {"condition": condition}), counts := Counter[str]())
+    text = "".join(json.loads(value)["message"] for value in values)
+    assert (text.count("x"), text.count("END"), text.endswith("short")) == (20_000, 1, True)
+    assert (counts["long_lines"], caplog.text.count("Filters decide by its first piece")) == (2, 1)
+
+
+def test_all_pieces_of_a_line_above_the_limit_take_the_route_of_the_first(tmp_path: Path) -> None:
+    (tmp_path / "a").write_text(long_lines("text", 20_000))
+    settings = {"file": str(tmp_path / "a"), "topic": "t", "parser": "auto", "line.max.bytes": str(MOST)}
+    route = settings_of("Route", {"topic": "{severity}", "copy": "true"})
+    conversion, words = conversion_of({"connector.class": "FileStreamSource", **settings, **route}), Counter[str]()
+    for batch in batches_of(FileSource("s", settings)):
+        for record in conversion.convert(batch)[0]:
+            words[record.topic] += json.loads(record.value)["message"].count("x")
+    assert words == {"t": 40_000, "error": 20_000, "info": 20_000}
+
+
+def stack_trace(frames: int) -> str:
+    head = "2026-01-05 10:11:12 ERROR failed\njava.lang.StackOverflowError\n"
+    return head + "\tat com.shop.Tree.walk(Tree.java:12)\n" * frames + "Caused by: java.io.IOException: the root\n"
+
+
+@pytest.mark.parametrize("joining", JOINING[1:])
+def test_a_filter_keeps_a_long_multiline_record_whole(joining: dict[str, str], tmp_path: Path) -> None:
+    (tmp_path / "a").write_text(stack_trace(30_000) + "2026-01-05 10:11:13 INFO next\n")
+    keep = settings_of("Keep", {"condition": "severity >= 'error'"})
+    text = b"".join(written(tmp_path / "a", {"parser": "auto", **joining}, keep))
+    assert (text.count(b"Tree.walk"), b"the root" in text, b"next" in text) == (30_000, True, False)
+
+
+@pytest.mark.parametrize("joining", JOINING[1:])
+def test_a_multiline_record_above_the_limit_is_warned_of(
+    joining: dict[str, str], tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    (tmp_path / "a").write_text(stack_trace(500))
+    values = written(tmp_path / "a", {"line.max.bytes": str(MOST), "record.max.bytes": str(MOST), **joining}, {})
+    assert "".join(map(json.loads, values)).replace("\n", "") == stack_trace(500).replace("\n", "")
+    assert caplog.text.count("a multiline record of") == 1
 
 
 def test_a_line_above_the_limit_is_sent_in_pieces_without_a_filter(tmp_path: Path) -> None:
