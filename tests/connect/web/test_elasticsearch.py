@@ -119,6 +119,26 @@ def test_a_users_template_outranks_our_mapping(search: SearchApi, index: str) ->
     assert search.types(index)["timestamp"] == "keyword"
 
 
+@pytest.mark.parametrize(
+    ("kept", "sent"),
+    [
+        ("2023-11-15T07:13:20.123456", "2023-11-14T22:13:20.123456Z"),
+        ("2023-11-15 07:13:20,123456+09:00", "2023-11-14T22:13:20.123456Z"),
+        ("1700000000.123456", "2023-11-14T22:13:20.123456Z"),
+        ("1700000000123.456", "2023-11-14T22:13:20.123456Z"),
+        ("1700000000123456789", "2023-11-14T22:13:20.123456789Z"),
+        ("day 319 of 2023, 07:13:20.1234", "2023-11-14T22:13:20.1234Z"),
+        ("2023-11-15T07:13:20.123456+09:00", "2023-11-15T07:13:20.123456+09:00"),
+        ("2023-11-14T01:02:03.123456", "2023-11-14T01:02:03.123456"),  # not the time that `timestamp` was read from
+    ],
+)
+def test_a_kept_time_is_sent_as_the_instant_of_the_timestamp(fake: FakeSearch, kept: str, sent: str) -> None:
+    stream = {"data_stream_type": "LOGS", "data_stream_dataset": "a"}
+    for settings, name in ((stream, "logs-a-logs"), ({"index": "day-${timestamp}"}, "day-2023.11.14")):
+        assert not Delivery(sink(fake, **settings)).run(records_of(LOG | {"@timestamp": kept})).rejected
+        assert [document["@timestamp"] for document in fake.documents(name).values()] == [sent]
+
+
 def test_a_data_stream_is_created_and_a_retry_adds_nothing(search: SearchApi, index: str) -> None:
     records, stream = records_of(LOG, {"n": 1}, keys="kk"), f"logs-{index}-logs"
     for _ in range(2):

@@ -14,12 +14,12 @@ from typing import Any
 import sqlalchemy as sa
 
 from moldau.connect.parsing.common_fields import REPEATED_FIELDS, SOURCE_OF
+from moldau.connect.parsing.precise_times import zone_offset_ms
 from moldau.connect.parsing.severity import severity_of_level
 from moldau.connect.parsing.timestamps import TimestampParser
 from moldau.connect.sql.database import Database, SqlTable, TableName
 
 _SAMPLED_ROWS = 10_000
-_ZONE_STEP_MS, _ZONE_MAX_MS = 15 * 60_000, 14 * 3_600_000
 
 
 class OwnColumns:
@@ -50,12 +50,12 @@ class OwnColumns:
         own_ms, common_ms = self._millis(value), self._millis(row.get("timestamp"))
         if own_ms is None or common_ms is None:  # a transform has renamed the timestamp
             return own_ms is not None and type(value) is str and ":" in value and "." in value
-        return _zone_offset_ms(own_ms, common_ms) is not None
+        return zone_offset_ms(own_ms, common_ms) is not None
 
     def offset_ms(self, field: str, row: Mapping[str, Any]) -> int | None:
         """Return the offset from UTC with which a time without a zone is the row's `timestamp`, or None."""
         own_ms, common_ms = self._millis(row[field]), self._millis(row.get("timestamp"))
-        return None if own_ms is None or common_ms is None else _zone_offset_ms(own_ms, common_ms)
+        return None if own_ms is None or common_ms is None else zone_offset_ms(own_ms, common_ms)
 
     def _find(self, table: SqlTable) -> frozenset[str]:
         columns = {field: column for field in REPEATED_FIELDS if (column := table.column(field)) is not None}
@@ -82,8 +82,3 @@ class OwnColumns:
 
     def _millis(self, value: Any) -> int | None:
         return self._times.read(value.isoformat() if isinstance(value, datetime) else str(value))
-
-
-def _zone_offset_ms(local_ms: int, utc_ms: int) -> int | None:
-    rounding_ms = (local_ms - utc_ms) % _ZONE_STEP_MS
-    return local_ms - utc_ms - rounding_ms if abs(local_ms - utc_ms) <= _ZONE_MAX_MS and rounding_ms <= 1 else None

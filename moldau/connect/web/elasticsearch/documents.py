@@ -10,6 +10,8 @@ from typing import Any
 import msgspec
 
 from moldau.connect.log_keys import is_log_line
+from moldau.connect.log_records import has_log_fields, is_log_record
+from moldau.connect.parsing.precise_times import PreciseTimes
 from moldau.connect.records import Schema, SinkRecord
 from moldau.connect.transforms.java.values import ISO_TIMESTAMP, millis_of
 from moldau.connect.web.base import Invalid, json_line
@@ -19,6 +21,7 @@ _ID_BYTES, _NAME_BYTES = 512, 255  # Elasticsearch's limits. A longer id fails t
 _TOPIC_ID_CHARACTERS = 8
 _MILLIS = range(10**11, 10**13)  # 1973 to 2286; a time in another unit is outside
 _LOG_FIELDS = frozenset({"timestamp", "severity", "message"})
+_ZONED_ISO = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:]{8}[.][0-9]{1,9}(?:Z|[+-][0-9]{2}:[0-9]{2})")
 _VERSION = re.compile(rb"\s*[0-9]{1,19}\s*")
 
 
@@ -51,6 +54,8 @@ class Documents:
         self._kind = "create" if self._is_stream else "update" if settings.write_method == "upsert" else "index"
         self._generates_ids = settings.generates_ids and self._kind != "update"
         self._dots = settings.dot_replacement
+        self._time_fields = ("@timestamp", *settings.time_fields)
+        self._precise_times = PreciseTimes()
         self._names: dict[str, str] = {}  # by topic
         self.id_ends: Mapping[str, str] = {}  # by topic
 
@@ -74,7 +79,7 @@ class Documents:
             return self._action_line(action, record), action
         if not isinstance(value, dict):
             raise Invalid("its value is not an object; use a converter that reads objects, or the transform HoistField")
-        schema = record.value_schema
+        value, schema = self._with_readable_times(record, value), record.value_schema
         if schema is not None and not (settings.ignores_schemas or record.topic in settings.schemaless_topics):
             mapped, document = schema, _for_mapping(value, schema, settings.compact_maps)
         else:
@@ -93,6 +98,18 @@ class Documents:
         if self._kind == "update":
             source = b'{"doc":%b,"doc_as_upsert":true}' % source
         return b"%b\n%b" % (self._action_line(action, record), source), action
+
+    def _with_readable_times(self, record: SinkRecord, value: dict[str, Any]) -> dict[str, Any]:
+        """The cluster would reject or misread a time that a parser has kept as the line wrote it."""
+        for field in self._time_fields:
+            text = value.get(field)
+            if type(text) is not str or field == "timestamp" or _ZONED_ISO.fullmatch(text):
+                continue
+            is_parsed = has_log_fields(value) or is_log_record(record)
+            if is_parsed and (instant := self._precise_times.instant(text, _millis(value.get("timestamp")))):
+                millis, finer_digits = instant
+                value = value | {field: f"{ISO_TIMESTAMP.format(millis).removesuffix('Z')}{finer_digits}Z"}
+        return value
 
     def _is_keyed(self, record: SinkRecord) -> bool:
         if self._ignores_keys or record.topic in self._keyless:
@@ -160,19 +177,22 @@ def _iso(value: Any) -> Any:
     return value.isoformat() if isinstance(value, date) else value
 
 
+def _millis(time: Any) -> int | None:
+    if _is_millis(time):
+        return int(time)
+    if isinstance(time, str) and time[4:5] == "-":
+        try:
+            time = datetime.fromisoformat(time)
+        except ValueError:
+            return None
+    return millis_of(time if time.tzinfo else time.replace(tzinfo=UTC)) if isinstance(time, datetime) else None
+
+
 def _time(record: SinkRecord, value: Mapping[str, Any]) -> int:
     """The time in the value, else the record's. Never the clock's, which differs at a retry."""
     for field in ("@timestamp", "timestamp"):
-        found = value.get(field)
-        if _is_millis(found):
-            return int(value[field])
-        if isinstance(found, str) and found[4:5] == "-":
-            try:
-                found = datetime.fromisoformat(found)
-            except ValueError:
-                continue
-        if isinstance(found, datetime):
-            return millis_of(found if found.tzinfo else found.replace(tzinfo=UTC))
+        if (millis := _millis(value.get(field))) is not None:
+            return millis
     if record.timestamp < 0:
         raise Invalid("neither the record nor its value has a timestamp")
     return record.timestamp
