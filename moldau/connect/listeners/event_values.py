@@ -6,6 +6,7 @@ repaired or kept as text. One that exceeds the memory limits is rejected alone. 
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
@@ -13,15 +14,18 @@ from typing import Any, NamedTuple
 import msgspec
 
 from moldau.connect.listeners.event_counters import EventCounters
-from moldau.connect.listeners.lenient_json import repaired
 from moldau.connect.listeners.limits import DEPTH_MAX, TooLarge, ValueBudget, event_too_large
 from moldau.connect.listeners.queue import ITEM_BYTES
-from moldau.connect.parsing.json_lines import is_deeper
+from moldau.connect.parsing.common_fields import CommonFields
+from moldau.connect.parsing.json_lines import is_deeper, parse_json
+from moldau.connect.parsing.json_repair import repaired
 from moldau.connect.parsing.parsed_line import ParsedLine, value_of
-from moldau.connect.parsing.parsers import LineParsers
 from moldau.connect.parsing.settings import ParserSettings
+from moldau.connect.parsing.severity import without_colours
 
 EVENT_COUNTERS = ("irregular_events", "rejected_events")
+# Fluent Bit's JSON begins with the time of the event, in one of these formats.
+_FLUENT_BIT_DATE = re.compile(r'\{"date":"?([0-9]{10}\.[0-9]++|[0-9T:-]{19}\.[0-9]{6}Z)"?,')
 _ENCODE = msgspec.json.Encoder().encode
 
 
@@ -45,8 +49,8 @@ class EventValues:
         self._parser = settings.value_parser(counts)
         self._has_parser = settings.parser is not None
         times = settings.timestamp_parser()
-        self.read_time = times.read
-        self._json = LineParsers(times).get("json")
+        self._common, self._repeated_hours = CommonFields(times), times.repeated_hours
+        self.read_time = settings.timestamp_parser().read  # for times outside of a record
         self._budget = ValueBudget(most)
         self._rejected, self._reason = 0, ""
 
@@ -62,15 +66,20 @@ class EventValues:
         line = text.decode(errors="backslashreplace")
         if text.startswith(b'"') and (string := self._string(text, own)) is not None:
             return self.of_line(string, own, received_ms)
-        event = self._object(line)
+        if time_ms is None and (date := _FLUENT_BIT_DATE.match(line)) is not None:
+            time_ms = self.read_time(date[1])
+        self._repeated_hours.line = own, received_ms, time_ms
+        event = self._object(line, time_ms)
         if event is None and text.startswith(b"{"):
             valid = repaired(text, DEPTH_MAX).decode(errors="backslashreplace")
-            if (event := self._object(valid)) is not None:
+            if (event := self._object(valid, time_ms)) is not None:
                 line = valid
                 self.note_irregular(own, "it has a value that is invalid or nested too deeply, which is kept as text")
         if event is None:
             self.note_irregular(own, "it is not a JSON object, and becomes the message")
             return self._item(self._parser.value(line, own, received_ms, time_ms), own)
+        if event.message == line and "date" in event.fields and type(event.fields.get("log")) is str:
+            event = event._replace(message=event.fields["log"])  # as in Fluent Bit's MessagePack
         if event.message == line:  # it has no message to parse
             return self._item(value_of(event, own, received_ms, time_ms), own)
         return self.of_event(event, own, received_ms, time_ms)
@@ -114,8 +123,8 @@ class EventValues:
         self._rejected, self._reason = self._rejected + 1, f"an event is rejected: {error}"
         self._counters.report("rejected_events", f"an event of {own['sender']} is rejected: {error}")
 
-    def _object(self, line: str) -> ParsedLine | None:
-        event = self._json(line)
+    def _object(self, line: str, time_ms: int | None) -> ParsedLine | None:
+        event = parse_json(self._common, without_colours(line) if "\x1b" in line else line, time_ms)
         return None if event is None or is_deeper(event.fields, line, DEPTH_MAX) else event
 
     def _string(self, text: bytes, own: Mapping[str, Any]) -> str | None:

@@ -20,6 +20,7 @@ from moldau.connect.listeners.http_protocol import BodyFormat, Rejected, Request
 from moldau.connect.listeners.limits import Malformed, ValueBudget
 from moldau.connect.listeners.message_pack import Reader
 from moldau.connect.listeners.source import listeners_setting
+from moldau.connect.parsing.json_repair import repaired
 
 _JSON = "application/json"
 _MESSAGE_PACK = ("application/msgpack", "application/x-msgpack")
@@ -123,7 +124,7 @@ def _lines(body: bytes) -> Iterator[bytes]:
 
 
 def _is_event(line: bytes) -> bool:
-    return _is_json(line) or _is_json(lenient_json.repaired(line, 1))
+    return _is_json(line) or _is_json(repaired(line, 1))
 
 
 def _is_json(text: bytes) -> bool:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 import zlib
 
+from moldau.connect.parsing.json_repair import JSON_STRING
+
 DEPTH_MAX = 64
 TOO_DEEP = f"what is nested more than {DEPTH_MAX} levels deep is kept as text"
-# The closing quote is optional, or each escaped quote of an unterminated string would start another scan to the end.
-JSON_STRING = rb'"(?>(?:[^"\\]++|\\.)*)"?'
 _JSON_STRINGS = re.compile(JSON_STRING, re.DOTALL)
 _BYTES_PER_VALUE = 16  # a decoded value takes up to 100 bytes of memory, however short it was
 _FEWEST_VALUES = 10_000

@@ -21,6 +21,7 @@ from moldau.connect.listeners.otlp_messages import (
     Scope,
     ScopeLogs,
 )
+from moldau.connect.parsing.json_repair import repaired
 
 _JSON_DEPTH_MAX = 4 * (DEPTH_MAX + 2)  # a level of a map is four levels of JSON
 # Not strict: 64-bit numbers, NaN and the infinities come as strings.
@@ -85,7 +86,7 @@ def record_of(data: bytes) -> LogRecord:
 def salvaged(kind: type[M], data: bytes) -> M | None:
     """A LogRecord, Resource or Scope, if it is an object. An invalid value is text, an invalid field an attribute."""
     try:
-        given = msgspec.json.decode(lenient_json.repaired(data, _JSON_DEPTH_MAX), type=dict[str, Any])
+        given = msgspec.json.decode(repaired(data, _JSON_DEPTH_MAX), type=dict[str, Any])
     except (ValueError, RecursionError):
         return None
     pairs = given.pop("attributes") if type(given.get("attributes")) is list else []

@@ -64,6 +64,7 @@ class SyslogValues:
 
     def value(self, message: bytes, own: Mapping[str, Any], received_ms: int) -> dict[str, Any]:
         text = message.decode(errors="backslashreplace")
+        self._times.repeated_hours.line = own, received_ms, None
         header = self._syslog.parse(text) or self._without_header(text)
         fields = {**own, **header.fields}
         return self._parser.value(header.message, fields, received_ms, header.timestamp, header.severity)
@@ -84,8 +85,10 @@ class SyslogValues:
         if form is not _RFC_3164:
             fractions, zones, *header = header
             moments = list(map(add, moments, zones))
+        repeated = self._times.repeated_hours
+        repeated.line, repeated.count = None, 0  # such times need the order of the messages
         times: dict[str, Any] = {each: self._times.read(each) for each in set(moments)}
-        if None in times.values() or not _SEVERITIES.keys() >= set(priorities):
+        if repeated.count or None in times.values() or not _SEVERITIES.keys() >= set(priorities):
             return None
         timestamps: Iterable[int] = map(times.__getitem__, moments)
         if fractions:

@@ -14,7 +14,7 @@ from typing import Any
 from moldau.connect.parsing.parsed_line import COMMON, ParsedLine
 from moldau.connect.parsing.severity import CRITICAL, DEBUG, ERROR, INFO, PLAIN, WARNING, severity_of_level
 from moldau.connect.parsing.time_formats import TimeReader
-from moldau.connect.parsing.timestamps import TimestampParser
+from moldau.connect.parsing.timestamps import TimestampParser, has_zone
 
 # A field with one of these names gives the record its time, severity or message.
 _TIMES = ("timestamp", "@timestamp", "time", "ts", "t", "datetime", "date", "asctime")
@@ -32,6 +32,13 @@ _OTHER_LEVELS = (
     *("LogLevel", "Level", "LEVEL", "Severity", "SEVERITY", "PRIORITY"),
 )
 _OTHER_MESSAGES = ("MESSAGE", "@m", "@message", "Message", "RenderedMessage")
+# Jobs and tickets also have a priority. Its number is syslog's only beside a field of journald, syslog or Laminas.
+_PRIORITIES = ("priority", "PRIORITY")
+_SYSLOG_FIELDS = frozenset(
+    spelling
+    for name in ["__REALTIME_TIMESTAMP", "_BOOT_ID", "_SYSTEMD_UNIT", "SYSLOG_IDENTIFIER", "SYSLOG_FACILITY"]
+    for spelling in (name, name.lower(), name.lstrip("_"), name.lstrip("_").lower())  # as Fluent Bit can rename them
+) | {"_TRANSPORT", "_transport", "priorityName"}
 _MONGODB_LEVELS = {"F": CRITICAL, "E": ERROR, "W": WARNING, "I": INFO} | {
     f"D{number}": DEBUG for number in ("", *"12345")
 }
@@ -44,6 +51,7 @@ SOURCE_OF = {name: names[0] for names in (_TIMES, _LEVELS, _MESSAGES) for name i
 _ALL_MESSAGES = (*_MESSAGES, *_OTHER_MESSAGES)
 _DOUBTFUL_TIMES = ("t", "date")  # in data, these often mean something else than the time of the line
 _YEAR_2001_MS = 10**12  # before it, a number is more likely a duration or an id
+_NEAR_MS = 14 * 60_000  # less than any two time zones differ
 _FINER_THAN_MS = re.compile(r"[0-9]{12}(?:[0-9]{3}|[0-9]?[.,])|[^.]*+\.[0-9]{4}|[^,]*+,[0-9]{4}")
 
 _INTEGER = re.compile(r"[+-]?[0-9]{1,19}")
@@ -70,12 +78,15 @@ class CommonFields:
         self._level_field = level_field
         self._later_removed = later_removed
 
-    def extract(self, fields: dict[str, Any], line: str, *, are_columns: bool = False) -> ParsedLine:
+    def extract(
+        self, fields: dict[str, Any], line: str, *, are_columns: bool = False, event_ms: int | None = None
+    ) -> ParsedLine:
         """Takes over `fields`. Without a message field, the message is the line.
 
-        With `are_columns`, the fields are those of a table's row, which all stay.
+        With `are_columns`, the fields are those of a table's row, which all stay. `event_ms` is the time that the
+        sender has given the event. A field that may contradict it by mistake gives no time, and stays.
         """
-        timestamp = self._time(fields, are_columns)
+        timestamp = self._time(fields, are_columns, event_ms)
         severity = self._severity(fields, are_columns)
         for name in _MESSAGES:
             if isinstance(fields.get(name), str):
@@ -85,9 +96,11 @@ class CommonFields:
         message = next((fields[name] for name in _OTHER_MESSAGES if isinstance(fields.get(name), str)), line)
         return ParsedLine(timestamp, severity, message, fields)
 
-    def _time(self, fields: dict[str, Any], are_columns: bool) -> int | None:
+    def _time(self, fields: dict[str, Any], are_columns: bool, event_ms: int | None) -> int | None:
         for name in self._times:
             if name in fields and (timestamp := self._read(text := str(fields[name]).strip())) is not None:
+                if event_ms is not None and not self._may_replace(event_ms, name, text, timestamp):
+                    continue
                 if not (are_columns or name in self._doubtful_times or timestamp < _YEAR_2001_MS):
                     if _FINER_THAN_MS.match(text):
                         fields[name] = text  # a search index needs one type, and loggers write numbers or text
@@ -95,10 +108,16 @@ class CommonFields:
                         del fields[name]
                 return timestamp
         for name in self._other_times:
-            if name in fields and (timestamp := self._read(str(fields[name]).strip())) is not None:
+            if name in fields and (timestamp := self._read(text := str(fields[name]).strip())) is not None:
+                if event_ms is not None and not self._may_replace(event_ms, name, text, timestamp):
+                    continue
                 nanoseconds = fields.get("instant.nanoOfSecond") if name == "instant.epochSecond" else None
                 return timestamp + (nanoseconds // 1_000_000 % 1000 if type(nanoseconds) is int else 0)
         return None
+
+    def _may_replace(self, event_ms: int, name: str, text: str, timestamp: int) -> bool:
+        """A sender that does not parse its lines gives them the time of reading, so a sure time is the better one."""
+        return name not in self._doubtful_times and (abs(timestamp - event_ms) <= _NEAR_MS or has_zone(text))
 
     def _severity(self, fields: dict[str, Any], are_columns: bool) -> str | None:
         if (name := self._level_field) is not None:
@@ -108,6 +127,8 @@ class CommonFields:
             names = _LEVEL_NAMES.intersection(fields)
             # Names come before numbers, whose meaning differs between loggers.
             for name in names if len(names) < 2 else sorted(names, key=partial(_level_rank, fields)):
+                if name in _PRIORITIES and _is_other_priority(fields, name, are_columns):
+                    continue
                 if (stated := severity_of_level(level := fields[name])) is not None:
                     severity = stated
                     break
@@ -123,6 +144,12 @@ class CommonFields:
 def has_message(fields: Mapping[str, Any]) -> bool:
     """Whether one of the fields is the text of a log line."""
     return str in map(type, map(fields.get, _ALL_MESSAGES))
+
+
+def _is_other_priority(fields: Mapping[str, Any], name: str, are_columns: bool) -> bool:
+    """Whether the field is a number that is not known to be a priority of syslog."""
+    is_journal_entry = name == "PRIORITY" and "MESSAGE" in fields and not are_columns
+    return str(fields[name]).strip().isdigit() and not is_journal_entry and _SYSLOG_FIELDS.isdisjoint(fields)
 
 
 def _level_rank(fields: Mapping[str, Any], name: str) -> tuple[bool, int]:

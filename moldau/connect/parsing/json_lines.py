@@ -20,15 +20,15 @@ _DEPTH_MAX = 128  # transforms and converters recurse, and Python's limit would 
 _DECODE_EXACTLY = msgspec.json.Decoder(float_hook=number_as_written).decode
 
 
-def parse_json(common: CommonFields, line: str) -> ParsedLine | None:
-    """Parse an object, and flatten it."""
+def parse_json(common: CommonFields, line: str, event_ms: int | None = None) -> ParsedLine | None:
+    """Parse an object, and flatten it. `event_ms` is the time that its sender has given it."""
     try:
         fields = decoded(line)
         if not isinstance(fields, dict):
             return None
         if dict in map(type, fields.values()):
             fields = _flatten(fields, "", {})
-        return None if is_deeper(fields, line, _DEPTH_MAX) else common.extract(fields, line)
+        return None if is_deeper(fields, line, _DEPTH_MAX) else common.extract(fields, line, event_ms=event_ms)
     except (ValueError, RecursionError, msgspec.DecodeError):
         return None
 

@@ -115,7 +115,10 @@ class ParserSettings:
 
     def value_parser(self, counts: Counter[str]) -> ValueParser:
         """A new parser, for one thread. Without the setting `parser`, each line is just the message."""
-        return self._value_parser(self.timestamp_parser(), counts)
+        times = self.timestamp_parser()
+        parser = self._value_parser(times, counts)
+        parser.repeated_hours = times.repeated_hours
+        return parser
 
     def _value_parser(self, times: TimestampParser, counts: Counter[str]) -> ValueParser:
         """Raises BadSettings."""

@@ -68,20 +68,20 @@ _SHORT_LEVELS = {
     }.items()
     for word in words.split()
 }
-# What single programs write first, or after their time: .NET's console, PHP, Telegraf and npm.
+# What single programs write first, or after their time: .NET's console, PHP, Telegraf, npm and Go's slog.
 _OWN_MARK = re.compile(
     rb"(?:\[?[0-9][^\s\]]{4,34}+(?: [0-9][^\s\]]{4,20}+(?: [\w/+:-]{1,40}+(?=\]))?)?\]? )?"
     rb"(?:(fail|crit|dbug|trce): [\w.+`-]{1,200}+\[-?[0-9]|PHP ([A-Z][a-z]++(?: fatal)?(?: error)?): "
-    rb"|([EWID]!) |npm (ERR!))"
+    rb"|([EWID]!) |npm (ERR!)|(DEBUG|INFO|WARN|ERROR)[+-][0-9]{1,3}+ )"
 )
 _OWN_MARKS = {
     mark: severity
     for severity, marks in {
         CRITICAL: (b"crit", b"Fatal error", b"Parse error"),
-        ERROR: (b"fail", b"Recoverable fatal error", b"Catchable fatal error", b"E!", b"ERR!"),
-        WARNING: (b"Warning", b"Deprecated", b"W!"),
-        INFO: (b"Notice", b"I!"),
-        DEBUG: (b"dbug", b"trce", b"D!"),
+        ERROR: (b"fail", b"Recoverable fatal error", b"Catchable fatal error", b"E!", b"ERR!", b"ERROR"),
+        WARNING: (b"Warning", b"Deprecated", b"W!", b"WARN"),
+        INFO: (b"Notice", b"I!", b"INFO"),
+        DEBUG: (b"dbug", b"trce", b"D!", b"DEBUG"),
     }.items()
     for mark in marks
 }
@@ -213,12 +213,18 @@ _NAMES = {word.decode(): severity for word, severity in (_LEVELS | _SHORT_LEVELS
     "fail": ERROR,
 }
 _BY_LEVEL = _NUMBERS | _NAMES | {name.upper(): severity for name, severity in _NAMES.items()}
+# Go's slog writes a level between its four with the distance from one of them.
+_BETWEEN_LEVELS = re.compile(r"(debug|info|warn|error)[+-][0-9]{1,3}")
 
 
 def severity_of_level(level: object) -> str | None:
     """The severity of a level such as "WARN", "Error" or 30; None if it is not a level."""
     text = str(level)
-    return _BY_LEVEL.get(text) or _BY_LEVEL.get(text.strip().lower())
+    if severity := _BY_LEVEL.get(text):
+        return severity
+    text = text.strip().lower()
+    between = _BETWEEN_LEVELS.fullmatch(text)
+    return _BY_LEVEL.get(text if between is None else between[1])
 
 
 def severity_of_priority(priority: int) -> str:

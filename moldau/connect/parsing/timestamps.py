@@ -3,6 +3,7 @@
     2026-11-24T14:49:01.123Z      2026-11-24 14:49:01,123      2026/11/24 14:49:01      2026-11-24 14:49:01 +0100
     24/Nov/2026:14:49:01 +0000    Tue Nov 24 14:49:01.123456 2026                       Nov 24 14:49:01
     1795531741   1795531741.123   1795531741123.5   1.7955e+18   seconds, milli-, micro- and nanoseconds
+    639311285410000000   134400053410000000                    ticks of .NET, and of Windows
 
 A time without a zone is in `zone`. One without a year gets the latest year that does not put it in the future.
 """
@@ -14,6 +15,8 @@ from collections.abc import Callable
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from functools import lru_cache
 from zoneinfo import ZoneInfo
+
+from moldau.connect.parsing.repeated_hours import RepeatedHours, RepeatedMinute
 
 _DAY_MS = 86_400_000
 _MONTH_NAMES = "Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec"
@@ -53,6 +56,9 @@ _NUMBER = re.compile(r"([0-9]{1,21})(?:[.,]([0-9]*+))?(?:[eE]\+?([0-9]{1,2}))?")
 _UNITS_NS = {
     digits: unit for most, unit in ((10, 10**9), (13, 10**6), (16, 10**3), (19, 1)) for digits in (most - 1, most)
 }
+# Ticks of 100 ns count from the year 1 in .NET, and from 1601 in Windows. As nanoseconds they would be before 1991.
+_TICKS_AT_1970 = (621_355_968 * 10**9, 116_444_736 * 10**9)
+_TICK_YEARS_MS = range(946_684_800_000, 4_102_444_800_000)  # 2000 to 2099
 _YEAR_10000_MS = 253_402_300_800_000
 _LEADING_EPOCH = re.compile(r"(?:type=\w+ msg=audit\()?(1\d{9}\.\d{3})")  # audit and squid
 
@@ -63,6 +69,7 @@ class TimestampParser:
     def __init__(self, zone: tzinfo | None, now_ms: Callable[[], int]) -> None:
         self._zone = zone  # None: local time
         self._now_ms = now_ms
+        self.repeated_hours = RepeatedHours()
         self._last = _FORMATS[0]
         self._minute = lru_cache(4096)(self._minute_of)
         self._year = lru_cache(2)(lambda day: datetime.fromtimestamp(day * _DAY_MS / 1000, UTC).year)
@@ -111,7 +118,10 @@ class TimestampParser:
                 minute = self._latest(day, clock, zone)
         except (ValueError, KeyError, OverflowError, OSError):
             return None
-        return minute + int(second or 0) * 1000 + (int(fraction[:3].ljust(3, "0")) if fraction else 0)
+        time_ms = minute + int(second or 0) * 1000 + (int(fraction[:3].ljust(3, "0")) if fraction else 0)
+        if type(minute) is RepeatedMinute:
+            return self.repeated_hours.choose(time_ms, time_ms + minute.shift_ms)
+        return time_ms
 
     def of_parts(self, year: str | None, month: int, day: str, clock: str, *more: str | None) -> int | None:
         """`of` for a date in numbers. A year of two digits is in this century, and must not be in the future."""
@@ -140,7 +150,14 @@ class TimestampParser:
         else:
             date = int(day[:4]), int(day[5:7]), int(day[8:])
         moment = datetime(*date, int(clock[:-3]), int(clock[-2:]), tzinfo=self._zone)
-        return int((moment if zone is None else _in_zone(moment, zone)).timestamp()) * 1000
+        if zone is not None:
+            moment = _in_zone(moment, zone)
+        first_ms, second_ms = int(moment.timestamp()) * 1000, int(moment.replace(fold=1).timestamp()) * 1000
+        if second_ms <= first_ms or zone in NAMED_ZONES:
+            return first_ms
+        minute = RepeatedMinute(first_ms)
+        minute.shift_ms = second_ms - first_ms
+        return minute
 
 
 def _in_zone(moment: datetime, zone: str) -> datetime:
@@ -162,6 +179,11 @@ def _in_zone(moment: datetime, zone: str) -> datetime:
     return moment.replace(tzinfo=timezone(timedelta(minutes=minutes)))
 
 
+def has_zone(text: str) -> bool:
+    """Whether the text is a date and a time with a zone."""
+    return any((parts := form.fullmatch(text)) is not None and parts["zone"] is not None for form in _FORMATS)
+
+
 def since_1970(text: str, unit_ns: int | None = None) -> int | None:
     """Milliseconds from a number with an optional fraction and exponent. By default its size tells the unit."""
     if len(text) == 13 and unit_ns is None and text.isdecimal():  # the most common form
@@ -173,6 +195,10 @@ def since_1970(text: str, unit_ns: int | None = None) -> int | None:
     if exponent:
         shift = int(exponent)
         whole, fraction = whole + fraction[:shift].ljust(shift, "0"), fraction[shift:]
+    if unit_ns is None and len(whole) == 18:
+        for start in _TICKS_AT_1970:
+            if (milliseconds := (int(whole) - start) // 10_000) in _TICK_YEARS_MS:
+                return milliseconds
     if (unit_ns := unit_ns or _UNITS_NS.get(len(whole))) is None:
         return None
     milliseconds = int(whole + fraction[:9].ljust(9, "0")) * unit_ns // 10**15

@@ -14,6 +14,7 @@ from moldau.connect.parsing.access_batches import AccessBatches
 from moldau.connect.parsing.csv_lines import CsvFormat
 from moldau.connect.parsing.json_lines import json_object
 from moldau.connect.parsing.parsed_line import LineParser, ParsedLine, value_of
+from moldau.connect.parsing.repeated_hours import RepeatedHours
 from moldau.connect.patterns import PatternTimeout
 
 logger = logging.getLogger("moldau.connect")
@@ -41,6 +42,7 @@ class ValueParser:
 
         `takes_records`: whether `parse` itself deals with a text of several lines.
         """
+        self.repeated_hours = RepeatedHours()  # to be replaced by those of the times that `parse` reads
         self._parse = parse
         self._counts = counts
         self._spans_lines = spans_lines
@@ -78,6 +80,7 @@ class ValueParser:
         self, text: str, own: Mapping[str, Any], read_ms: int, time_ms: int | None = None, severity: str | None = None
     ) -> dict[str, Any]:
         """One value. `time_ms` and `severity` come from the line's envelope, and apply if the line has none."""
+        self.repeated_hours.line = own, read_ms, time_ms
         return value_of(self.parse(text) or ParsedLine(None, None, text, {}), own, read_ms, time_ms, severity)
 
     def values(self, texts: Sequence[str], own: Mapping[str, Any], read_ms: int) -> list[dict[str, Any]]:
@@ -167,7 +170,9 @@ class CsvValueParser(DataParser):
 
     def with_header(self, *first_lines: str) -> CsvValueParser:
         """The parser for a file that begins with these lines. The caller does not pass its header on as a record."""
-        return CsvValueParser(self._form, self._counts, first_lines)
+        parser = CsvValueParser(self._form, self._counts, first_lines)
+        parser.repeated_hours = self.repeated_hours
+        return parser
 
 
 def _as_dicts(structs: Iterable[Any]) -> list[Any]:

@@ -321,3 +321,27 @@ def test_mutated_requests_never_break_the_listener() -> None:
                 rest_of(sender)
     assert listener.counts["failed_connections"] == 0
     assert min(listener.counts["rejected_requests"], len(listener.values)) > 30
+
+
+@pytest.mark.parametrize(
+    ("fields", "timestamp", "kept"),
+    [
+        ({"time": "2026-11-24 23:49:01"}, 1795531741123, {"time": "2026-11-24 23:49:01"}),
+        ({"Time": "2026-11-24 23:49:01"}, 1795531741123, {"Time": "2026-11-24 23:49:01"}),
+        ({"timestamp": "2026-11-24 14:19:01"}, 1795531741123, {"timestamp_": "2026-11-24 14:19:01"}),
+        ({"date": "2027-03-01T00:00:00Z"}, 1795531741123, {"date": "2027-03-01T00:00:00Z"}),
+        ({"time": 1_500_000_000}, 1795531741123, {"time": 1_500_000_000}),
+        ({"time": "2026-11-24 14:49:00"}, 1795531740000, {}),
+        ({"time": "2026-11-23T14:49:01Z"}, 1795445341000, {}),
+    ],
+)
+def test_only_a_sure_time_replaces_that_of_the_event(
+    fields: dict[str, Any], timestamp: int, kept: dict[str, Any]
+) -> None:
+    with listening(ForwardSource, "tcp", timezone="UTC") as listener, listener.connect() as sender:
+        sender.sendall(encode(["app", TIME, {"message": "up", **fields}]))
+        (value,) = listener.awaited(1)
+    assert (
+        value
+        == {"timestamp": timestamp, "severity": "plain", "message": "up", "sender": "127.0.0.1", "tag": "app"} | kept
+    )

@@ -160,3 +160,12 @@ def test_mutated_requests_never_break_the_listener() -> None:
                 assert rest_of(sender)[:10] in (b"", b"HTTP/1.1 2", b"HTTP/1.1 4")
         assert listener.post(body).status == 200
     assert listener.counts["failed_connections"] == 0
+
+
+@pytest.mark.parametrize("date", [1795531741.25, "2026-11-24T14:49:01.250000Z"])
+def test_fluent_bits_json_has_the_time_and_the_message_of_its_event(date: float | str) -> None:
+    event = {"date": date, "log": "ERROR no", "time": "2026-11-24 23:49:01"}
+    with listening(HttpSource, "http", timezone="UTC") as listener:
+        listener.post(json.dumps([event], separators=(",", ":")))
+    common = {"timestamp": 1795531741250, "severity": "error", "message": "ERROR no", "sender": "127.0.0.1"}
+    assert listener.values == [common | event]

@@ -24,6 +24,7 @@ from moldau.connect.listeners.http import HttpSource
 from moldau.connect.listeners.otlp import OtlpSource
 from moldau.connect.listeners.source import ListenerSource
 from moldau.connect.listeners.syslog import SyslogSource
+from moldau.connect.parsing.json_repair import repaired
 from tests.support.apps.connect_rig import until
 from tests.support.apps.listener_rig import Listening, listening
 
@@ -307,7 +308,7 @@ def test_valid_json_is_split_as_by_a_decoder_and_needs_no_repair() -> None:
         text = json.dumps(values, indent=rng.choice([None, 1]), ensure_ascii=rng.random() < 0.5).encode()
         assert list(map(json.loads, lenient_json.elements(text))) == values
         assert list(lenient_json.values(text + b" " + text)) == [text, text]
-        assert lenient_json.repaired(text, 64) == text
+        assert repaired(text, 64) == text
 
 
 @pytest.mark.parametrize(

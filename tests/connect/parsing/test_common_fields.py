@@ -68,3 +68,32 @@ def test_a_field_stays_unless_a_common_field_holds_its_value(fields: dict[str, A
 )
 def test_epoch_times_in_any_unit_and_with_a_fraction(number: str) -> None:
     assert value_of_line(JSON, f'{{"ts":{number}}}')["timestamp"] == AT + 250
+
+
+@pytest.mark.parametrize("ticks", [621_355_968 * 10**9 + AT * 10_000, 116_444_736 * 10**9 + AT * 10_000])
+def test_ticks_of_dotnet_and_windows_are_not_nanoseconds(ticks: int) -> None:
+    assert value_of_line(JSON, f'{{"ts":{ticks}}}')["timestamp"] == AT
+
+
+@pytest.mark.parametrize(
+    ("fields", "severity"),
+    [
+        ({"priority": 1, "msg": "queued"}, "plain"),
+        ({"PRIORITY": "7", "JOB": "mail"}, "plain"),
+        ({"priority": 1, "Level": 40}, "warning"),
+        ({"priority": "ERROR"}, "error"),
+        ({"PRIORITY": "3", "MESSAGE": "no"}, "error"),
+        ({"priority": "3", "message": "no", "boot_id": "9f"}, "error"),
+        ({"priority": 3, "priorityName": "ERR"}, "error"),
+    ],
+)
+def test_the_priority_of_a_job_is_no_severity(fields: dict[str, Any], severity: str) -> None:
+    assert value_of_line(JSON, json.dumps(fields))["severity"] == severity
+
+
+def test_a_priority_is_the_level_if_the_setting_names_it() -> None:
+    assert value_of_line(JSON | {"parser.level.field": "priority"}, '{"priority":3}')["severity"] == "error"
+
+
+def test_the_priority_of_a_job_leaves_the_severity_of_the_envelope() -> None:
+    assert parser_of(JSON).value('{"priority":1}', {}, NOW, severity="info")["severity"] == "info"

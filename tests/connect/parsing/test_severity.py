@@ -84,3 +84,16 @@ def test_a_priority_is_at_most_191(line: str, severity: str) -> None:
 )
 def test_a_level_may_follow_context_fields(line: str, severity: str) -> None:
     assert parser_of({"parser": "auto"}).value(line, {}, 0)["severity"] == severity
+
+
+@pytest.mark.parametrize(
+    ("line", "severity"),
+    [
+        ('{"level":"ERROR+2","msg":"no"}', "error"),
+        ("level=DEBUG-4 msg=step", "debug"),
+        ("2026/03/01 08:00:00 WARN+1 slow", "warning"),
+        ('{"level":"error-page","msg":"no"}', "plain"),
+    ],
+)
+def test_a_level_of_slog_between_two_names_has_the_severity_of_its_name(line: str, severity: str) -> None:
+    assert parser_of({"parser": "auto"}).value(line, {}, 0)["severity"] == severity

@@ -2,6 +2,8 @@
 
 CRI (containerd, CRI-O)   2026-12-26T10:15:00.123456789Z stdout F the text        P instead of F: it continues
 Docker's json-file        {"log":"the text\\n","stream":"stdout","time":"..."}     without the \\n: it continues
+
+NULs before an envelope are skipped: they are what a power cut leaves of the lines that were not yet on disk.
 """
 
 from __future__ import annotations
@@ -14,11 +16,13 @@ from typing import Any
 
 import msgspec
 
+from moldau.connect.parsing.json_repair import repaired
+
 # The text, whether it continues, the stream, the time in ms, and Docker's attributes.
 Fragment = tuple[bytes, bool, str | None, int | None, Mapping[str, str] | None]
 Unwrap = Callable[[bytes], Fragment | None]  # None: the line has another format
 
-_CRI = re.compile(rb"(\d{4}-\S{15,40}) std(out|err) ([PF])(?::\S*)?(?: |\Z)")
+_CRI = re.compile(rb"\0*+(\d{4}-\S{15,40}) std(out|err) ([PF])(?::\S*)?(?: |\Z)")
 _STREAMS = {b"out": "stdout", b"err": "stderr"}
 _EPOCH, _MS = datetime(1970, 1, 1, tzinfo=UTC), timedelta(milliseconds=1)
 
@@ -26,6 +30,7 @@ _EPOCH, _MS = datetime(1970, 1, 1, tzinfo=UTC), timedelta(milliseconds=1)
 _POD_LOG = re.compile(r"/(?P<namespace>[^/_]+)_(?P<pod>[^/_]+)_(?P<pod_uid>[^/_]+)/(?P<container>[^/]+)/\d+\.log[^/]*$")
 _LINK = re.compile(r"/(?P<pod>[^/_]+)_(?P<namespace>[^/_]+)_(?P<container>[^/]+)-(?P<container_id>[0-9a-f]{64})\.log$")
 _DOCKER_LOG = re.compile(r"/(?P<container_id>[0-9a-f]{64})-json\.log[^/]*$")
+_DOCKER_DEPTH = 2  # the envelope and its attrs
 _DOCKER_CONFIG_BYTES = 1 << 20
 _LABELS = {"namespace": "pod.namespace", "pod": "pod.name", "pod_uid": "pod.uid", "container": "container.name"}
 
@@ -61,7 +66,12 @@ def _docker(line: bytes) -> Fragment | None:
     try:
         found = _decode_docker(line)
     except (ValueError, msgspec.DecodeError, RecursionError):
-        return None
+        if not (line := line.lstrip(b"\0")).startswith(b'{"log":'):
+            return None
+        try:
+            found = _decode_docker(repaired(line, _DOCKER_DEPTH))
+        except (ValueError, msgspec.DecodeError):
+            return None
     if found.stream not in ("stdout", "stderr", None):
         return None
     text = found.log.encode()
@@ -69,7 +79,7 @@ def _docker(line: bytes) -> Fragment | None:
 
 
 def _either(line: bytes) -> Fragment | None:
-    return _docker(line) if line.startswith(b"{") else _cri(line)
+    return _docker(line) if line.lstrip(b"\0").startswith(b"{") else _cri(line)
 
 
 FORMATS: dict[str, Unwrap] = {"auto": _either, "cri": _cri, "docker": _docker}

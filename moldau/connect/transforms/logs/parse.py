@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import time
 from functools import cached_property
 from typing import Any
 
 from moldau.connect.parsing.parsed_line import ParsedLine, renamed
 from moldau.connect.parsing.settings import ParserSettings
 from moldau.connect.parsing.severity import PLAIN, stated_severity
+from moldau.connect.parsing.values import ValueParser
 from moldau.connect.settings import BadSettings, Setting
 from moldau.connect.transforms.base import NamedField, Record, Transform, TransformFailed
 from moldau.connect.transforms.data import parsed
@@ -38,9 +39,9 @@ class Parse(ParserSettings, Transform):
         self.named_fields = [NamedField(self._field, is_nested=True)]
 
     @cached_property
-    def _parse(self) -> Callable[[str], ParsedLine | None]:
+    def _parser(self) -> ValueParser:
         """Created on first use, when `later_removed` is known."""
-        return self.value_parser(self.counts).parse
+        return self.value_parser(self.counts)
 
     def apply(self, record: Record) -> Record | None:
         if record.value is None:
@@ -51,7 +52,8 @@ class Parse(ParserSettings, Transform):
         text = _text(_at(value, self._field))
         if text is None:
             self.counts["missing_fields"] += 1
-        if text is None or (found := self._parse(text)) is None:
+        self._parser.repeated_hours.line = {"key": record.key}, record.timestamp or time.time_ns() // 1_000_000, None
+        if text is None or (found := self._parser.parse(text)) is None:
             why = "is missing, or is not text" if text is None else f"does not have the format of parser={self.parser}"
             if self.on_failure == "reject":
                 raise TransformFailed(f"the field {self._field} {why}; with on.failure=keep such records pass")

@@ -259,3 +259,18 @@ def test_damaged_input_is_survived(node: Node) -> None:
         node.write(bytes(line))
     node.write(b'{"attrs":' + b"[" * 100_000 + b"\n", b'{"log":"\\ud800\\n","time":""}\n', cri("last"))
     assert node.messages(once=True)[-1] == "last"
+
+
+@pytest.mark.parametrize(
+    ("line", "message"),
+    [
+        (b"\0" * 9 + docker("up"), "up"),
+        (b"\0" * 9 + cri("up"), "up"),
+        (docker("cut \ud83d"), r"cut \ud83d"),
+        (docker("k?se").replace(b"?", b"\xe4"), r"k\xe4se"),
+    ],
+)
+def test_damage_does_not_cost_a_line_its_envelope(node: Node, line: bytes, message: str) -> None:
+    node.write(docker("first"), line)
+    value = node.read()[1]
+    assert (value["message"], value["stream"], value["timestamp"]) == (message, "stdout", TIME_MS)

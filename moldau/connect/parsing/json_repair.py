@@ -1,0 +1,67 @@
+"""Repairs JSON that a strict decoder rejects for single values, in one pass without recursion."""
+
+from __future__ import annotations
+
+import re
+
+import msgspec
+
+# The closing quote is optional, or each escaped quote of an unterminated string would start another scan to the end.
+JSON_STRING = rb'"(?>(?:[^"\\]++|\\.)*)"?'
+_TOKEN = re.compile(JSON_STRING + rb'|[\[\]{}]|[^\s"\[\]{},:]++', re.DOTALL)
+_ESCAPE = re.compile(
+    rb'(\\u[dD][89abAB][0-9a-fA-F]{2}\\u[dD][c-fC-F][0-9a-fA-F]{2}|\\u(?![dD][89a-fA-F])[0-9a-fA-F]{4}|\\["\\/bfnrt])'
+    rb"|[\\\x00-\x1f]"
+)
+_NUMBER = re.compile(rb"[-+]?(?:[0-9][0-9.eE+-]*|nan|inf|infinity)", re.IGNORECASE)
+_OPENING, _CLOSING = b"[{", b"]}"
+
+
+def repaired(text: bytes, depth_max: int) -> bytes:
+    r"""The same JSON, in which whatever a record cannot hold has become text.
+
+    Half a surrogate pair, an unknown escape and a byte that is not UTF-8 are spelled out: `\ud83d`, `\q`, `\xff`. NaN,
+    numbers that are out of range, and what is nested more than `depth_max` levels deep become strings.
+    """
+    result = bytearray()
+    copied = depth = deep_start = 0
+
+    def replace(start: int, end: int, new: bytes) -> None:
+        nonlocal copied
+        result.extend(text[copied:start] + new)
+        copied = end
+
+    for token in _TOKEN.finditer(text):
+        first = text[token.start()]
+        if first in _OPENING:
+            depth += 1
+            if depth == depth_max + 1:
+                deep_start = token.start()
+        elif first in _CLOSING:
+            depth -= 1
+            if depth == depth_max:
+                replace(deep_start, token.end(), _quoted(text[deep_start : token.end()]))
+        elif depth <= depth_max and not _is_valid(token[0]):
+            replace(*token.span(), _repaired_scalar(token[0]))
+    return bytes(result + text[copied:])
+
+
+def _is_valid(scalar: bytes) -> bool:
+    try:
+        msgspec.json.decode(scalar)
+    except ValueError:
+        return False
+    return True
+
+
+def _repaired_scalar(scalar: bytes) -> bytes:
+    if not scalar.startswith(b'"'):
+        return _quoted(scalar) if _NUMBER.fullmatch(scalar) else scalar
+    escaped = _ESCAPE.sub(lambda escape: escape[1] or _quoted(escape[0])[1:-1], scalar)
+    # After this step each backslash is part of an escape, so those of the invalid bytes can be told apart.
+    text = escaped.decode(errors="surrogateescape")
+    return re.sub("[\udc80-\udcff]", lambda byte: rf"\\x{ord(byte[0]) & 0xFF:02x}", text).encode()
+
+
+def _quoted(text: bytes) -> bytes:
+    return msgspec.json.encode(text.decode(errors="backslashreplace"))

@@ -1,0 +1,61 @@
+"""Decides which of two instants a local time means in the hour that repeats at the end of summer time.
+
+The time of the line's envelope decides, or else the clock, or else the order of the lines of one file or sender.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+_ORIGIN_FIELDS = ("file", "sender", "tag", "key")
+_ORIGINS_MAX = 16_384
+_DISORDER_MS = 300_000  # lines may be this far out of order, and a writer's clock this far ahead
+_LIVE_MS = 60_000
+_PAUSE_MS = 1000
+
+
+class RepeatedMinute(int):
+    """The first instant of a local minute that comes again `shift_ms` later."""
+
+    shift_ms: int
+
+
+class _Previous(NamedTuple):
+    time_ms: int
+    read_ms: int
+
+
+class RepeatedHours:
+    """The caller sets `line` before it parses one. While that is None, a time is the first of the two."""
+
+    def __init__(self) -> None:
+        # The fields that name the line's origin, the time of reading, and the time of its envelope.
+        self.line: tuple[Mapping[str, Any], int, int | None] | None = None
+        self.count = 0  # of the times that had two meanings
+        self._previous: dict[str, _Previous] = {}
+
+    def choose(self, first_ms: int, second_ms: int) -> int:
+        """One of the two. It is the same each time, if several formats try a line."""
+        self.count += 1
+        if self.line is None:
+            return first_ms
+        own, read_ms, envelope_ms = self.line
+        if envelope_ms is not None and first_ms - _DISORDER_MS <= envelope_ms <= second_ms + _DISORDER_MS:
+            return first_ms if envelope_ms < second_ms - _DISORDER_MS else second_ms
+        origin = repr([own.get(name) for name in _ORIGIN_FIELDS])
+        previous = self._previous.pop(origin, None)
+        time_ms = second_ms if _is_second(first_ms, second_ms, read_ms, previous) else first_ms
+        self._previous[origin] = _Previous(time_ms, read_ms)
+        if len(self._previous) > _ORIGINS_MAX:
+            del self._previous[next(iter(self._previous))]
+        return time_ms
+
+
+def _is_second(first_ms: int, second_ms: int, read_ms: int, previous: _Previous | None) -> bool:
+    if first_ms <= read_ms + _DISORDER_MS < second_ms:  # it has not come yet
+        return False
+    # A backlog of the first hour also passes the clock's time, but without a pause.
+    if abs(read_ms - second_ms) <= _LIVE_MS and (previous is None or read_ms - previous.read_ms >= _PAUSE_MS):
+        return True
+    return previous is not None and first_ms < previous.time_ms - _DISORDER_MS <= second_ms
