@@ -9,7 +9,10 @@ from __future__ import annotations
 from typing import Any
 
 RECORD_ATTRIBUTES = "otlp_attributes"
-_PARTS = {"severity_number", "severity_text", "event_name", "trace_id", "span_id", "trace_flags", RECORD_ATTRIBUTES}
+PRECISE_TIME = "time_unix_nano"  # only if it is finer than `timestamp`
+BODY_FORMAT = "otlp_body"  # "json" if `message` is the JSON of a body that is no text
+_PARTS = {"severity_number", "severity_text", "event_name", "trace_id", "span_id", "trace_flags"}
+_PARTS |= {RECORD_ATTRIBUTES, PRECISE_TIME, BODY_FORMAT}
 
 
 def is_ambiguous(name: str) -> bool:

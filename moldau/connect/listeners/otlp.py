@@ -28,7 +28,7 @@ from moldau.connect.listeners.otlp_messages import (
     status_protobuf,
 )
 from moldau.connect.listeners.source import listeners_setting
-from moldau.connect.otlp_fields import RECORD_ATTRIBUTES, is_ambiguous
+from moldau.connect.otlp_fields import BODY_FORMAT, PRECISE_TIME, RECORD_ATTRIBUTES, is_ambiguous
 from moldau.connect.parsing.parsed_line import ParsedLine
 from moldau.connect.parsing.severity import CRITICAL, DEBUG, ERROR, INFO, WARNING, severity_of_level
 
@@ -138,12 +138,16 @@ class _Events:
         if not 0 <= nanoseconds < 1 << 64:
             self._values.note_irregular(self._own, "its time is not valid, and is kept in the field timestamp_")
             stated["timestamp_"], nanoseconds = str(nanoseconds), 0
+        raw = record.body.bytes_value if record.body else None  # a line whose encoding the sender did not know
+        body = self._plain(record.body, 0) if raw is None else raw.decode(errors="backslashreplace")
+        if nanoseconds % 1_000_000 and nanoseconds < 1 << 63:
+            stated[PRECISE_TIME] = nanoseconds
+        if not (body is None or isinstance(body, str)):
+            stated[BODY_FORMAT] = "json"
         fields = {name: value for name, value in stated.items() if value} | shared
         attributes = self._attributes(record.attributes)
         if ambiguous := list(filter(is_ambiguous, attributes)):
             fields[RECORD_ATTRIBUTES] = ambiguous
-        raw = record.body.bytes_value if record.body else None  # a line whose encoding the sender did not know
-        body = self._plain(record.body, 0) if raw is None else raw.decode(errors="backslashreplace")
         return ParsedLine(
             nanoseconds // 1_000_000 or None,
             _SEVERITIES[number] if number else severity_of_level(record.severity_text),

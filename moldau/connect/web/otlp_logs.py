@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from moldau.connect.json_numbers import non_finite_text
-from moldau.connect.otlp_fields import take_record_attributes
+from moldau.connect.otlp_fields import BODY_FORMAT, PRECISE_TIME, take_record_attributes
 from moldau.connect.records import SinkRecord
 from moldau.connect.transforms.java.values import millis_of
 from moldau.connect.web.base import Invalid
@@ -88,7 +88,7 @@ class LogEncoding(ABC):
         attributes = take_record_attributes(rest)
         log: dict[str, Any] = {}
         if (millis := _take_time(rest) or record.timestamp) in range(10**13):
-            log[names["time_unix_nano"]] = self.scalar(millis * 1_000_000)
+            log[names["time_unix_nano"]] = self.scalar(_take_nanoseconds(rest, millis))
         if record.timestamp in range(10**13):
             log[names["observed_time_unix_nano"]] = self.scalar(record.timestamp * 1_000_000)
         severity, number = _take(rest, "severity", str), _take(rest, "severity_number", int)
@@ -104,7 +104,7 @@ class LogEncoding(ABC):
             if isinstance(rest.get(field), str) and form.fullmatch(rest[field]):
                 log[names[field]] = self.scalar(bytes.fromhex(rest.pop(field)), is_id=True)
         if "message" in rest:
-            log["body"] = self._any(rest.pop("message"), 0)
+            log["body"] = self._any(_take_body(rest), 0)
         if type(rest.get("trace_flags")) is int and rest["trace_flags"] in range(256):
             log["flags"] = rest.pop("trace_flags")
         scope = {name: text for name in ("name", "version") if (text := _take(rest, f"scope.{name}", str))}
@@ -171,6 +171,21 @@ def _take_time(fields: dict[str, Any]) -> int | None:
         return None
     del fields["timestamp"]
     return found
+
+
+def _take_nanoseconds(fields: dict[str, Any], millis: int) -> int:
+    """The precise time counts only while it agrees with `timestamp`, which a parser or a transform may replace."""
+    precise = fields.get(PRECISE_TIME)
+    return int(fields.pop(PRECISE_TIME)) if type(precise) is int and precise // 10**6 == millis else millis * 10**6
+
+
+def _take_body(fields: dict[str, Any]) -> Any:
+    body = fields.pop("message")
+    if fields.get(BODY_FORMAT) == "json":
+        del fields[BODY_FORMAT]
+        with suppress(TypeError, ValueError, RecursionError):  # a parser or a transform has replaced it
+            return msgspec.json.decode(body)
+    return body
 
 
 def _take_under(fields: dict[Any, Any], prefix: str) -> dict[str, Any]:

@@ -83,7 +83,7 @@ def test_the_sdk_as_the_sender() -> None:
         {"timestamp": 1795531741123, "severity": "error", "message": "no", "sender": "127.0.0.1", "id": 7}
         | {"trace_id": f"{context.trace_id:032x}", "span_id": f"{context.span_id:016x}", "severity_number": 17}
         | {"trace_flags": context.trace_flags, "resource.service.name": "shop"}
-        | {"scope.name": "orders", "scope.version": "2"}
+        | {"scope.name": "orders", "scope.version": "2", "time_unix_nano": 1795531741123456789}
     ]
 
 
@@ -100,6 +100,7 @@ def test_both_encodings_give_the_same_record() -> None:
     assert first == (
         {"timestamp": 1795531741123, "severity": "warning", "message": '{"a":1}', "sender": "127.0.0.1"}
         | {"severity_number": 14, "event_name": "paid", "resource.service.name": "shop"}
+        | {"time_unix_nano": 1795531741123456789, "otlp_body": "json"}
         | {"scope.name": "orders", "scope.version": "2", "scope.name_": True, "int": -(1 << 63), "false": False}
         | {"nan": "NaN", "half": 0.5, "bytes": "/wA=", "list": [0, None, ""], "message_": {"k": "ž"}}
     )

@@ -211,6 +211,21 @@ def test_attributes_keep_their_places_from_the_source_to_the_sink(
     assert attributes(log.attributes).keys() - {"sender", "timestamp_missing"} == {*names, "scope.x_", "id"}
 
 
+@PROTOCOLS
+def test_a_relayed_record_keeps_its_precise_time_and_the_type_of_its_body(server: WebServer, protocol: str) -> None:
+    bodies = [{"kvlistValue": {"values": [{"key": "a", "value": {"intValue": "1"}}]}}, {"stringValue": '{"a":1}'}]
+    times = [1_700_000_000_123_456_789, 1_700_000_000_123_999_000]
+    records = [{"timeUnixNano": str(time), "body": body} for time, body in zip(times, bodies, strict=True)]
+    with listening(OtlpSource, "http") as listener:
+        listener.post(json.dumps({"resourceLogs": [{"scopeLogs": [{"logRecords": records}]}]}), path="/v1/logs")
+    changed = listener.values[0] | {"timestamp": 1_800_000_000_000, "message": "replaced"}
+    Delivery(sink(server, protocol)).run(records_of(*listener.values, changed))
+    logs = decoded(server.requests[0]).resource_logs[0].scope_logs[0].log_records
+    assert [log.time_unix_nano for log in logs] == [*times, 1_800_000_000 * 10**9]
+    assert [plain(log.body) for log in logs] == [{"a": 1}, '{"a":1}', "replaced"]
+    assert list(attributes(logs[0].attributes)) == ["sender"]
+
+
 def test_the_severity_text_agrees_with_a_trace_number(server: WebServer) -> None:
     Delivery(sink(server)).run(records_of({"severity": "debug", "severity_number": 1, "message": "a"}))
     (log,) = decoded(server.requests[0]).resource_logs[0].scope_logs[0].log_records
