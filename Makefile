@@ -1,8 +1,10 @@
 # `make` alone lists the targets. Each target does its own set-up.
 SHELL := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
-PYTHON := .venv/bin/python
-PYTEST := $(PYTHON) -m pytest
+# Not named PYTHON: that variable tells tools/setup.sh which interpreter to use.
+VENV_PYTHON := .venv/bin/python
+PYTEST := $(VENV_PYTHON) -m pytest
+STAGE := tools/stage.sh
 # Many container images set this. Each broker that a test starts would then compile its sources: half of its start.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -13,37 +15,37 @@ help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-8s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 setup: ## what `make test` needs: Python and system packages, Apache Kafka, clients in other languages
-	@tools/setup.sh test
+	@$(STAGE) setup tools/setup.sh test
 
 setup-run setup-check setup-prove: setup-%:
 	@tools/setup.sh $*
 
 run: setup-run ## the whole platform on this machine's log files (FOR=SECONDS, ARGS=flags of `moldau up`)
-	@exec $(PYTHON) tools/run.py '$(FOR)' $(ARGS)
+	@exec $(VENV_PYTHON) tools/run.py '$(FOR)' $(ARGS)
 
 check: setup-check ## style, types, layers, unit tests
 	@.venv/bin/ruff check
 	@.venv/bin/ruff format --check --quiet
-	@.venv/bin/mypy
-	@.venv/bin/lint-imports
-	@$(PYTEST) -q -n 3 -m "not interop and not peer and not slow and not prove"
-	@$(PYTHON) tools/sizes.py
+	@$(STAGE) types .venv/bin/mypy
+	@$(STAGE) layers .venv/bin/lint-imports
+	@$(STAGE) unit $(PYTEST) -q -n 3 -m "not interop and not peer and not slow and not prove"
+	@$(VENV_PYTHON) tools/sizes.py
 
 # More workers than cores: tests with processes wait much of their time. A file stays on one worker, with its brokers.
 test: setup check ## check, then real clients, durability, malformed input, the wheel
-	@$(PYTEST) -n 4 --dist loadfile -m "(interop or peer or slow) and not alone and not prove" --durations=10
-	@$(PYTEST) -m "alone and not prove" tests/durability
+	@$(STAGE) slow $(PYTEST) -n 4 --dist loadfile -m "(interop or peer or slow) and not alone and not prove" --durations=10
+	@$(STAGE) alone $(PYTEST) -m "alone and not prove" tests/durability
 
 prove: setup-prove ## the tests marked `prove`, then long runs of simulations, fuzzers and fault tests
 	@$(PYTEST) -m prove
 	@PROVE=1 $(PYTEST) -p no:randomly --timeout=7200 $$(git grep -lE '\b(amount|Seeds|proving)\(' -- 'tests/*/test_*.py')
 
 bench: setup-prove ## Moldau beside its peers; updates bench/results.json and the figures in the docs
-	@$(PYTHON) -m bench --save
+	@$(VENV_PYTHON) -m bench --save
 
 dist: setup-check ## build the wheel and the sdist into dist/, and check them
 	@rm -rf dist
-	@$(PYTHON) -m build --no-isolation --outdir dist
+	@$(VENV_PYTHON) -m build --no-isolation --outdir dist
 	@$(PYTEST) -q tests/test_release.py tests/test_wheel.py
 
 clean: ## remove what was built (not the caches of other tools)
