@@ -18,12 +18,15 @@ from moldau.connect.listeners.event_values import EventValues
 from moldau.connect.listeners.limits import TOO_DEEP, Malformed, TooLarge
 from moldau.connect.listeners.message_pack import Extension, Reader
 from moldau.connect.parsing.parsed_line import renamed
+from moldau.connect.parsing.severity import severity_of_otlp_number
 
 _EVENT_TIME = struct.Struct(">II")  # seconds and nanoseconds
 _SECONDS_MAX = 10**11  # the year 5138; larger numbers have another unit
 _MILLISECONDS_MAX = 1000 * _SECONDS_MAX
 _GROUP_STARTS = (-1, (1 << 32) - 1, (1 << 64) - 1)  # also as unsigned numbers
 _GROUP_ENDS = (-2, (1 << 32) - 2, (1 << 64) - 2)
+_OTLP_FIELDS = ("severity_number", "severity_text", "event_name", "trace_id", "span_id", "trace_flags")
+_OTLP_ID_BYTES = {"trace_id": 16, "span_id": 8}
 
 
 class FluentEvent(NamedTuple):
@@ -74,7 +77,7 @@ class FluentEvents:
         if type(moment) is Extension and moment.code == 0 and len(moment.data) == _EVENT_TIME.size:
             seconds, nanoseconds = _EVENT_TIME.unpack(moment.data)
         if seconds in _GROUP_STARTS and (metadata is not None or record.keys() <= {"resource", "scope"}):
-            self._group = record
+            self._group = {name: _with_attributes_inline(part) for name, part in record.items()}
             return None
         if seconds in _GROUP_ENDS and not record:
             self._group = {}
@@ -83,6 +86,8 @@ class FluentEvents:
             record |= renamed(self._group, record)
         if metadata:
             own = own | {"metadata": metadata}
+            if type(metadata) is dict and type(otlp := metadata.get("otlp")) is dict:
+                _add_otlp_fields(record, otlp, reader)
         if type(seconds) in (int, float) and 0 <= seconds < _SECONDS_MAX:  # 0 asks for the time of arrival
             return FluentEvent(round(seconds * 1000) + nanoseconds // 1_000_000 or None, own, record)
         time_ms = None if moment is None else self._values.read_time(str(moment))
@@ -97,3 +102,21 @@ class FluentEvents:
         if "message" not in record and isinstance(record.get("log"), str):  # Docker, and Fluent Bit's tail input
             record["message"] = record.pop("log")
         return self._values.of_json(msgspec.json.encode(record), own, received_ms, time_ms)
+
+
+def _with_attributes_inline(part: Any) -> Any:
+    """A group's resource or scope, so that its fields get the names that the OTLP listener and sink use."""
+    if type(part) is not dict or type(part.get("attributes")) is not dict:
+        return part
+    others = {name: value for name, value in part.items() if name != "attributes"}
+    return others | renamed(part["attributes"], others)
+
+
+def _add_otlp_fields(record: dict[str, Any], otlp: dict[str, Any], reader: Reader) -> None:
+    """Fluent Bit has the parts of an OpenTelemetry log record in the metadata. Its binary ids become hexadecimal."""
+    for name, size in _OTLP_ID_BYTES.items():
+        if type(otlp.get(name)) is str and len(binary := reader.undecoded(otlp[name])) == size:
+            otlp[name] = binary.hex() if any(binary) else ""
+    parts = {"severity": severity_of_otlp_number(otlp.get("severity_number"))}
+    parts |= {name: otlp.get(name) for name in _OTLP_FIELDS}
+    record.update({name: value for name, value in parts.items() if value and name not in record})

@@ -30,16 +30,15 @@ from moldau.connect.listeners.otlp_messages import (
 from moldau.connect.listeners.source import listeners_setting
 from moldau.connect.otlp_fields import BODY_FORMAT, PRECISE_TIME, RECORD_ATTRIBUTES, is_ambiguous
 from moldau.connect.parsing.parsed_line import ParsedLine
-from moldau.connect.parsing.severity import CRITICAL, DEBUG, ERROR, INFO, WARNING, severity_of_level
+from moldau.connect.parsing.severity import severity_of_level, severity_of_otlp_number
 
 _PATH = "/v1/logs"
 _PROTOBUF, _JSON = "application/x-protobuf", "application/json"
-_LEVELS = {"TRACE": DEBUG, "DEBUG": DEBUG, "INFO": INFO, "WARN": WARNING, "ERROR": ERROR, "FATAL": CRITICAL}
+_LEVELS = ("TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL")
 _NUMBER_NAMES = [f"SEVERITY_NUMBER_{level}{step}" for level in _LEVELS for step in ("", "2", "3", "4")]
 _NUMBERS: dict[Any, int] = {
     key: number for number, name in enumerate(_NUMBER_NAMES, 1) for key in (name, number, str(number))
 }
-_SEVERITIES = {number: list(_LEVELS.values())[(number - 1) // 4] for number in _NUMBERS.values()}
 _HEXADECIMAL = "0123456789abcdefABCDEF"
 
 
@@ -150,7 +149,7 @@ class _Events:
             fields[RECORD_ATTRIBUTES] = ambiguous
         return ParsedLine(
             nanoseconds // 1_000_000 or None,
-            _SEVERITIES[number] if number else severity_of_level(record.severity_text),
+            severity_of_otlp_number(number) or severity_of_level(record.severity_text),
             body if isinstance(body, str) else "" if body is None else msgspec.json.encode(body).decode(),
             _joined(fields, attributes),
         )

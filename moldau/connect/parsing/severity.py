@@ -232,5 +232,12 @@ def severity_of_priority(priority: int) -> str:
     return _BY_PRIORITY[priority & 7]
 
 
+def severity_of_otlp_number(number: object) -> str | None:
+    """The severity of OpenTelemetry's SeverityNumber; None unless it is from 1 to 24."""
+    if type(number) is not int or not 1 <= number <= 24:
+        return None
+    return (DEBUG, DEBUG, INFO, WARNING, ERROR, CRITICAL)[(number - 1) // 4]
+
+
 def severity_of_status(status: str) -> str:
     return ERROR if status >= "5" else WARNING if status >= "4" else INFO

@@ -183,8 +183,19 @@ def test_the_group_markers_of_fluent_bit_are_no_events_and_lend_their_fields(mar
     entries = [[[marker(-1), {"schema": "otlp"}], group], [[TIME, {}], {"log": "in"}], [[marker(-2), {}], {}], ENTRY]
     with listening(ForwardSource, "tcp") as listener:
         inside, outside = stored(listener, "a", entries)
-    assert (inside["resource.attributes.service.name"], inside["scope.name"]) == ("shop", "orders")
+    assert (inside["resource.service.name"], inside["scope.name"]) == ("shop", "orders")
     assert (inside["message"], "scope.name" in outside, listener.counts["irregular_events"]) == ("in", False, 0)
+
+
+@pytest.mark.parametrize("level", [{"severity_number": 18}, {"severity_text": "ERROR"}])
+def test_an_opentelemetry_event_of_fluent_bit_has_its_severity_and_ids(level: dict[str, Any]) -> None:
+    trace, span = bytes(range(120, 136)), b"abcdefgh"
+    metadata = {"otlp": {**level, "trace_id": trace, "span_id": span, "trace_flags": 0}}
+    with listening(ForwardSource, "tcp") as listener:
+        (value,) = stored(listener, "a", [[[TIME, metadata], {"log": "declined"}]])
+    ids = {"trace_id": trace.hex(), "span_id": span.hex()}
+    assert value.items() >= {"severity": "error", "message": "declined", **level, **ids}.items()
+    assert value["metadata"] == {"otlp": metadata["otlp"] | ids}
 
 
 def part(line: str, ordinal: int, text: bytes, *, is_last: bool = False) -> list[Any]:
