@@ -479,6 +479,39 @@ def test_a_level_that_conflicts_with_the_mapping_is_left_out_of_its_document(
     assert "cannot store some values of the field 'level'" in caplog.text
 
 
+@pytest.mark.parametrize(
+    ("gained", "name", "value"),
+    [
+        ({"time": "2023-11-14T22:13:20.123456Z"}, "time", "12ms"),
+        ({"log.level": "INFO"}, "log", "audit"),
+        ({"level": "info"}, "level", {"id": 3}),
+    ],
+)
+def test_a_namesake_of_a_gained_field_is_renamed_if_that_has_set_the_mapping(
+    search: SearchApi, index: str, gained: dict[str, str], name: str, value: Any, caplog: pytest.LogCaptureFixture
+) -> None:
+    assert not Delivery(sink(search, index=index)).run(records_of(LOG | gained, LOG | {name: value})).rejected
+    assert LOG | {f"{name}_": value} in search.documents(index).values()
+    assert f"do not fit are in {name}_" in caplog.text
+
+
+@pytest.mark.parametrize("is_item", [False, True])
+@pytest.mark.parametrize(
+    ("kind", "reason"),
+    [
+        ("illegal_argument_exception", "explicit index in bulk is not allowed"),
+        ("action_request_validation_exception", "Validation Failed: 1: type is missing;"),
+        ("illegal_argument_exception", "unknown setting [index.lifecycle.name] please check"),
+    ],
+)
+def test_a_wrong_setup_of_the_cluster_skips_nothing(server: WebServer, kind: str, reason: str, is_item: bool) -> None:
+    error = {"status": 400, "error": {"type": kind, "reason": reason}}
+    body = json.dumps({"items": [{"index": error}]} if is_item else error).encode()
+    server.respond = lambda _: Reply(200 if is_item else 400, body)
+    with pytest.raises(ConnectorTaskFailed, match="No record was skipped"):
+        Delivery(sink(server)).run(records_of({"n": 1}))
+
+
 def test_an_omitted_field_is_tried_again_after_a_minute_and_numbers_keep_their_digits() -> None:
     now_s, action, payload = 0.0, Action("index", "logs", None), b'{}\n{"level":"INFO","price":1.10}'
     strict = StrictMappings("out", Counter(), lambda: now_s)

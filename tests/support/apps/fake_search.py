@@ -166,5 +166,8 @@ def _map(mappings: dict[str, Any], source: dict[str, Any]) -> None:
         known = properties.setdefault(name, dynamic.get(name, {"type": kind})).get("type", "object")
         if dot and known != "object":
             raise _Refused(400, "mapper_parsing_exception", f"Existing mapping for [{name}] must be of type object")
-        if known == "long" and kind != "long":
-            raise _Refused(400, "mapper_parsing_exception", f"failed to parse field [{name}] of type [long]")
+        if known == "object" and kind != "object" and not isinstance(value, list):
+            reason = f"object mapping for [{name}] tried to parse field [{name}] as object, but found a concrete value"
+            raise _Refused(400, "mapper_parsing_exception", reason)
+        if (known, kind) in (("date", "text"), ("text", "object")) or (known == "long" and kind != "long"):
+            raise _Refused(400, "mapper_parsing_exception", f"failed to parse field [{name}] of type [{known}]")

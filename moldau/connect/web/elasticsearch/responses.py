@@ -45,6 +45,10 @@ _SETUP = {
         r"\w+: Failed to parse mapping": "correct the index template",
         r"\w+: Number of documents in the (shard|index) cannot exceed": "roll over to a new index",
         r"\w+: Action/metadata line \[\d+\] contains an unknown parameter": "check the cluster's version",
+        r"\w+: Validation Failed: 1: type is missing": "the sink needs Elasticsearch 7 or later, or OpenSearch",
+        r"\w+: explicit index in bulk is not allowed": "set the cluster's rest.action.multi.allow_explicit_index",
+        r"(illegal_argument|settings)_exception: (unknown setting \[|(?i:failed to parse) value \[[^]]*\] for setting "
+        r"|Custom Analyzer \[|analyzer \[)": "correct the index template",
         r"validation_exception: ": "correct the index template or the cluster's settings",
         r"routing_missing_exception: ": "the sink sets no routing, so use an index that requires none",
     }.items()

@@ -132,7 +132,7 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
         return not self.requires_log_fields and record.value is not None and is_log_record(record)
 
     def _omit_unmapped_field(self, item: Item, result: Result) -> bool:
-        """Return whether the item is worth sending again. Each time it has lost a field, so that ends."""
+        """Return whether the item is worth sending again. Each field is renamed or left out once, so that ends."""
         shorter = self._strict.learn(item.payload, item.route, result) if self._may_omit_fields(item.record) else None
         item.payload = shorter or item.payload
         return shorter is not None

@@ -13,20 +13,27 @@ from collections.abc import Callable
 import msgspec
 
 from moldau.connect.log_records import OmissionWarnings
-from moldau.connect.parsing.common_fields import REPEATED_FIELDS
+from moldau.connect.parsing.common_fields import REPEATED_FIELDS, SOURCE_OF
+from moldau.connect.parsing.precise_times import PreciseTimes
+from moldau.connect.parsing.severity import severity_of_level
 from moldau.connect.web.elasticsearch.documents import Action
 from moldau.connect.web.elasticsearch.responses import Result
+from moldau.connect.web.reminders import Reminders
 
 _UNKNOWN_FIELD = re.compile(r"dynamic introduction of \[(.+)\] within \[(.+)\] is not allowed")
 # Only the first name counts: the rest of a reason may quote the document.
 _CONFLICTING_FIELD = re.compile(
     r"(?:\[\d+:\d+\] )?(?:failed to parse field|Could not dynamically add mapping for field"
     r"|(?:Existing|object) mapping for|can't merge a non object mapping) \[([^\]]+)\]"
+    r"(?:\. Existing mapping for \[([^\]]+)\])?"
 )
+_KEPT_NAMES = REPEATED_FIELDS | {field.partition(".")[0] for field in REPEATED_FIELDS}  # log.level makes log an object
+_RENAMES = "%s: the index %s has another type for the field %s, so values of log records that do not fit are in %s_"
 _ROOT = "_doc"
 _RETRY_S = 60.0  # after this time the fields are sent again, because a user may have mapped them
 _FIELDS_MAX = 10_000
 _OBJECT = msgspec.json.Decoder(dict[str, msgspec.Raw])
+_VALUE = msgspec.json.Decoder(float_hook=str)
 _ARRAY = msgspec.json.Decoder(list[msgspec.Raw])
 
 
@@ -38,6 +45,8 @@ class StrictMappings:
         self._name = name
         self._counts = counts
         self._clock = clock
+        self._times = PreciseTimes()
+        self._reminders = Reminders()
         self._size = 0
         self._expires_s = 0.0
         self._warnings = OmissionWarnings("add it to the mapping, which is strict")
@@ -67,14 +76,38 @@ class StrictMappings:
             self.unmapped, self._size, self._expires_s = {}, 0, self._clock() + _RETRY_S
 
     def _without_conflict(self, payload: bytes, action: Action, result: Result) -> bytes | None:
-        """Only a field that a common field repeats is left out. It is not remembered, since other values may fit."""
-        names = {match[1] for cause in result.causes() if (match := _CONFLICTING_FIELD.match(cause.reason or ""))}
-        if not names:
+        """Only for a name that parsers keep, whose type the first line decides. Other values may fit, so it is not
+        remembered. A field that a common field repeats is left out; a namesake gets an underscore, once.
+        """
+        matches = (_CONFLICTING_FIELD.match(cause.reason or "") for cause in result.causes())
+        names = (match[2] or match[1] for match in matches if match)
+        if (name := next((name for name in names if name.removesuffix("_") in _KEPT_NAMES), None)) is None:
             return None
-        document = _OBJECT.decode(payload.partition(b"\n")[2])
-        document = _OBJECT.decode(document["doc"]) if action.kind == "update" else document
-        fields = {field for field in REPEATED_FIELDS & document.keys() if {field, field.partition(".")[0]} & names}
-        return self._without(payload, action, fields, self._conflicts) if fields else None
+        line, _, source = payload.partition(b"\n")
+        update = _OBJECT.decode(source) if action.kind == "update" else None
+        document = _OBJECT.decode(source if update is None else update["doc"])
+        new_names = {field: f"{name}_{field[len(name) :]}" for field in document if f"{field}.".startswith(f"{name}.")}
+        omitted = {
+            field
+            for field, new_name in new_names.items()
+            if name.endswith("_") or new_name in document or self._is_repeated(field, document[field])
+        }
+        if omitted:
+            return self._without(payload, action, omitted, self._conflicts)
+        if not new_names:
+            return None
+        self._counts["renamed_log_fields"] += len(new_names)
+        self._reminders.warn(_RENAMES, self._name, action.index, name, name)
+        renamed = {new_names.get(field, field): value for field, value in document.items()}
+        return b"%b\n%b" % (line, msgspec.json.encode(renamed if update is None else update | {"doc": renamed}))
+
+    def _is_repeated(self, field: str, encoded: msgspec.Raw) -> bool:
+        value = _VALUE.decode(encoded) if field in REPEATED_FIELDS else None
+        if type(value) not in (str, int):
+            return False
+        if SOURCE_OF[field] == "timestamp":
+            return self._times.instant(str(value), None) is not None
+        return SOURCE_OF[field] == "severity" and severity_of_level(value) is not None
 
     def _without(self, payload: bytes, action: Action, fields: set[str], warnings: OmissionWarnings) -> bytes:
         line, _, source = payload.partition(b"\n")
