@@ -9,6 +9,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import datetime, timedelta
+from itertools import chain
 from typing import Any, ClassVar, NamedTuple
 
 import sqlalchemy as sa
@@ -235,7 +236,7 @@ class Database(ABC):
 
     def constrained(self, table: SqlTable, columns: Collection[str]) -> dict[str, str | None]:
         """Those of these columns that have a default or admit only some values, with the text of their defaults."""
-        rules, result = self._rules(table.name), {}
+        rules, result = " ".join([self._rules(table.name), *chain.from_iterable(table.traits.unique)]), {}
         for described in sa.inspect(self.connection).get_columns(table.name.table, table.name.schema):
             if (column := described["name"]) not in columns:
                 continue
@@ -247,13 +248,17 @@ class Database(ABC):
         return result
 
     def _rules(self, name: TableName) -> str:
-        """A text with the table's checks, and the columns of its foreign keys."""
+        """A text with the table's checks, and the columns of its foreign keys and unique constraints."""
         inspector = sa.inspect(self.connection)
         reads_checks = type(self._engine.dialect).get_check_constraints is not sa.Dialect.get_check_constraints
         described = inspector.get_check_constraints(name.table, name.schema) if reads_checks else []
         checks = [check["sqltext"] for check in described]
         keys = inspector.get_foreign_keys(name.table, name.schema)
-        return " ".join([*checks, *(column for key in keys for column in key["constrained_columns"])])
+        unique: list[str] = []
+        if type(self._engine.dialect).get_unique_constraints is not sa.Dialect.get_unique_constraints:
+            rules = inspector.get_unique_constraints(name.table, name.schema)
+            unique = [column for rule in rules for column in rule["column_names"]]
+        return " ".join([*checks, *unique, *(column for key in keys for column in key["constrained_columns"])])
 
     def primary_key(self, name: TableName) -> list[str]:
         return sa.inspect(self.connection).get_pk_constraint(name.table, name.schema)["constrained_columns"]

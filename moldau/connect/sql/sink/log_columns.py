@@ -21,7 +21,7 @@ from moldau.connect.sql.database import Database, SqlTable, TableName
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.own_columns import OwnColumns
 from moldau.connect.sql.sink.statement_groups import RowChange
-from moldau.connect.sql.sink.tables import TargetTables
+from moldau.connect.sql.sink.tables import TargetTables, Types
 from moldau.connect.sql.values import ColumnKind, ValueChanged, in_zone
 
 _GAINED_FIELDS = REPEATED_FIELDS | {"timestamp_missing", PRECISE_TIME, BODY_FORMAT}
@@ -50,19 +50,26 @@ class LogColumns:
         keys: Sequence[str],
         rows: Iterable[Mapping[str, Any]],
         records: Sequence[SinkRecord],
+        types_of: Callable[[Sequence[str]], Types],
     ) -> Collection[str]:
         """Return the fields that need a column: all but those of log records, which get one if the settings allow."""
         table = self._tables.get(name)
         missing = _without_column(table, fields)
-        if not missing or ((table is None or self._options.evolves) and len(missing) <= self._tables.room(table)):
+        is_typed = table is None or self._options.evolves  # whether `TargetTables.fitted` creates the columns
+        gained = _GAINED_FIELDS.intersection(() if table is None else missing)
+        if not missing or (is_typed and not gained and len(missing) <= self._tables.room(table)):
             return fields
         if table is not None:
             missing = _without_column(table := self._tables.current(table), fields)
         of_logs = _values_of_logs([field for field in missing if field not in keys], rows, records)
-        if table is None or self._options.evolves:
+        if is_typed:
             room = max(0, self._tables.room(table) - (len(missing) - len(of_logs)))
             surplus = sorted(of_logs, key=lambda field: (field not in COMMON, -len(of_logs[field])))[room:]
-            of_logs = {field: of_logs[field] for field in surplus}
+            # A job that has never needed a new column may lack the privilege to add one.
+            optional = [field for field in of_logs if field in gained and field not in surplus]
+            if table is not None and not self._options.requires_log_columns:
+                self._tables.add_if_possible(table, types_of(optional))
+            of_logs = {field: of_logs[field] for field in (*surplus, *optional)}
         elif self._options.adds_log_columns:
             # Text takes every value. A type inferred from this batch could make a later line stop the sink.
             types = {

@@ -56,7 +56,8 @@ class RowWriter:
             return list(map(itemgetter(fields.index(field)), rows))
 
         if not self.logs.needs_adapting(name, fields, values_of, records):
-            table = self._tables.fitted(name, self.logs.required(name, fields, (), values(), records), (), types_of)
+            required = self.logs.required(name, fields, (), values(), records, types_of)
+            table = self._tables.fitted(name, required, (), types_of)
             if not self.logs.zoneless_times(table, fields, values_of):
                 self._write_alike(table, fields, rows)
                 return
@@ -87,8 +88,9 @@ class RowWriter:
             changes = self.logs.adapted(name, changes, records)
             written, fields = _written(changes)
         fill = partial(self._fill, known) if captured else None
-        required = fields if captured else self.logs.required(name, fields, keys, written, records)
-        table = self._tables.fitted(name, required, keys, partial(self._types, known, written, captured), fill)
+        types_of = partial(self._types, known, written, captured)
+        required = fields if captured else self.logs.required(name, fields, keys, written, records, types_of)
+        table = self._tables.fitted(name, required, keys, types_of, fill)
         if not captured and (times := self.logs.zoneless_times(table, fields, values_of)):
             changes = [self.logs.with_zones(*pair, times) for pair in zip(changes, records, strict=True)]
         readers = {each: self._readers(table, fields, found, captured) for each, found in schemas.items()}

@@ -202,6 +202,7 @@ def as_left_by_bfc23334(target: Target, *stored: dict[str, Any]) -> None:
     [
         ("level varchar(9) DEFAULT 'info'", "level"),
         ("level varchar(9) CHECK (level IN ('gold', 'silver'))", "level"),
+        ('"time" varchar(40), UNIQUE ("time")', "time"),
         ("\"time\" timestamp(6) DEFAULT '2000-01-01 00:00:00'", "time"),
     ],
 )
@@ -242,6 +243,25 @@ def test_an_older_sink_that_may_not_read_its_table_leaves_its_own_column_alone(p
         postgresql.sql("GRANT SELECT ON moldau_connect_offsets TO pg_write_all_data")
         sink.put(records(PRECISE))
     assert postgresql.sql("SELECT level FROM t") == [("gold",)] * 2
+
+
+@batches
+def test_a_gained_field_does_not_stop_an_evolving_sink_that_cannot_alter_its_table(target: Target, batch: Any) -> None:
+    target.sql(LOG_TABLE.replace(" t ", " base "))
+    target.sql("CREATE VIEW t AS SELECT * FROM base")
+    if target.sqlite:
+        target.sql("CREATE TRIGGER i INSTEAD OF INSERT ON t BEGIN INSERT INTO base (file) VALUES (new.file); END")
+    with started(target.url, {"auto.evolve": "true"}) as sink:
+        sink.put(batch(PRECISE))
+    assert (target.sql("SELECT file FROM base"), sink.counts["omitted_log_fields"]) == ([("f",)], 2)
+
+
+@batches
+def test_an_evolving_sink_gives_gained_and_other_fields_columns_of_their_types(target: Target, batch: Any) -> None:
+    target.sql(LOG_TABLE)
+    with started(target.url, {"auto.evolve": "true"}) as sink:
+        sink.put(batch(LINE | {"priority": 7, "pid": 1}))
+    assert target.sql("SELECT priority, pid FROM t") == [(7, 1)]
 
 
 def test_a_new_sink_fills_a_column_with_a_default_also_after_a_restart(target: Target) -> None:
