@@ -56,8 +56,10 @@ class MissedRows(StateMismatch):
 class MissingSourceTopic(MoldauError):
     """An input topic does not exist."""
 
-    def __init__(self, topic: str) -> None:
-        super().__init__(f"topic {topic} does not exist; create it with `moldau topic create {topic}`")
+    def __init__(self, topic: str, *, may_be_share: bool = False) -> None:
+        share = ". If another tenant shared it, ask the cluster's operator to share it again instead"
+        advice = f"create it with `moldau topic create {topic}`{share if may_be_share else ''}"
+        super().__init__(f"topic {topic} does not exist; {advice}")
 
 
 class NotCopartitioned(MoldauError):

@@ -86,6 +86,11 @@ class Admin:
     def _admin(self) -> AdminClient:
         return self._clients.get()
 
+    @property
+    def tenant(self) -> str:
+        """As `Connection.tenant`."""
+        return self._connection.tenant
+
     def id(self) -> str:
         return str(self._admin.list_topics(timeout=self._timeout_s).cluster_id or "")
 

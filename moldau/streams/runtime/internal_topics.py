@@ -134,7 +134,7 @@ def delete_retention_ms(cluster: Admin, topic: str) -> int:
 
 def _partitions(cluster: Admin, topic: str) -> int:
     if not cluster.has_topic(topic):
-        raise MissingSourceTopic(topic)
+        raise MissingSourceTopic(topic, may_be_share=bool(cluster.tenant))
     (found,) = cluster.topics([topic])
     return len(found.partitions)
 

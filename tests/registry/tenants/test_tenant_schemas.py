@@ -43,6 +43,7 @@ from moldau.serialization.serdes import RegistryDeserializer, RegistrySerializer
 from moldau.serialization.settings import SerializerSettings
 from moldau.serialization.wire_format import schema_topics
 from moldau.streams import App
+from moldau.streams.errors import MissingSourceTopic
 from moldau.streams.runtime.internal_topics import prepare_topics
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.authentication import BrokerAuthenticator
@@ -431,6 +432,29 @@ def test_a_sink_reads_each_topic_with_its_owners_schema(served: Served, tmp_path
         assert worker.put(sink) == 201
         wait_until("all are written", lambda: out.exists() and out.read_text().count("\n") == 3)
     assert sorted(re.findall(r"cents=(\d+)", out.read_text())) == ["7", "999", "999"]
+
+
+@pytest.mark.prove
+def test_readers_say_that_a_share_has_ended_and_a_sink_resumes_with_it(served: Served, tmp_path: Path) -> None:
+    colliding_payments(served)
+    out = tmp_path / "out"
+    sink = {"name": "out", "connector.class": "FileStreamSink", "topics": "red-pay", "file": str(out)}
+    sink |= {"value.converter": "StringConverter", "errors.tolerance": "all"}
+    produce_form.send(served.site.connection("red/admin"), "pay", None, b"first", [])
+    settings = {"key.converter": "StringConverter", "offset.flush.interval.ms": "100"}
+    with worker_of(served.site, "blue", tmp_path, settings) as worker:
+        worker.await_ready()
+        assert worker.put(sink) == 201
+        wait_until(
+            "it has committed", lambda: '"kafka_offset": 2' in json.dumps(worker("GET", "/connectors/out/offsets"))
+        )
+        tenants.unshare_topic(served.site.root, "red", "pay", "blue")
+        with pytest.raises(MissingSourceTopic, match="to share it again"):
+            copying_worker(served, "red-pay", ShutdownFlag(), once=True).run()
+        wait_until("it warns", lambda: "red-pay was deleted or is no longer shared" in worker.log.read_text())
+        produce_form.send(served.site.connection("red/admin"), "pay", None, b"later", [])
+        tenants.share_topic(served.site.root, "red", "pay", "blue", "red-pay")
+        wait_until("it resumes", lambda: b"later" in out.read_bytes())
 
 
 def dead_letter(served: Served, origin: str) -> None:

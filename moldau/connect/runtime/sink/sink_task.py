@@ -48,7 +48,7 @@ logger = logging.getLogger("moldau.connect")
 _POLL_S = 0.25  # the longest that an idle topic delays a stop
 _ONCE_SILENCE_S = 60.0  # longer than a rebalance that waits for a killed member
 _LOGIN = ("bootstrap.servers", "security.", "sasl.", "ssl.", "enable.ssl.", "enable.sasl.")
-_NEW_TOPICS_MS = 10_000  # how often a sink with topics.regex looks for new topics
+_NEW_TOPICS_MS = 10_000  # how often a sink looks for new topics, and for those that are gone
 _REFRESH_MAX_MS = 3_600_000  # librdkafka's limit
 _BATCH = 5000  # the maximum number of records per put
 
@@ -126,6 +126,7 @@ class SinkTask:
         read_committed = self._connection.settings.get("isolation.level") != "read_uncommitted"
         self._history = SinkHistoryCheck(logged_in, group_of(config.name), read_committed=read_committed)
         self._topic_ids = SinkTopicIds(self._cluster)
+        self._found_topics: set[str] = set()  # that it was assigned, until they are reported missing
         self._outage = RegistryOutage(task, worker)
         self._held: list[Message] = []  # read, but not converted because the schema registry is unavailable
         self._paused: set[TopicPartition] = set()
@@ -170,6 +171,7 @@ class SinkTask:
                     "isolation.level": "read_committed",
                     # How long a killed worker's partitions stay unassigned.
                     "session.timeout.ms": 15_000,
+                    "topic.metadata.refresh.interval.ms": _NEW_TOPICS_MS,
                     "error_cb": self._tls_errors,
                     "enable.partition.eof": self._task.once,
                     "fetch.wait.max.ms": 100,
@@ -371,6 +373,11 @@ class SinkTask:
         assert error is not None
         if error.code() == KafkaError._PARTITION_EOF:
             self._at_end.add(_place(message))
+        elif error.code() == KafkaError.UNKNOWN_TOPIC_OR_PART and message.topic() in self._found_topics:
+            self._found_topics.discard(message.topic() or "")
+            logger.warning(
+                "%s: topic %s was deleted or is no longer shared; waiting for it", self._config.name, message.topic()
+            )
         elif error.code() == KafkaError.UNKNOWN_TOPIC_OR_PART:
             logger.debug("%s: %s", self._config.name, error.str())  # it may be created later
         else:
@@ -458,6 +465,7 @@ class SinkTask:
             self._delivery.await_in_flight()
             places = [TopicPartition(each.topic, each.partition) for each in partitions]
             self._topic_ids.assign({place.topic for place in places})
+            self._found_topics.update(place.topic for place in places)
             self._sink.topic_ids = self._topic_ids.ids
             self._origins.use_topic_ids(self._topic_ids.ids)
             if self._task.once and places:
