@@ -25,11 +25,11 @@ from moldau.connect.batching import BatchingSink, Reject, TargetUnavailable
 from moldau.connect.converters.base import ConversionFailed
 from moldau.connect.converters.json_payloads import to_json
 from moldau.connect.records import Offsets, Schema, SinkRecord, TopicPartition
+from moldau.connect.reminders import Reminders
 from moldau.connect.retries import RetryPolicy
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.settings import Setting
 from moldau.connect.web.endpoint import Endpoint, NoResponse, retry_after_s
-from moldau.connect.web.reminders import Reminders
 from moldau.connect.web.settings import ConnectionSettings
 
 _TICK_S = 3.0  # the longest that a slow server delays a pause

@@ -22,6 +22,7 @@ from moldau.connect.connector import BadRecords
 from moldau.connect.fingerprinting import FingerprintingSink
 from moldau.connect.log_records import OmissionWarnings
 from moldau.connect.records import Offsets, RowRecords, SinkRecord, TopicPartition
+from moldau.connect.reminders import Reminders
 from moldau.connect.retries import RetryPolicy
 from moldau.connect.settings import Setting
 from moldau.connect.sql.database import Database, TableChanged, TableName
@@ -29,13 +30,15 @@ from moldau.connect.sql.sink.batch_writer import BatchWriter
 from moldau.connect.sql.sink.envelopes import PLACEHOLDER, Placeholder
 from moldau.connect.sql.sink.offsets_table import SinkOffsetsTable
 from moldau.connect.sql.sink.options import SinkOptions
-from moldau.connect.sql.sink.tables import NeedsDdl, format_problem
+from moldau.connect.sql.sink.tables import NeedsDdl, UnusableTable, format_problem
 
 logger = logging.getLogger("moldau.connect")
 
 T = TypeVar("T")
 
 _PLACE, _OFFSET = attrgetter("topic", "original_topic", "partition"), attrgetter("offset")
+_SEQUENCE_EXHAUSTED = "2200H"  # the standard counts it among the errors of data
+_SUSPICIOUS_REJECTIONS = 10  # in a row
 _WARNINGS = {
     "skipped_deletes": "skips deletes, because delete.enabled is false",
     "skipped_truncates": "skips truncates, because truncate.enabled is false",
@@ -133,6 +136,8 @@ class BaseSqlSink(FingerprintingSink):
             "to store it, set moldau.log.columns.required=true",
             "has a column with a default or a constraint in place of",
         )
+        self._reminders = Reminders()
+        self._rejections = 0  # since the last commit
         self._rounded_columns: set[tuple[TableName, str]] = set()
 
     def interrupt(self) -> None:
@@ -235,6 +240,7 @@ class BaseSqlSink(FingerprintingSink):
         with self._as_bad_records(records):
             unfinished.close()
         self._offsets.known.update(after)
+        self._rejections = 0
         for name, count in (+self._writer.counts).items():
             self.counts[name] += count
             if warning := self._warnings.pop(name, None):
@@ -282,7 +288,16 @@ class BaseSqlSink(FingerprintingSink):
             reasons = self._rejected(records)
             if not reasons:
                 raise
+            if len(reasons) == len(records) and self.skips_bad_records:
+                self._note_rejections(list(reasons.values()))
             raise BadRecords(reasons) from None if self._options.hides_values else error
+
+    def _note_rejections(self, reasons: Sequence[str]) -> None:
+        """A missing partition or a sequence behind its table looks like a bad record, but rejects all of them."""
+        self._rejections += len(reasons)
+        if self._rejections >= _SUSPICIOUS_REJECTIONS:
+            message = "%s: the last %d records were all rejected, so the cause may not be in them: %s"
+            self._reminders.warn(message, self.name, self._rejections, reasons[-1])
 
     def _rejected(self, records: Sequence[SinkRecord]) -> dict[int, str]:
         """Why individual records are rejected, each tried after those before it. All is rolled back."""
@@ -308,6 +323,9 @@ class BaseSqlSink(FingerprintingSink):
                         self._write(records[part.start : part.stop])
                         self._db.finish()
                 except self._db.data_errors as error:
+                    if getattr(error, "sqlstate", None) == _SEQUENCE_EXHAUSTED:
+                        advice = "give the column and its sequence a wider type. No record was skipped"
+                        raise UnusableTable(f"{self._reason(error)}: {advice}") from None
                     if tables.has_altered:  # that is rolled back; looking a table up costs more than the attempt
                         tables.forget()
                     if len(part) == 1:

@@ -70,7 +70,7 @@ class LogColumns:
             if table is not None and not self._options.requires_log_columns:
                 self._tables.add_if_possible(table, types_of(optional))
             of_logs = {field: of_logs[field] for field in (*surplus, *optional)}
-        elif self._options.adds_log_columns:
+        elif table is not None and self._options.adds_log_columns:
             # Text takes every value. A type inferred from this batch could make a later line stop the sink.
             types = {
                 field: sa.Boolean() if field == "timestamp_missing" else sa.Text()

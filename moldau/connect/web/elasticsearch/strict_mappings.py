@@ -16,9 +16,9 @@ from moldau.connect.log_records import OmissionWarnings
 from moldau.connect.parsing.common_fields import REPEATED_FIELDS, SOURCE_OF
 from moldau.connect.parsing.precise_times import PreciseTimes
 from moldau.connect.parsing.severity import severity_of_level
+from moldau.connect.reminders import Reminders
 from moldau.connect.web.elasticsearch.documents import Action
 from moldau.connect.web.elasticsearch.responses import Result
-from moldau.connect.web.reminders import Reminders
 
 _UNKNOWN_FIELD = re.compile(r"dynamic introduction of \[(.+)\] within \[(.+)\] is not allowed")
 # Only the first name counts: the rest of a reason may quote the document.

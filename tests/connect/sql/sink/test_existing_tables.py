@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from typing import Any
@@ -13,6 +13,7 @@ import pytest
 from moldau.connect import BadRecords, Schema, SinkRecord, TopicPartition
 from moldau.connect.records import RowRecords, Rows
 from moldau.connect.sql.sink.connector import SqlSink
+from moldau.connect.sql.sink.tables import UnusableTable
 from tests.connect.sql.conftest import Target
 from tests.connect.sql.sink.test_offsets_table import WITHOUT_TOPIC_IDS
 
@@ -372,6 +373,24 @@ def test_log_records_reach_a_view_which_takes_no_columns(target: Target) -> None
     with started(target.url, CREATES) as sink:
         sink.put(records(LINE | {"logger": "x"}))
     assert (target.sql("SELECT file FROM base"), sink.counts["omitted_log_fields"]) == ([("f",)], 1)
+
+
+@batches
+def test_an_exhausted_sequence_rejects_no_record(postgresql: Target, batch: Any) -> None:
+    postgresql.sql(with_columns("id smallserial") + "; SELECT setval('t_id_seq', 32766)")
+    with started(postgresql.url) as sink, pytest.raises(UnusableTable, match=r"t_id_seq.*wider type"):
+        sink.put(batch(LINE, LINE, LINE))
+
+
+def test_it_warns_when_all_recent_records_were_rejected(sqlite: Target, caplog: pytest.LogCaptureFixture) -> None:
+    sqlite.sql("CREATE TABLE t (n int CHECK (n > 0))")
+    with started(sqlite.url) as sink:
+        sink.skips_bad_records = True
+        for numbers in ([0] * 9, [1], [0] * 9, [0]):
+            assert "were all rejected" not in caplog.text
+            with suppress(BadRecords):
+                sink.put(records(*({"n": number} for number in numbers)))
+    assert "the last 10 records were all rejected, so the cause may not be in them: CHECK" in caplog.text
 
 
 def as_left_by_e7dcdba1(target: Target, *connectors: str) -> None:

@@ -1,4 +1,4 @@
-"""Warnings about what may happen to every request."""
+"""Warnings about what may happen to every request or batch."""
 
 from __future__ import annotations
 
