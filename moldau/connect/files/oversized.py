@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import msgspec
 
+from moldau.connect.parsing.parsed_line import COMMON
+
 MAX_VALUE_BYTES = 900_000  # leaves room for the key and the batch within Kafka's default limit of 1 MB
 WORST_GROWTH = 6  # a control character becomes \u0000
 _BOUNDARY_WITHIN = 256
-_REPEATED_FIELD_BYTES = 512  # each piece has the fields that are no larger
+_REPEATED_FIELD_BYTES = 512  # a piece has the fields that are no larger
 # Not the space between two groups of digits.
 _TO_LAST_BOUNDARY = re.compile(r".*(?:[\n\t,<>/]|(?<![0-9 -]) | (?=[^0-9 -]))|.* ", re.DOTALL)
+
+_json = msgspec.json.encode
 
 
 def size_of(value: object) -> int:
@@ -44,6 +48,9 @@ class SplitValues(list[Any]):
     Pieces are parts of a value's JSON, or of its `text_field` if that loses nothing. `as_json` asks for the first in
     any case. `are_lines` says that the text is the whole line, so it has all that the other fields have.
 
+    Each piece has the source's `own` fields, and those that transforms add. Only the first has the fields of the line's
+    content: with its id the pieces would replace each other, and an amount would count several times.
+
     A line can be too long even to be read whole. `long_lines` has an id of that line for the index of each value in
     `whole` that is only a piece of it, so that filters decide once for the line.
     """
@@ -55,6 +62,7 @@ class SplitValues(list[Any]):
         most: int,
         measure: Callable[[Any], int] = size_of,
         *,
+        own: Collection[str] = (),
         text_field: str = "message",
         as_json: bool = False,
         are_lines: bool = False,
@@ -67,9 +75,22 @@ class SplitValues(list[Any]):
         self._text_field = text_field
         self._as_json = as_json
         self._are_lines = are_lines
+        self._envelope = COMMON.union(own)
+        # Transforms may change `whole`. They may also rename a field, so its content is remembered too.
+        fields = [item for value in whole if type(value) is dict and measure(value) > most for item in value.items()]
+        self._line_names = {name for name, _ in fields} - self._envelope
+        self._line_contents = {_json(content) for name, content in fields if name in self._line_names} - {
+            _json(content) for name, content in fields if name in self._envelope and name != text_field
+        }
 
-    def fitted(self, value: Any) -> list[Any]:
-        """Return the value, or its pieces."""
+    def is_from_line(self, content: Any) -> bool:
+        """Return whether this is what a field of an oversized line had, or a struct with such a field."""
+        if type(content) is dict and any(map(self.is_from_line, content.values())):
+            return True
+        return _json(content) in self._line_contents
+
+    def fitted(self, value: Any, *, is_parsed_later: bool = False) -> list[Any]:
+        """Return the value, or its pieces. With `is_parsed_later`, any added field may be from the line's content."""
         if type(value) not in (str, dict) or self._measure(value) <= self._most:
             return [value]
         if type(value) is str:
@@ -84,4 +105,11 @@ class SplitValues(list[Any]):
                     bare = larger
         has_all = type(value.get(name)) is str and (self._are_lines or bare.keys() == value.keys())
         text = value[name] if has_all and not self._as_json else msgspec.json.encode(value).decode()
-        return [bare | {name: part} for part in pieces(str(text), self._most - self._measure(bare))]
+        first, *others = pieces(str(text), self._most - self._measure(bare))
+        repeated = {
+            field: content
+            for field, content in bare.items()
+            if field in self._envelope
+            or not (is_parsed_later or field in self._line_names or self.is_from_line(content))
+        }
+        return [bare | {name: first}, *(repeated | {name: part} for part in others)]

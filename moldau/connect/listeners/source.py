@@ -196,7 +196,8 @@ class ListenerSource(ParserSettings, SourceConnector):
             found += [common | {"message": piece} for piece in pieces]
         if not is_split:
             return found
-        return oversized.SplitValues(found, values, most, self._size_of, as_json=self.has_json_items)
+        own = self._own_fields(taken.sender)
+        return oversized.SplitValues(found, values, most, self._size_of, own=own, as_json=self.has_json_items)
 
     def _size_of(self, value: dict[str, Any]) -> int:
         return oversized.size_of(value) + (0 if self._writes_json else _schema_bytes(value))

@@ -158,7 +158,7 @@ class FileValues:
             is_split = True
             bare = {name: each for name, each in value.items() if name in COMMON or name in own} | {"message": ""}
             fitting += [{**bare, "message": part} for part in oversized.pieces(text, most - oversized.size_of(bare))]
-        return _split_values(fitting, texts, values, most) if is_split else fitting
+        return _split_values(fitting, texts, values, own, most) if is_split else fitting
 
     def _fitting_json(
         self, file: str, texts: Sequence[str], encoded: list[bytes], own: Mapping[str, Any], most: int
@@ -173,7 +173,7 @@ class FileValues:
                 fitting += map(
                     _encode, self._fitting(file, [text], [msgspec.json.decode(value)], own, most, measure_all=True)
                 )
-        return _split_values(fitting, texts, list(map(msgspec.json.decode, encoded)), most)
+        return _split_values(fitting, texts, list(map(msgspec.json.decode, encoded)), own, most)
 
     def _text_pieces(self, file: str, text: str, most: int) -> list[str]:
         parts = list(oversized.pieces(text, most))
@@ -186,10 +186,12 @@ def _repeated_name(cells: Sequence[str]) -> str | None:
     return next((name for name, count in Counter(map(str.strip, cells)).items() if name and count > 1), None)
 
 
-def _split_values(fitting: list[Any], texts: Sequence[str], values: list[dict[str, Any]], most: int) -> list[Any]:
+def _split_values(
+    fitting: list[Any], texts: Sequence[str], values: list[dict[str, Any]], own: Mapping[str, Any], most: int
+) -> list[Any]:
     pairs = zip(texts, values, strict=True)
     are_lines = all(value["message"] == text or oversized.size_of(value) <= most for text, value in pairs)
-    return oversized.SplitValues(fitting, values, most, are_lines=are_lines)
+    return oversized.SplitValues(fitting, values, most, own=own, are_lines=are_lines)
 
 
 def _without_lines(texts: Sequence[str], count: int) -> Sequence[str]:

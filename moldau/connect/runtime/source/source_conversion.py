@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Collection, Hashable, Mapping, Sequence, Set
 from contextlib import suppress
+from functools import partial
 from itertools import groupby
 from operator import attrgetter
 from typing import Any, NamedTuple
@@ -20,6 +22,12 @@ from moldau.connect.runtime.config import ConnectorConfig
 from moldau.connect.runtime.tasks import WorkerTask
 from moldau.connect.transforms.base import Record
 
+logger = logging.getLogger("moldau.connect")
+
+_SAME_KEY = (
+    "A long line is split into pieces, which all have the key that a transform has set. A compacted topic, or a sink "
+    "that upserts by the key, may keep only the last piece. To avoid the split, raise record.max.bytes."
+)
 _FIELDS = attrgetter(*SourceRecord.__struct_fields__)  # a Record begins with the same
 _ONLY_VALUE = attrgetter("topic", "timestamp", "headers", "value_schema", "key_schema", "partition")
 
@@ -72,6 +80,7 @@ class SourceConversion:
         self._counts = task.counts
         self._chain = config.make_chain(task.counts)
         self.removed_by_name = self._chain.removed_by_name
+        self._has_warned_of_key = False
         self._pending: tuple[Sequence[SourceRecord], _Transformed] | None = None  # transformed, but not yet converted
 
     @property
@@ -127,18 +136,33 @@ class SourceConversion:
             return self._chained(given)
         assert isinstance(given, SameKeyRecords)
         assert isinstance(given.values, SplitValues)
-        fitted, result = given.values.fitted, self._chained(whole, given.values.long_lines)
-        if isinstance(records := result.records, SameKeyRecords):
+        assert isinstance(whole, SameKeyRecords)
+        fitted = partial(given.values.fitted, is_parsed_later=self._chain.parses)
+        result = self._chained(whole, given.values.long_lines)
+        if isinstance(records := result.records, SameKeyRecords) and records.key == whole.key:
             values = [piece for value in records.values for piece in fitted(value)]
             return _Transformed(SameKeyRecords(records.topic, records.key, values), range(len(values)), result.failed)
         pieces, origins = [], []
         for record, origin in zip(records, result.origins, strict=True):
-            assert isinstance(record, Record)
-            for piece in fitted(record.value):
-                schema = record.value_schema if piece is record.value else None
-                pieces.append(record.replace(value=piece, value_schema=schema))
-                origins.append(origin)
+            first = Record(*_FIELDS(record))
+            values = fitted(first.value)
+            if values[0] is not first.value:
+                first = first.replace(value=values[0], value_schema=None)
+            key = first.key
+            if values[1:] and key != whole.key:
+                key = self._key_of_later_pieces(key, given.values)
+            pieces += [first, *(first.replace(value=value, key=key) for value in values[1:])]
+            origins += [origin] * len(values)
         return _Transformed(pieces, origins, result.failed)
+
+    def _key_of_later_pieces(self, key: Any, split: SplitValues) -> Any:
+        """A key that a transform took from the line may be its id, with which the pieces would replace each other."""
+        if self._chain.parses or split.is_from_line(key):
+            return None
+        if not self._has_warned_of_key:
+            self._has_warned_of_key = True
+            logger.warning(_SAME_KEY)
+        return key
 
     def _chained(self, given: Sequence[SourceRecord], long_lines: Mapping[int, Hashable] | None = None) -> _Transformed:
         if isinstance(given, EncodedSameKeyRecords):

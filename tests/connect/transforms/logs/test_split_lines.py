@@ -95,6 +95,32 @@ def test_pieces_keep_their_route_and_added_fields(tmp_path: Path) -> None:
     assert "".join(value["message"] for value in values) == "kept " * 4000
 
 
+@pytest.mark.parametrize("parser", [{"parser": "json"}, {}])
+def test_only_the_first_piece_has_the_fields_of_the_line(parser: dict[str, str], tmp_path: Path) -> None:
+    (tmp_path / "a").write_text(json.dumps({"level": "error", "msg": "kept " * 4000, "id": "e1", "amount": 5}) + "\n")
+    steps = settings_of("Keep", {"condition": "severity >= 'error'"}) | {"transforms": "t,r" if parser else "p,t,r"}
+    steps |= {"transforms.r.type": "ReplaceField$Value", "transforms.r.renames": "id:event"}
+    steps |= {} if parser else {"transforms.p.type": "Parse", "transforms.p.parser": "json"}
+    first, *others = map(json.loads, written(tmp_path / "a", parser | {"record.max.bytes": str(MOST)}, steps))
+    assert (first["event"], first["amount"]) == ("e1", 5)
+    assert {(value["severity"], "event" in value, "amount" in value) for value in others} == {("error", False, False)}
+    assert "".join(value["message"] for value in (first, *others)) == "kept " * 4000
+
+
+@pytest.mark.parametrize(("field", "keyed_pieces", "warnings"), [("id", 1, 0), ("severity", 4, 1)])
+def test_only_the_first_piece_has_a_key_from_the_line(
+    field: str, keyed_pieces: int, warnings: int, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    (tmp_path / "a").write_text(json.dumps({"msg": "kept " * 4000, "id": "e1"}) + "\n")
+    settings = {"file": str(tmp_path / "a"), "topic": "t", "parser": "json", "record.max.bytes": str(MOST)}
+    steps = settings_of("Keep", {"condition": "exists(id)"}) | {"transforms": "t,k"}
+    steps |= {"transforms.k.type": "ValueToKey", "transforms.k.fields": field}
+    conversion = conversion_of({"connector.class": "FileStreamSource", **settings, **steps})
+    records = [record for batch in batches_of(FileSource("s", settings)) for record in conversion.convert(batch)[0]]
+    assert [record.key is not None for record in records] == [number < keyed_pieces for number in range(4)]
+    assert caplog.text.count("may keep only the last piece") == warnings
+
+
 def test_a_listener_removes_a_value_before_it_splits() -> None:
     settings = {"parser": "csv", "parser.csv.columns": "a,password,b", "record.max.bytes": str(MOST)}
     port = free_port()
