@@ -13,8 +13,8 @@ from moldau.connect.transforms.removal.occurrences import MOST_LEVELS, TextForm
 # An ASCII character is decoded alone, so that a match does not take the escapes around it. Escaped quotes and
 # backslashes stay: they hide nothing, and they show where a secret ends.
 _ESCAPE = re.compile(
-    r"%[0-7][0-9a-fA-F]|%[89a-fA-F][0-9a-fA-F](?:%[89a-fA-F][0-9a-fA-F])*+|#0[0-3][0-7]|\x1b\[[0-9;:]{0,32}[mK]"
-    r"|\\(?:[nrt/]|x[0-7][0-9a-fA-F]|x[89a-fA-F][0-9a-fA-F](?:\\x[89a-fA-F][0-9a-fA-F])*+"
+    r"%[0-7][0-9a-fA-F]|%[89a-fA-F][0-9a-fA-F](?:%[89a-fA-F][0-9a-fA-F])*|#0[0-3][0-7]|\x1b\[[0-9;:]{0,32}[mK]"
+    r"|\\(?:[nrt/]|x[0-7][0-9a-fA-F]|x[89a-fA-F][0-9a-fA-F](?:\\x[89a-fA-F][0-9a-fA-F])*"
     r"|u(?![dD][89a-fA-F])[0-9a-fA-F]{4})"
 )
 _PLUS = re.compile(r"\+(?<=\S.)(?=\S)(?![0-9]{2}:[0-9]{2})")  # a space in a URL's query; not the offset of a time

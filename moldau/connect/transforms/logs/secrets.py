@@ -54,7 +54,7 @@ _VALUE_OF_NAME = re.compile(rf"{QUOTE},\s{{0,64}}+{QUOTE}value{QUOTE}:\s{{0,64}}
 _FORMS = [
     re.compile(form, re.ASCII | re.DOTALL)
     for form in (
-        r"Bearer ([\w.~+/=-]{8,}+(?:%(?:2[BbFf]|3[Dd])[\w.~+/=-]*+)*+)",
+        r"Bearer ([\w.~+/=-]{8,}+(?:%(?:2[BbFf]|3[Dd])[\w.~+/=-]*+)*)",
         r"://[^\s/:@]{0,256}+:([^\s/]{1,256})@",
         r"""://[^\s/:@\[]{0,256}+:(?![0-9]*+[/?#])([^\s@"']{1,256}+)@""",  # a slash, unless it follows a port
         r":([^\s@]{1,256}+)@tcp\(",  # the connection string of Go's MySQL driver
