@@ -30,6 +30,7 @@ from moldau.connect.sql.sink.batch_writer import BatchWriter
 from moldau.connect.sql.sink.envelopes import PLACEHOLDER, Placeholder
 from moldau.connect.sql.sink.offsets_table import SinkOffsetsTable
 from moldau.connect.sql.sink.options import SinkOptions
+from moldau.connect.sql.sink.row_changes import KAFKA_COLUMNS
 from moldau.connect.sql.sink.tables import NeedsDdl, UnusableTable, format_problem
 
 logger = logging.getLogger("moldau.connect")
@@ -155,7 +156,23 @@ class BaseSqlSink(FingerprintingSink):
                 self._database.close()
 
     def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
-        return self._offsets.open(partitions, self.topic_ids)
+        return self._offsets.open(partitions, self.topic_ids, self._require_no_old_rows)
+
+    def _require_no_old_rows(self, place: TopicPartition) -> None:
+        """A recreated topic repeats its offsets, so its records would replace the rows that have those as keys."""
+        options, tables = self._options, self._writer.tables
+        if options.pk_mode != "kafka" or options.insert_mode == "insert" or tables.by_source:
+            return
+        table = tables.get(name := tables.name_for(place.topic))
+        columns = [table.column(field) for field in (options.pk_fields or KAFKA_COLUMNS)[:2]] if table else []
+        same = [self._db.column(column) == value for column, value in zip(columns, place, strict=False) if column]
+        rows = sa.select(sa.literal(1)).select_from(self._db.clause(name)).where(*same).limit(1)
+        if len(same) == len(place) and self._db.connection.scalar(rows):
+            raise UnusableTable(
+                f"the topic {place.topic} was created again, and with {options.names.pk_mode}=kafka its records would "
+                f"replace the old rows of {name}: move those rows or set {options.names.table_format}; "
+                "to replace them, stop the connector and delete its offsets"
+            )
 
     def stored_fingerprints(self) -> Mapping[TopicPartition, str]:
         return self._offsets.fingerprints

@@ -19,7 +19,7 @@ A sink that meets a constrained column such as `level` (see `own_columns`) notes
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 
 import sqlalchemy as sa
@@ -139,8 +139,16 @@ class SinkOffsetsTable:
                 self._insert(_IS_NEW, int(is_new), None)
             self._is_age_noted = True
 
-    def open(self, partitions: Sequence[TopicPartition], topic_ids: Mapping[str, str]) -> Offsets:
-        """The stored offsets of these partitions; 0 where the offset is that of another topic of the same name."""
+    def open(
+        self,
+        partitions: Sequence[TopicPartition],
+        topic_ids: Mapping[str, str],
+        check_restart: Callable[[TopicPartition], None] = lambda _: None,
+    ) -> Offsets:
+        """The stored offsets of these partitions; 0 where the offset is that of another topic of the same name.
+
+        `check_restart` is called for each of those, in the transaction. If it raises, no offset changes.
+        """
         self._ids = dict(topic_ids) if self._has_ids else {}
         stored_id = _TABLE.c.topic_id if self._has_ids else sa.null()
         stored_record = _TABLE.c.last_record if self._has_fingerprints else sa.null()
@@ -163,6 +171,7 @@ class SinkOffsetsTable:
                 if current == topic_id:
                     continue
                 if topic_id is not None:
+                    check_restart(place)
                     logger.warning(
                         "%s reads %s-%d from its start: the stored offset %d is that of another topic (id %s, now %s)",
                         *(self._connector, topic, number, offset, topic_id, current),

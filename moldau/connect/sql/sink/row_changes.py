@@ -9,7 +9,7 @@ from moldau.connect.records import Schema, SinkRecord
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.statement_groups import RowChange
 
-_KAFKA_COLUMNS = ("__connect_topic", "__connect_partition", "__connect_offset")
+KAFKA_COLUMNS = ("__connect_topic", "__connect_partition", "__connect_offset")
 _NO_FIELDS = "its value has no fields; is value.converter the one that wrote it?"
 
 
@@ -43,7 +43,7 @@ def key_of(options: SinkOptions, record: SinkRecord) -> Mapping[str, Any]:
     if mode == "kafka":
         # A router may give two topics one name. With one topic, the routed name stays: existing rows have it.
         topic = record.topic if options.reads_one_topic else record.original_topic or record.topic
-        return dict(zip(names or _KAFKA_COLUMNS, (topic, record.partition, record.offset), strict=True))
+        return dict(zip(names or KAFKA_COLUMNS, (topic, record.partition, record.offset), strict=True))
     part, which = (record.key, "key") if mode == "record_key" else (record.value, "value")
     if part is None:
         raise ValueError(f"it has no {which}, from which {options.names.pk_mode} takes the primary key")

@@ -312,6 +312,26 @@ def test_routed_records_of_two_topics_do_not_replace_each_other(
     assert sqlite.sql("SELECT __connect_topic FROM t ORDER BY 1") == [(topic,) for topic in stored]
 
 
+def test_a_recreated_topic_does_not_replace_the_rows_with_its_offsets(target: Target) -> None:
+    def write(topic_id: str) -> None:
+        sink = SqlSink("c", {"connection.url": target.url, "pk.mode": "kafka", "insert.mode": "upsert"} | CREATES)
+        sink.topic_ids = {"t": topic_id}
+        try:
+            sink.start()
+            sink.open([PLACE])
+            sink.put(records(LINE | {"message": topic_id}))
+        finally:
+            sink.stop()
+
+    write("old")
+    for _ in range(2):  # also after a restart
+        with pytest.raises(UnusableTable, match="would replace the old rows of t"):
+            write("new")
+    target.sql("DELETE FROM t")
+    write("new")
+    assert target.sql("SELECT message FROM t") == [("new",)]
+
+
 def test_records_with_a_name_in_different_cases_share_a_new_column(sqlite: Target) -> None:
     with started(sqlite.url, CREATES) as sink:
         sink.put(records({"Host": "a"}, {"host": "b"}))
