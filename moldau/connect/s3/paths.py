@@ -11,6 +11,7 @@ from typing import Any
 from urllib.parse import quote
 
 from moldau.connect.records import SinkRecord, TopicPartition
+from moldau.connect.reminders import Reminders
 from moldau.connect.s3.settings import S3Settings
 from moldau.connect.settings import BadSettings
 from moldau.connect.time_zones import parse_zone
@@ -25,6 +26,8 @@ _DAY_MS = 24 * _HOUR_MS
 _VALUE_MAX = 160  # stores on a file system limit a directory's name to 255 bytes
 _STEM_MAX = 980  # S3 limits a key to 1,024 bytes
 _FIRST_MS, _LAST_MS = -62_135_424_000_000, 253_402_128_000_000  # the years 1 to 9999, in any zone
+_SECONDS = range(10**9, 4 * 10**9)  # 2001 to 2096; as milliseconds, the first weeks of 1970
+_IN_SECONDS = "timestamp.field=%s has %d, which is read as milliseconds, in 1970; if it is seconds, multiply it by 1000"
 
 _TOKEN = re.compile(r"(([a-zA-Z])\2*)|'((?:[^']|'')*)'|([^a-zA-Z']+)|'")
 _NUMBERS: dict[str, Callable[[datetime], int]] = {
@@ -70,6 +73,7 @@ class Paths:
     def __init__(self, settings: S3Settings) -> None:
         """Raises BadSettings."""
         self._settings = settings
+        self._reminders = Reminders()
         self._kind = settings.partitioner.removesuffix("Partitioner")
         self._delimiter = settings.directory_delimiter
         self._fields = [(name, escaped(name)) for name in settings.partition_fields]
@@ -134,6 +138,8 @@ class Paths:
 
     def _millis(self, value: Any, name: str) -> int:
         if type(value) is int:
+            if _SECONDS.start <= value < _SECONDS.stop:
+                self._reminders.warn(_IN_SECONDS, name, value)
             return value
         try:
             at = datetime.fromisoformat(value) if isinstance(value, str) else value

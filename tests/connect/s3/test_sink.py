@@ -15,6 +15,7 @@ from moldau.connect.connector import BadRecords
 from moldau.connect.records import SinkRecord, TopicPartition
 from moldau.connect.runtime.config import validate_config
 from moldau.connect.runtime.worker_settings import WorkerSettings
+from moldau.connect.s3.paths import Paths
 from moldau.connect.s3.sink import S3Sink
 from moldau.connect.settings import BadSettings
 from moldau.connect.testing import SinkContract
@@ -239,3 +240,10 @@ def test_an_outage_needs_no_restart_and_a_stop_flushes(
         until(lambda: task.counts["objects"] == 1 and task.gauges["open_files"] == 1)
     assert (rows(objects(store)), task.restarts) == (["a", "b", "c"], 0)
     assert Admin(rig.connection).committed("connect-lake") == {("lines", 0): 3}
+
+
+@pytest.mark.parametrize(("time", "warns"), [(1_767_607_872, True), (1_767_607_872_000, False)])
+def test_a_time_field_in_seconds_causes_a_warning(time: int, warns: bool, caplog: pytest.LogCaptureFixture) -> None:
+    hourly = {"partitioner.class": f"{PARTITIONER}HourlyPartitioner"}
+    assert Paths(MemoryS3Sink("s", SETTINGS | TIMED | hourly)).times(records_of([{"timestamp": time}]), 0) == [time]
+    assert ("if it is seconds" in caplog.text) is warns
