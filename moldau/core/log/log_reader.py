@@ -179,7 +179,9 @@ class LogReader:
             start, next_offset = min(start, entry[1] if entry is not None else 0), segment.base_offset
         last = segment is self.segments[-1]
         limit = self.end_offset if last else self._following(segment).base_offset
-        piece.unverified = UnverifiedRange(proof, segment.path(), start, end, next_offset, limit)
+        piece.unverified = UnverifiedRange(
+            proof, segment.path(), start, end, next_offset, limit, segment.aborted, self.start_offset
+        )
         return piece
 
     def batches(self, from_offset: int, upto: int) -> Iterator[bytes]:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
-from itertools import pairwise
+from itertools import pairwise, takewhile
+from operator import attrgetter
 from typing import Any
 
 from moldau.core.base.errors import CorruptData, StorageError
@@ -15,11 +17,16 @@ from moldau.core.log.file_names import (
     INDEX_SUFFIX,
     LOCK_FILE,
     LOG_SUFFIX,
+    RECOVERY_POINTS_FILE,
     TIME_INDEX_SUFFIX,
+    TRANSACTION_INDEX_SUFFIX,
     parse_partition_directory,
     parse_segment_file,
     segment_file,
 )
+from moldau.core.log.log_dirs.startup import read_offsets
+from moldau.core.log.producer_state.abort_scan import AbortScan, is_indexed
+from moldau.core.log.producer_state.transaction_index import ENTRY, AbortedTransaction, decode_aborted, encode_aborted
 from moldau.core.log.segments.batch_scan import BASE_OFFSET, LAST_OFFSET_DELTA, MAX_TIMESTAMP, RECORD_COUNT, BatchScan
 from moldau.core.log.segments.damage import load_damage
 from moldau.core.log.segments.indexes import OffsetIndex, SparseIndex, TimeIndex
@@ -53,6 +60,8 @@ class PartitionReport:
     end: int = 0
     problems: list[FileProblem] = field(default_factory=list)
     cut: tuple[int, int] | None = None  # base offset of a segment, and the position in its file
+    aborts: AbortScan = field(default_factory=AbortScan)
+    rebuilt: dict[str, list[AbortedTransaction]] = field(default_factory=dict)  # for damaged transaction indexes
 
 
 def partitions_below(path: str) -> list[str]:
@@ -108,6 +117,8 @@ def repair_partition(found: PartitionReport, files: Files) -> None:
                     files.rename(name, name + DAMAGED_SUFFIX)
     if files.exists(f"{found.path}/{DAMAGE_FILE}"):
         _accept_losses(found.path, files)
+    for path, aborted in found.rebuilt.items():
+        files.write_file(path, encode_aborted(aborted))
     broken = {problem.path for problem in found.problems if problem.repair}
     for base in found.segments:
         names = {_file(found.path, base, suffix) for suffix in (LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX)}
@@ -208,6 +219,7 @@ def _check_segment(found: PartitionReport, base: int, next_offset: int, files: F
     positions: dict[int, int] = {}  # position of each batch, and its last offset
     newest: dict[int, int] = {}  # last offset of each batch, and the largest timestamp up to it
     largest = -1
+    aborted: list[AbortedTransaction] = []
     try:
         size = files.size(handle)
         scan = BatchScan(files, handle, 0, size, check=True, next_offset=next_offset)
@@ -218,6 +230,8 @@ def _check_segment(found: PartitionReport, base: int, next_offset: int, files: F
             positions[position] = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
             largest = max(largest, header[MAX_TIMESTAMP])
             newest[header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]] = largest
+            if (transaction := found.aborts.add(files, handle, position, length, header)) is not None:
+                aborted.append(transaction)
         only_room = scan.problem is not None and last and is_preallocated(files, handle, scan.position, size)
     finally:
         files.close(handle)
@@ -229,7 +243,27 @@ def _check_segment(found: PartitionReport, base: int, next_offset: int, files: F
         found.cut = (base, scan.position)
     _check_index(found, OffsetIndex(files, _file(found.path, base, INDEX_SUFFIX), base), positions, may_miss=last)
     _check_index(found, TimeIndex(files, _file(found.path, base, TIME_INDEX_SUFFIX), base), newest, may_miss=last)
+    _check_aborts(found, base, aborted, files)
     return scan.next_offset
+
+
+def _check_aborts(found: PartitionReport, base: int, aborted: list[AbortedTransaction], files: Files) -> None:
+    """Check the transaction index up to the recovery point. A start rebuilds the entries after it."""
+    if not aborted:
+        return
+    root, name = os.path.split(os.path.abspath(found.path))
+    synced = read_offsets(files, root, RECOVERY_POINTS_FILE).get(parse_partition_directory(name) or ("", 0), 0)
+    path = _file(found.path, base, TRANSACTION_INDEX_SUFFIX)
+    content = files.read_file(path) if files.exists(path) else b""
+    entries: list[AbortedTransaction] = []
+    with suppress(CorruptData):
+        entries = decode_aborted(content[: len(content) - len(content) % ENTRY.size])
+    entries = list(takewhile(attrgetter("last_offset"), entries))  # a crash may leave zeros
+    for transaction in aborted:
+        if transaction.last_offset < synced and not is_indexed(transaction, entries):
+            found.problems.append(FileProblem(path, f"lacks the abort at offset {transaction.last_offset}", "rebuilt"))
+            found.rebuilt[path] = aborted
+            return
 
 
 def _check_index(found: PartitionReport, index: SparseIndex, known: dict[int, int], *, may_miss: bool) -> None:

@@ -2,7 +2,8 @@
 
 A batch's CRC does not cover its offset, and disks can flip bits. So the CRCs and the offset order of what a segment
 held at startup are verified once before it is served. What this process wrote is verified only for followers that catch
-up. A corrupt batch and the rest of its segment are never served, and the log is marked as damaged.
+up. A corrupt batch and the rest of its segment are never served, and the log is marked as damaged. The same holds for a
+range with a whole aborted transaction that the transaction index lacks.
 
 Verification blocks and uses CPU, so it runs on the cold-read pool and releases the GIL with each small read.
 """
@@ -16,6 +17,8 @@ from typing import NamedTuple
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.files import Files
 from moldau.core.base.options import INT_MAX, KIB
+from moldau.core.log.producer_state.abort_scan import AbortScan, is_indexed
+from moldau.core.log.producer_state.transaction_index import TransactionIndex
 from moldau.core.log.segments.batch_scan import BASE_OFFSET, LAST_OFFSET_DELTA, LEADER_EPOCH, PREFIX, BatchScan
 
 logger = logging.getLogger(__name__)
@@ -67,7 +70,10 @@ class SegmentVerification:
 
 
 class UnverifiedRange(NamedTuple):
-    """A byte range to verify before it is served. Its offsets must be in [next_offset, limit)."""
+    """A byte range to verify before it is served. Its offsets must be in [next_offset, limit).
+
+    `aborted` is its segment's index, and `start_offset` its log's.
+    """
 
     proof: SegmentVerification
     path: str
@@ -75,6 +81,8 @@ class UnverifiedRange(NamedTuple):
     end: int
     next_offset: int
     limit: int
+    aborted: TransactionIndex
+    start_offset: int
 
     def check(self, files: Files, handle: int) -> None:
         """Check whole batches from `start` to `end` or beyond. Blocks. Raises CorruptData, OSError."""
@@ -83,6 +91,8 @@ class UnverifiedRange(NamedTuple):
         scan.chunk = CHUNK
         problem: str | None = None
         good, next_offset = self.start, self.next_offset
+        suspect: tuple[int, int] | None = None  # `good` and `next_offset` before the last batch, if it follows a gap
+        aborts = AbortScan(self.start_offset)
         for position, size, header in scan:
             if header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] >= self.limit:
                 problem = f"offset {header[BASE_OFFSET]} is in a segment that ends below {self.limit}"
@@ -92,11 +102,19 @@ class UnverifiedRange(NamedTuple):
                     f"offset {header[BASE_OFFSET]} has the leader epoch {header[LEADER_EPOCH]}, which has not begun"
                 )
                 break
+            aborted = aborts.add(files, handle, position, size, header)
+            if aborted is not None and not is_indexed(aborted, self.aborted.entries):
+                problem = f"the transaction index lacks the abort at offset {aborted.last_offset}"
+                good = self.start  # its records are somewhere in this range
+                break
+            suspect = (good, next_offset) if header[BASE_OFFSET] > next_offset else None
             good, next_offset = position + size, header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] + 1
             if good >= self.end:
                 problem = self._successor(files, handle, good, next_offset)
                 good = position if problem is not None else good
                 break
+        if scan.problem is not None and suspect is not None and self._successor(files, handle, good, next_offset):
+            good, next_offset = suspect  # its offset may have been raised, which would hide the records before it
         problem = problem or scan.problem
         if good > self.start and (problem is None or good < proof.below):
             proof.add(VerifiedRange(self.start, good, next_offset))

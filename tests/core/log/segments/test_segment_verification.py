@@ -96,6 +96,15 @@ def test_a_flipped_bit_in_a_closed_segment_is_never_served(inside: int, bit: int
     assert served(log, later), "other segments are not concerned"
 
 
+def test_a_batch_with_a_raised_offset_is_not_served_after_the_damage_was_found() -> None:
+    rig = reopened()
+    log = rig.log()
+    damage(rig, 7, 2)  # the first batch now begins at 4
+    for _ in range(2):
+        with pytest.raises(CorruptData):
+            served(log, 0)
+
+
 @given(position=st.integers(0, 20 * BATCH), bit=st.integers(0, 7), start=st.integers(0, 39), size=st.integers(1, 3000))
 def test_whatever_bit_is_flipped_no_wrong_record_is_served(position: int, bit: int, start: int, size: int) -> None:
     rig = reopened()
