@@ -103,7 +103,8 @@ class SchemaCache:
         except SchemaNotFound as error:
             if not error.is_id:
                 raise ConfigError(f"schema {schema_id} references one that the registry lacks: {error}") from None
-            raise InvalidData(f"the registry does not have schema {schema_id}") from None
+            reason = str(error).partition(" not found: ")[2]
+            raise InvalidData(f"the registry does not have schema {schema_id}{reason and f': {reason}'}") from None
         except (RegistryRejected, SchemaError) as error:
             raise ConfigError(f"cannot use schema {schema_id}: {error}") from None
 

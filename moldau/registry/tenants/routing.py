@@ -106,11 +106,23 @@ class _Reader:
         tenant, chosen = self._tenant, self._by_id(topic)
         if tenant is None or not topic or topic in tenant.shares or self._is_unique():
             return chosen
+        if not self._wanted(self._own.state):
+            self._explain_unmarked_copy(topic)
         if self._has_subject_with_id(topic) or not self._is_disputed(chosen):
             return chosen
         if self._directory.lacks_topic(tenant.stored_name(topic)):
             raise RegistryError(40403, f"Schema {self._id()} not found: topic {topic[:249]} does not exist")
         return chosen
+
+    def _explain_unmarked_copy(self, topic: str) -> None:
+        """Raises RegistryError if a share has the id. It is not used: the tenant may have yet to import its own."""
+        shared = (version.subject for asked in self._having_wanted() for version in _resolved(asked))
+        if (subject := next(shared, None)) is not None:
+            raise RegistryError(
+                40403,
+                f"Schema {self._id()} not found: only the shared subject {subject} has this id. If the records of "
+                f"{topic[:249]} are copies from that topic, import its schema with this id into your tenant",
+            )
 
     def _is_disputed(self, chosen: RegistryRequest) -> bool:
         """Whether any tenant means another schema by the id than this response would."""

@@ -374,6 +374,15 @@ def test_an_own_record_is_not_read_with_a_shared_schema_unless_its_id_is_unique(
     assert blue.schema(unique, topic="dead-letters").text == '"string"'
 
 
+def test_an_unmarked_copy_says_how_it_can_be_read(served: Served) -> None:
+    import_payment(served.client("red/admin"), "pay-value", OF_RED)
+    share_payments(served)
+    with pytest.raises(InvalidData, match=r"shared subject red-pay-value has this id\. .* import its schema"):
+        read_payment(cache_of(served, "blue/admin"), "pay")
+    import_payment(served.client("blue/admin"), "pay-value", OF_RED)
+    assert read_payment(cache_of(served, "blue/admin"), "pay") == OF_RED
+
+
 def test_a_reader_without_a_tenant_gets_the_schema_of_the_topics_tenant(served: Served) -> None:
     root = served.client("root")
     import_payment(served.client("red/admin"), "pay-value", OF_RED)
