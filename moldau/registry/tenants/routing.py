@@ -162,7 +162,7 @@ class _Reader:
         name, local_name = self._stored(topic)
         stored = self._topic_with_id(topic_id)
         if stored == "":
-            if not self._is_unique() and self._is_disputed(self._by_id(topic)):
+            if not self._is_unique() and not self._outlasts(origin.removeprefix(name + NAME_SEPARATOR), topic):
                 raise RegistryError(40403, f"Schema {self._id()} not found: its record's origin {origin} was deleted")
             return topic
         if stored is None:
@@ -180,6 +180,15 @@ class _Reader:
             reason = f"the topic that its record was copied from as {origin} is not shared with your tenant"
             raise RegistryError(40403, f"Schema {self._id()} not found: {reason}")
         return alias or topic
+
+    def _outlasts(self, origin: str, topic: str) -> bool:
+        """Whether the id means in `topic` what it meant in its deleted origin, whose owner's schemas may be gone."""
+        if self._is_disputed(self._by_id(topic)):
+            return False
+        keeper = self._owner(topic) or self._own.state
+        if any(topic_named_by(version.subject) in (origin, None) for version in self._wanted(keeper)):
+            return True  # it was one of the keeper's own topics
+        return any(self._wanted(state) for state in list(self._whole.state.tenants.values()) if state is not keeper)
 
     def _topic_with_id(self, text: str) -> str | None:
         try:

@@ -683,6 +683,18 @@ def test_a_byte_copy_keeps_its_owners_schema_when_the_shares_name_is_reused(
     assert "red-pay was deleted" in decoded_copy(served)
 
 
+def test_a_copy_is_not_read_with_the_readers_schema_when_its_owners_schemas_are_gone(served: Served) -> None:
+    blue = colliding_payments(served)
+    served.topic("blue", "dlq")
+    copy_by_produce(served, Path())
+    (own,) = Admin(blue).topics(["pay"])
+    Admin(blue).delete_topic("pay")
+    delete_tenant(served.site.root, "red", keep_data=False)
+    served.client("root").request("DELETE", "/tenants/red")
+    assert "red-pay was deleted" in decoded_copy(served)
+    assert served.client("blue/admin").schema(1, topic=f"dlq,pay@{own.id}").id == 1
+
+
 def test_a_copy_of_a_copy_keeps_its_owners_schema(served: Served) -> None:
     blue = colliding_payments(served)
     for source, target in (("red-pay", "dlq"), ("dlq", "second")):
