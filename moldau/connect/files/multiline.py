@@ -40,9 +40,14 @@ def joined_lines(
 
 
 class Assembler(ABC):
-    """Joins lines into events, and holds back each file's last event while it may continue."""
+    """Joins lines into events, and holds back each file's last event while it may continue.
 
-    def __init__(self, wait_ms: int) -> None:
+    An event is ended once it has `most_bytes`, and `too_long` gets its key.
+    """
+
+    def __init__(self, wait_ms: int, most_bytes: int, too_long: Callable[[str], None]) -> None:
+        self._most_bytes = most_bytes
+        self._too_long = too_long
         self._wait_ms = wait_ms
         self._held: dict[str, tuple[LineBlock, int]] = {}  # by generation, with the time at which the last line came
 
@@ -78,10 +83,7 @@ class Assembler(ABC):
 
 
 class MultilineAssembler(Assembler):
-    """Assembles the multiline events of all followed files. `has_ended` tells that a block's file is complete.
-
-    An event is ended once it has `most_bytes`, and `too_long` gets its key.
-    """
+    """Assembles the multiline events of all followed files. `has_ended` tells that a block's file is complete."""
 
     def __init__(
         self,
@@ -91,11 +93,9 @@ class MultilineAssembler(Assembler):
         most_bytes: int = MAX_LINE_BYTES,
         too_long: Callable[[str], None] = lambda _: None,
     ) -> None:
-        super().__init__(wait_ms)
+        super().__init__(wait_ms, most_bytes, too_long)
         self._begins = begins
         self._has_ended = has_ended
-        self._most_bytes = most_bytes
-        self._too_long = too_long
         self._held_by_key: dict[str, list[str]] = {}  # the generations in `_held`
 
     def whole(self, block: LineBlock, now_ms: int) -> list[LineBlock]:

@@ -68,7 +68,8 @@ _LONG_LINE = (
 )
 _LONG_RECORD = (
     "%s: a multiline record of %s reaches line.max.bytes=%d, so its further lines are parsed and filtered as another "
-    "record. Check the multiline settings, or raise that limit. The counter long_records has further ones."
+    "record. Check the multiline settings or the quotes of CSV, or raise that limit. "
+    "The counter long_records has further ones."
 )
 _SLASHES = (
     "%s: the slashes of multiline.start=%s match slashes in a line. If they are delimiters, as in Fluent Bit, remove "
@@ -197,6 +198,7 @@ class FileSource(FileSettings, SourceConnector):
             logger.warning(_SLASHES, self.name, self.begins)
         self._events: Assembler | None = None
         self._joiner: RecordJoiner | None = None
+        limit = self.line_max_bytes, partial(self._note_too_long, is_line=False)
         if is_container or self.languages:
             rule: MultilineRule | None = None if self.begins is None else StartPattern(self._is_first_line)
             self._joiner = RecordJoiner(
@@ -207,15 +209,9 @@ class FileSource(FileSettings, SourceConnector):
                 self._note_too_long,
             )
         elif self.begins is not None:
-            self._events = MultilineAssembler(
-                self._is_first_line,
-                self.wait_ms,
-                self._has_ended,
-                self.line_max_bytes,
-                partial(self._note_too_long, is_line=False),
-            )
+            self._events = MultilineAssembler(self._is_first_line, self.wait_ms, self._has_ended, *limit)
         elif self._headers is not None:
-            self._events = CsvRowAssembler(self._headers.table_of, self.wait_ms)
+            self._events = CsvRowAssembler(self._headers.table_of, self.wait_ms, *limit)
 
     def _is_first_line(self, line: str) -> bool:
         try:

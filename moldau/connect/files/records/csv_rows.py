@@ -7,18 +7,23 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 
+from moldau.connect.files.follow_context import MAX_LINE_BYTES
 from moldau.connect.files.multiline import Assembler, joined_lines, lines_of
 from moldau.connect.files.positions import LineBlock
 from moldau.connect.parsing.csv_lines import CsvTable
-
-_OPEN_ROW_BYTES_MAX = 1 << 19
 
 
 class CsvRowAssembler(Assembler):
     """Assembles the rows of all followed files. `table_of` gives the table of a block's file."""
 
-    def __init__(self, table_of: Callable[[LineBlock], CsvTable], wait_ms: int) -> None:
-        super().__init__(wait_ms)
+    def __init__(
+        self,
+        table_of: Callable[[LineBlock], CsvTable],
+        wait_ms: int,
+        most_bytes: int = MAX_LINE_BYTES,
+        too_long: Callable[[str], None] = lambda _: None,
+    ) -> None:
+        super().__init__(wait_ms, most_bytes, too_long)
         self._table_of = table_of
 
     def whole(self, block: LineBlock, now_ms: int) -> list[LineBlock]:
@@ -30,9 +35,10 @@ class CsvRowAssembler(Assembler):
                 complete.append(held[0])
         if self._has_quotes(block) and (first_open := self._row_starts(block, block.texts())[1]) is not None:
             done, rest = block.cut(first_open)
-            if len(rest.data) < _OPEN_ROW_BYTES_MAX:
+            if len(rest.data) < self._most_bytes:
                 self._held[block.generation] = rest, now_ms
                 return [*complete, done] if done.data else complete
+            self._too_long(block.key)
         return [*complete, block]
 
     def split(self, block: LineBlock, most: int) -> Iterator[tuple[LineBlock, Sequence[str]]]:

@@ -259,3 +259,13 @@ def test_a_line_above_the_limit_is_sent_in_pieces_without_a_filter(tmp_path: Pat
     values = written(tmp_path / "a", {"line.max.bytes": str(MOST)}, {}, counts)
     assert "".join(map(json.loads, values)) == text.replace("\n", "")
     assert counts == {"long_lines": 2}
+
+
+@pytest.mark.parametrize(("limit", "is_whole"), [(2**22, True), (2**18, False)])
+def test_a_long_quoted_cell_is_filtered_whole_or_warned_of(
+    limit: int, is_whole: bool, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    (tmp_path / "a").write_text(f'id,level,trace\n1,error,"{stack_trace(20_000)}"\n2,info,next\n')
+    keep = settings_of("Keep", {"condition": "severity >= 'error'"})
+    text = b"".join(written(tmp_path / "a", {"parser": "csv", "line.max.bytes": str(limit)}, keep))
+    assert (text.count(b"Tree.walk") >= 20_000, "a multiline record of" in caplog.text) == (is_whole, not is_whole)
