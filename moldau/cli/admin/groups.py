@@ -72,10 +72,12 @@ def describe(connection: Connection, output: str, name: str) -> None:
 def show_lag(connection: Connection, output: str, names: tuple[str, ...]) -> None:
     """Show the lag of each group, largest first."""
     cluster = Admin(connection)
-    rows = []
+    rows, incomplete = [], []
     for name in names or [item.name for item in cluster.groups()]:
         item = group_details(connection, cluster, name)
         behind = [row for row in item["offsets"] if row["lag"]]
+        if _has_offline(item):
+            incomplete.append(name)
         rows.append(
             {
                 "name": name,
@@ -88,7 +90,9 @@ def show_lag(connection: Connection, output: str, names: tuple[str, ...]) -> Non
         )
     rows.sort(key=lambda row: -row["lag"])
     emit_rows(output, ("name", "state", "members", "lag", "partitions_behind"), rows)
-    if bounded := [row["name"] for row in rows if not row["lag_is_exact"]]:
+    if incomplete:
+        message(f"The lag leaves out offline partitions: {', '.join(incomplete)}")
+    if bounded := [row["name"] for row in rows if not row["lag_is_exact"] and row["name"] not in incomplete]:
         message(f"The lag is an upper bound, because not all offsets could be examined: {', '.join(bounded)}")
 
 
@@ -292,7 +296,7 @@ def group_details(connection: Connection, cluster: Admin, name: str) -> dict[str
         "members": [_member(member) for member in item.members],
         "offsets": offsets,
         "lag": sum(row["lag"] for row in offsets if isinstance(row["lag"], int)),
-        "lag_is_exact": all(count.is_exact for count in unread.values()),
+        "lag_is_exact": all(count.is_exact for count in unread.values()) and ends.keys() >= set(keys),
     }
 
 
@@ -314,13 +318,20 @@ def _text(key: PartitionKey) -> str:
     return f"{key[0]}-{key[1]}"
 
 
+def _has_offline(item: dict[str, Any]) -> bool:
+    return any(row["end"] is None for row in item["offsets"])
+
+
 def _group_lines(item: dict[str, Any]) -> Iterator[str]:
+    lag = f"{'' if item['lag_is_exact'] else 'at most '}{item['lag']}"
+    if _has_offline(item):
+        lag = f"{item['lag']} + offline partitions"
     epochs = "" if item["epoch"] is None else f"epoch {item['epoch']}  "
     if item["assignment_epoch"] != item["epoch"]:
         epochs += f"assignment of epoch {item['assignment_epoch']}  "
     yield (
         f"Group {item['name']}  {item['state']}  {item['type']}  assignor {item['assignor'] or '-'}  "
-        f"coordinator {item['coordinator']}  {epochs}lag {'' if item['lag_is_exact'] else 'at most '}{item['lag']}"
+        f"coordinator {item['coordinator']}  {epochs}lag {lag}"
     )
     yield ""
     if item["offsets"]:

@@ -85,6 +85,11 @@ class GroupLag:
         return sum(part.records is None for part in self.partitions)
 
     @property
+    def offline(self) -> int:
+        """How many partitions have no known end offset. `records` leaves them out."""
+        return sum(part.end is None for part in self.partitions)
+
+    @property
     def lost(self) -> int:
         return sum(part.lost for part in self.partitions)
 

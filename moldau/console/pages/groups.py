@@ -29,6 +29,7 @@ def group_row(watch: ClusterMonitor, found: ClusterSnapshot, lag: GroupLag) -> d
         "records": lag.records,
         "seconds": lag.seconds(found.at_ms),
         "is_exact": lag.is_exact,
+        "offline": lag.offline,
         "lost": lag.lost,
         "direction": series.direction(),
         "caught_up_s": lag.records / -change if change is not None and change < -0.1 else None,

@@ -184,3 +184,15 @@ def test_delete_offsets(
     assert run(["group", "delete-offsets", "billing", "-t", "a:0", "-t", "b:5", "--yes"]) == Exit.OK
     assert asked == [("billing", [("a", 0)])]
     assert run(["group", "delete-offsets", "billing", "-t", ":", "--yes"]) == Exit.USAGE
+
+
+def test_a_lag_without_an_offline_partition_is_not_exact(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(cluster, "offsets", lambda *_, **__: {("a", 0): 10, ("a", 1): 5})
+    assert run(["group", "describe", "billing"]) == Exit.OK
+    assert "lag 3 + offline partitions" in capsys.readouterr().out
+    assert run(["group", "lag", "billing", "--output", "json"]) == Exit.OK
+    out, err = capsys.readouterr()
+    assert json.loads(out)[0]["lag_is_exact"] is False
+    assert err == "The lag leaves out offline partitions: billing\n"

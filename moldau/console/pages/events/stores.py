@@ -15,7 +15,11 @@ COLUMNS = ("name", "partitions", "records")
 def show(context: PageContext) -> Response:
     """The topics that a store creates beside its own are listed in its row."""
     found, age_s, problem = context.login.cached_with_brokers("topics", load_topics)
-    empty = {name for name, topic in found.topics.items() if not found.records(topic)}
+    empty = {
+        name
+        for name, topic in found.topics.items()
+        if not any(map(found.ends.get, topic.keys)) or found.records(topic) == 0
+    }
     kinds, unchecked = topic_kinds(context.login, found.topics.values(), empty)
     stores = {name for name, kind in kinds.items() if kind is not TopicKind.OTHER}
     beside: dict[str, list[str]] = {}

@@ -35,6 +35,7 @@ def review(context: PageContext) -> Response:
         what=_what(context),
         rows=[(topic, counts.get(topic.name)) for topic in chosen],
         total=total_count(counts.values()),
+        is_complete=len(counts) == len(chosen),
     )
 
 

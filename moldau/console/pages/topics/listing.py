@@ -36,9 +36,12 @@ class TopicListing(NamedTuple):
     may: frozenset[str]  # the allowed operations on the cluster
 
     def records(self, topic: TopicDescription) -> int | None:
-        """An upper bound of the record count: compaction and transactions leave gaps in the offsets."""
+        """An upper bound of the record count: compaction and transactions leave gaps in the offsets.
+
+        None if a partition has not responded.
+        """
         known = [self.ends[key] - self.starts[key] for key in topic.keys if key in self.ends and key in self.starts]
-        return sum(known) if known or not topic.partitions else None
+        return sum(known) if len(known) == len(topic.partitions) else None
 
 
 def load_topics(brokers: BrokerPool) -> TopicListing:
@@ -57,7 +60,7 @@ def load_topics(brokers: BrokerPool) -> TopicListing:
 def counted_records(
     context: PageContext, view: str, listing: TopicListing, names: Collection[str], *, fetch: bool = True
 ) -> dict[str, RecordCount]:
-    """The records of those topics of which any partition has responded. See `count_records`."""
+    """The records of those topics of which all partitions have responded. See `count_records`."""
     topics = [listing.topics[name] for name in names if name in listing.topics]
     counts = count_records(context.login, view, topics, listing.starts, listing.ends, fetch=fetch)
     return {

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from moldau.client.model import PartitionInfo, TopicDescription
+from moldau.console.pages.topics.listing import TopicListing
 from tests.support.console.asgi_client import Web
 
 
@@ -12,6 +14,12 @@ def test_topics_are_made_and_listed(web: Web) -> None:
     assert "made-here 3 1 0 0 B" in page.text
     assert "As of now" in page.text
     assert "made-here" not in web.get("/topics?q=other").text
+
+
+def test_a_topic_with_an_offline_partition_has_no_record_count() -> None:
+    topic = TopicDescription("solo", "id", False, (PartitionInfo(0, 1, (1,), (1,)), PartitionInfo(1, -1, (2,), ())))
+    listing = TopicListing({"solo": topic}, {("solo", 0): 0}, {("solo", 0): 10}, None, frozenset())
+    assert listing.records(topic) is None
 
 
 def test_the_brokers_refusal_is_shown(web: Web) -> None:
