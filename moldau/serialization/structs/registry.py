@@ -46,6 +46,7 @@ class StructRegistry:
         self._by_topic: dict[str, StructRegistry] = {}
         self._now_s = now_s
         self._schemas: dict[int, CachedSchema] = {}
+        self._of_origins: dict[int, CachedSchema] = {}  # never evicted, since readers keep them by id
         self._unknown: dict[int, tuple[str, float]] = {}  # why, and since when
         self._read_types: set[str] = set()
         self._is_fetching = False  # the last `fetch` has to be repeated
@@ -61,17 +62,31 @@ class StructRegistry:
         self._by_topic.pop(topic, None)
         self.cache.forget(topic)
 
-    def check_dead_letters(self, topics: str, ids: Set[int]) -> None:
-        """After `fetch`: raise ConfigError if readers would use other schemas than these `schema_topics` have."""
-        for schema_id in ids & self._schemas.keys():
+    def check_origins(self, topics: str, ids: Set[int]) -> None:
+        """After `fetch`: raise ConfigError if readers would use other schemas than these `schema_topics` have.
+
+        An id that the topic's own tenant lacks gets the schema of the first origin that has it.
+        """
+        is_copy = topics != self._topic
+        for schema_id in ids & (self._schemas.keys() | self._unknown.keys() if is_copy else self._of_origins.keys()):
             try:
-                original = _content(self.cache.schema(schema_id, topics))
+                original = self.cache.schema(schema_id, topics)
             except InvalidData:
                 original = None
-            if original != _content(self._schemas[schema_id]):
+            if schema_id in self._unknown:
+                if original is not None:
+                    self._of_origins[schema_id] = original
+                    self._fetch(schema_id)
+                    del self._unknown[schema_id]
+            elif original is None or _content(original) != _content(self._schemas[schema_id]):
+                conflict = (
+                    f"dead letters from {topics.partition(TOPIC_SEPARATOR)[2]}, where schema id {schema_id} is another "
+                    "tenant's"
+                    if is_copy
+                    else f"copies with another tenant's schema id {schema_id}, and other records with that id"
+                )
                 raise ConfigError(
-                    f"topic {self._topic} has dead letters from {topics.partition(TOPIC_SEPARATOR)[2]}, where schema "
-                    f"id {schema_id} is another tenant's. A stream program reads a topic with one tenant's schemas: "
+                    f"topic {self._topic} has {conflict}. A stream program reads a topic with one schema for each id: "
                     f"convert them with `moldau consume {self._topic} --decode`"
                 )
 
@@ -100,7 +115,7 @@ class StructRegistry:
 
     def _fetch(self, schema_id: int) -> None:
         try:
-            schema = self.cache.schema(schema_id, self._topic)
+            schema = self._of_origins.get(schema_id) or self.cache.schema(schema_id, self._topic)
         except InvalidData as error:
             self._unknown[schema_id] = str(error), self._now_s()
             return

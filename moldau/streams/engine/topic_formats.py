@@ -63,17 +63,18 @@ class TopicFormats:
         """The schemas that the streams of a topic need for its records."""
         if topic not in self._with_schemas:
             return set()
-        return in_topic(topic, schema_ids(records)) | _of_dead_letters(topic, records)
+        return _by_origin(topic, records) or in_topic(topic, schema_ids(records))
 
     def fetch(self, ids: SchemaIds) -> None:
         """Make these schemas available to the decoders of their topics. Raises what `StructRegistry.fetch` does."""
-        for topics in sorted({topics for topics, _ in ids}):  # a topic comes before its dead letters
-            wanted = {schema_id for name, schema_id in ids if name == topics}
-            topic, _, origins = topics.partition(TOPIC_SEPARATOR)
-            if origins:
-                self.registry.of_topic(topic).check_dead_letters(topics, wanted)
-            else:
-                self.registry.of_topic(topic).fetch(wanted)
+        by_topic: dict[str, dict[str, set[int]]] = {}
+        for topics, schema_id in sorted(ids, reverse=True):  # copies come before their topic's other records
+            by_topic.setdefault(topics.partition(TOPIC_SEPARATOR)[0], {}).setdefault(topics, set()).add(schema_id)
+        for topic, by_origin in by_topic.items():
+            registry = self.registry.of_topic(topic)
+            registry.fetch(set().union(*by_origin.values()))
+            for topics, wanted in by_origin.items():
+                registry.check_origins(topics, wanted)
 
     def encoder(self, sink: SinkNode) -> ValueEncoder:
         if sink not in self._encoders:
@@ -123,7 +124,8 @@ def in_topic(topic: str, ids: set[int]) -> SchemaIds:
     return {(topic, schema_id) for schema_id in ids}
 
 
-def _of_dead_letters(topic: str, records: RecordColumns) -> SchemaIds:
+def _by_origin(topic: str, records: RecordColumns) -> SchemaIds:
+    """The ids of all records, each with its `schema_topics`. Empty if no record names an origin."""
     headers = records.headers
     if headers is None or not any(headers.bin.contains(name.encode()).any() for name in ORIGIN_HEADERS):
         return set()

@@ -532,6 +532,23 @@ def test_a_stream_program_reads_the_dead_letters_of_its_own_topics(served: Serve
     assert list(map(json.loads, committed_values(blue, "out"))) == [OF_BLUE]
 
 
+def test_a_stream_program_reads_a_dead_letter_with_an_id_that_only_its_origin_has(served: Served) -> None:
+    import_payment(served.client("red/admin"), "pay-value", OF_RED)
+    share_payments(served)
+    dead_letter(served, "red-pay")
+    copying_worker(served, "dlq", ShutdownFlag(), once=True).run()
+    assert list(map(json.loads, committed_values(served.site.connection("blue/admin"), "out"))) == [OF_RED]
+
+
+def test_a_stream_program_does_not_read_an_unmarked_record_with_the_schema_of_a_copy(served: Served) -> None:
+    import_payment(served.client("red/admin"), "pay-value", OF_RED)
+    share_payments(served)
+    dead_letter(served, "red-pay")
+    produce_form.send(served.site.connection("blue/admin"), "dlq", b"key", PAYMENT, [])
+    with pytest.raises(ConfigError, match="and other records with that id"):
+        copying_worker(served, "dlq", ShutdownFlag(), once=True).run()
+
+
 def move_share_to_green(served: Served) -> None:
     """`red-pay` becomes a topic with two records, whose id 1 has the fields in blue's order."""
     import_payment(served.tenant("green"), "pay-value", OF_BLUE)
