@@ -78,6 +78,7 @@ class SplitValues(list[Any]):
         self._envelope = COMMON.union(own)
         # Transforms may change `whole`. They may also rename a field, so its content is remembered too.
         fields = [item for value in whole if type(value) is dict and measure(value) > most for item in value.items()]
+        self._texts = {content for name, content in fields if name == text_field and type(content) is str}
         self._line_names = {name for name, _ in fields} - self._envelope
         self._line_contents = {_json(content) for name, content in fields if name in self._line_names} - {
             _json(content) for name, content in fields if name in self._envelope and name != text_field
@@ -95,7 +96,7 @@ class SplitValues(list[Any]):
             return [value]
         if type(value) is str:
             return list(pieces(value, self._most))
-        name = self._text_field
+        name = self._name_of_text(value)
         bare = {name: ""}
         if type(value.get(name)) is str:  # otherwise it is a row of data, which must not seem to occur several times
             for field, content in value.items():
@@ -103,7 +104,8 @@ class SplitValues(list[Any]):
                     if self._measure(larger := bare | {field: content}) > self._most // 2:
                         break
                     bare = larger
-        has_all = type(value.get(name)) is str and (self._are_lines or bare.keys() == value.keys())
+        is_line = self._are_lines and (name == self._text_field or value[name] in self._texts)
+        has_all = type(value.get(name)) is str and (is_line or bare.keys() == value.keys())
         text = value[name] if has_all and not self._as_json else msgspec.json.encode(value).decode()
         first, *others = pieces(str(text), self._most - self._measure(bare))
         repeated = {
@@ -113,3 +115,14 @@ class SplitValues(list[Any]):
             or not (is_parsed_later or field in self._line_names or self.is_from_line(content))
         }
         return [bare | {name: first}, *(repeated | {name: part} for part in others)]
+
+    def _name_of_text(self, value: dict[str, Any]) -> str:
+        """The field for the pieces. If a transform has renamed the text, that is the longest one with a new name."""
+        if self._text_field in value or not self._texts:
+            return self._text_field
+        lengths = {
+            name: len(content)
+            for name, content in value.items()
+            if type(content) is str and len(content) > _REPEATED_FIELD_BYTES and name not in self._line_names
+        }
+        return max(lengths, key=lengths.__getitem__, default=self._text_field)

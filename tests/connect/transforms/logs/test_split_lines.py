@@ -269,3 +269,20 @@ def test_a_long_quoted_cell_is_filtered_whole_or_warned_of(
     keep = settings_of("Keep", {"condition": "severity >= 'error'"})
     text = b"".join(written(tmp_path / "a", {"parser": "csv", "line.max.bytes": str(limit)}, keep))
     assert (text.count(b"Tree.walk") >= 20_000, "a multiline record of" in caplog.text) == (is_whole, not is_whole)
+
+
+@pytest.mark.parametrize("redacts", [False, True])
+def test_the_pieces_of_a_filtered_line_keep_the_new_name_of_its_message(redacts: bool, tmp_path: Path) -> None:
+    (tmp_path / "a").write_text(json.dumps({"level": "error", "msg": "ann@example.org " + "word " * 5000}) + "\n")
+    transforms = {
+        "transforms": "drop,redact,rename" if redacts else "drop,rename",
+        "transforms.drop.type": "Drop",
+        "transforms.drop.condition": "severity == 'debug'",
+        "transforms.rename.type": "RenameFields",
+        "transforms.rename.renames": "message:body",
+    } | ({"transforms.redact.type": "Redact", "transforms.redact.patterns": "email"} if redacts else {})
+    values = written(tmp_path / "a", {"parser": "json", "record.max.bytes": str(MOST)}, transforms)
+    pieces = list(map(json.loads, values))
+    assert len(pieces) > 1
+    assert all(piece["severity"] == "error" and "message" not in piece for piece in pieces)
+    assert "".join(piece["body"] for piece in pieces).count("word") == 5000
