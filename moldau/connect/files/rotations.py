@@ -247,6 +247,10 @@ class RotationSearch:
         """Whether equal content is enough. Other programs' live logs can begin with the same lines."""
         if not self._names or not self.path_exists:
             return False
+        folder = os.path.dirname(path)
+        namesakes = {os.path.join(folder, name) for name in self._originals} - {self._key, self._target}
+        if not self._is_beside(path) and any(namesake in self._listings.of(folder).files for namesake in namesakes):
+            return False  # it is a rotation of that folder's own log
         return _looks_archived(path, self._target) and self._positions[self._names[-1]].end >= _SHORTEST_PROOF
 
     def _claim(self, path: str, names: list[str], *, quiet: bool = False) -> None:

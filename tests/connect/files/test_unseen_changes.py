@@ -123,3 +123,15 @@ def test_a_compressed_rotation_that_arrives_late_gives_its_last_lines(folder: Fo
     assert folder.follower is not None
     assert folder.follower.notices.left_out == {}
     assert folder.read(100, 200) == []
+
+
+def test_the_rotation_of_another_folders_log_with_the_same_start_is_not_read(folder: Folder) -> None:
+    folder.write("a.log", f"{FIRST}\n", 1)
+    folder.start()
+    assert folder.read(2) == [FIRST]
+    (folder.path / "../other").mkdir()
+    folder.write("../other/a.log.1.gz", f"{FIRST}\ntheirs\n", 3)
+    folder.write("../other/a.log", "theirs too\n", 4)
+    folder.write("a.log", "ours\n", 4, by_rename=True)
+    folder.start()
+    assert folder.read(5, 6, 7, 100) == ["ours"]
