@@ -18,6 +18,8 @@ import pytest
 
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
+from moldau.core.base.files import OsFiles
+from moldau.streams.state import snapshot_file
 from tests.conftest import Result
 from tests.support.brokers.broker_under_test import chosen
 from tests.support.scale import amount
@@ -95,7 +97,8 @@ def test_large_state_survives_kill_9_and_comes_back_from_snapshots(budget: int, 
                     lambda found, starts=kill + 1: (
                         found == expected
                         and len(begun(log)) == starts
-                        and len(list(state.rglob("*.snapshot"))) == PARTITIONS
+                        and len(offsets := saved_offsets(state)) == PARTITIONS
+                        and sum(offsets) >= groups  # the first snapshots may have only a part of the groups
                     )
                 )
                 if kill < kills:
@@ -111,6 +114,11 @@ def test_large_state_survives_kill_9_and_comes_back_from_snapshots(budget: int, 
     assert len(starts) == kills + 1, log.read_text()
     # What was changed behind the snapshot was read, not the whole changelog.
     assert all(found == PARTITIONS and read < groups / 2 for found, read in starts[1:]), f"seed {seed}: {starts}"
+
+
+def saved_offsets(state: Path) -> list[int]:
+    """The changelog offset of each snapshot."""
+    return [snapshot_file.load(OsFiles(), str(path))[0].offset for path in state.rglob("*.snapshot")]
 
 
 def begun(log: Path) -> list[tuple[int, int]]:
