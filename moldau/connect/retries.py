@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 
 from moldau.connect.batching import TargetUnavailable
-from moldau.worker.backoff import Backoff
+from moldau.core.base.backoff import Backoff
 
 
 class RetryPolicy:

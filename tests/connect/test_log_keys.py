@@ -14,7 +14,7 @@ from moldau.connect.runtime.source.source_conversion import SourceConversion
 from moldau.connect.runtime.tasks import WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.web.elasticsearch import ElasticsearchSink
-from moldau.worker.backoff import Backoff
+from moldau.core.base.backoff import Backoff
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.fake_search import FakeSearch
 from tests.support.apps.log_transforms import settings_of

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
+from moldau.core.base.backoff import Backoff
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.eventstore import MemoryLog, Projection, Store, Subscription
 from moldau.eventstore.logs.log import EventPage
 from moldau.eventstore.projections import runner
 from moldau.eventstore.projections.database import DatabaseUnavailable
-from moldau.worker.backoff import Backoff
 from tests.support.apps.accounts import EVENTS, Deposited
 
 

@@ -23,8 +23,8 @@ from moldau.connect.cluster.config_state import ConfigState, TopicRecord
 from moldau.connect.cluster.membership import Membership
 from moldau.connect.cluster.topic_log import TopicLog
 from moldau.connect.runtime.views import StorageUnavailable
+from moldau.core.base.backoff import Backoff
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, MoldauError
-from moldau.worker.backoff import Backoff
 
 _TRANSACTION_TIMEOUT_MS = 10_000
 _CONTENTION_S = 30.0  # how long a writer retries while others fence it

@@ -32,7 +32,7 @@ from moldau.connect.runtime.config import validate_config
 from moldau.connect.runtime.source.division import divide, fence_tasks, producer_connection
 from moldau.connect.runtime.tasks import TaskState, summary, trace_of
 from moldau.connect.settings import BadSettings
-from moldau.worker.backoff import Backoff
+from moldau.core.base.backoff import Backoff
 
 logger = logging.getLogger("moldau.connect")
 

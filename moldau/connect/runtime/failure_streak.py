@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from moldau.client.pipeline.model import RecordPosition
 from moldau.connect.records import Offsets, TopicPartition
-from moldau.worker.backoff import Backoff
+from moldau.core.base.backoff import Backoff
 
 STABLE_S = 30.0
 

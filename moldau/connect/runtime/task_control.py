@@ -14,7 +14,7 @@ from moldau.connect.runtime.sink.sink_task import SinkTask
 from moldau.connect.runtime.source.bulk_source_task import run_source
 from moldau.connect.runtime.tasks import WorkerTask, summary
 from moldau.connect.runtime.worker_settings import WorkerSettings
-from moldau.worker.backoff import Backoff
+from moldau.core.base.backoff import Backoff
 from moldau.worker.tracing import tracer_from_environment
 
 logger = logging.getLogger("moldau.connect")

@@ -23,9 +23,9 @@ from moldau.connect.connector import Connector, TaskResource
 from moldau.connect.records import Offsets
 from moldau.connect.runtime.failure_streak import STABLE_S, FailureStreak
 from moldau.connect.settings import BadSettings
+from moldau.core.base.backoff import Backoff
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.security.redaction import Redactor
-from moldau.worker.backoff import Backoff
 from moldau.worker.failures import RECENT_MAX, fatal_error, reported_error
 from moldau.worker.shutdown import ShutdownFlag
 

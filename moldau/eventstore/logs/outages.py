@@ -7,9 +7,9 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from moldau.client.errors import NotFound, TlsFailed, Unreachable
+from moldau.core.base.backoff import Backoff
 from moldau.core.base.errors import KafkaError
 from moldau.eventstore.errors import Conflict, KeysUnavailable
-from moldau.worker.backoff import Backoff
 
 _FIRST_PAUSE_S = 0.02
 _LONGEST_PAUSE_S = 0.25  # adds to the time that an election takes

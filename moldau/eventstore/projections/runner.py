@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from moldau.client.errors import Unreachable
 from moldau.client.pipeline.model import RecordPosition
+from moldau.core.base.backoff import Backoff
 from moldau.core.base.errors import MoldauError
 from moldau.eventstore.errors import EventsDeleted, StoreError
 from moldau.eventstore.feed import EventFeed
@@ -26,7 +27,6 @@ from moldau.eventstore.projections.progress import Progress, estimate
 from moldau.eventstore.projections.view_database import ViewDatabase
 from moldau.eventstore.records import Batch, Recorded
 from moldau.eventstore.store import Store
-from moldau.worker.backoff import Backoff
 from moldau.worker.failures import caused_by
 from moldau.worker.user_code import sync_result
 

@@ -12,11 +12,11 @@ from msgspec import structs
 
 from moldau.client.errors import Unreachable
 from moldau.client.pipeline.model import RecordPosition
+from moldau.core.base.backoff import Backoff
 from moldau.eventstore.errors import KeyMissing, KeysUnavailable, StoreError, UnknownEvent
 from moldau.eventstore.subscriptions.context import RunContext
 from moldau.eventstore.subscriptions.parking import OWNER_KEY, Ledger, Owner, Parked, parked_in
 from moldau.eventstore.writing.arguments import new_id
-from moldau.worker.backoff import Backoff
 from moldau.worker.failures import printable, reported_error
 from moldau.worker.user_code import describe_user_error
 

@@ -15,6 +15,7 @@ from uuid import UUID
 from msgspec import structs
 
 from moldau.client.errors import NotFound
+from moldau.core.base.backoff import Backoff
 from moldau.core.base.errors import MoldauError
 from moldau.eventstore.errors import StoreError
 from moldau.eventstore.events.personal import Forgotten
@@ -33,7 +34,6 @@ from moldau.eventstore.subscriptions.partition import Handling, PartitionWorker,
 from moldau.eventstore.subscriptions.processes.step_log import PROCESSES_SUFFIX
 from moldau.eventstore.subscriptions.status import PartitionReport, SubscriptionStatus
 from moldau.eventstore.writing.arguments import text_of
-from moldau.worker.backoff import Backoff
 
 logger = logging.getLogger("moldau.eventstore")
 

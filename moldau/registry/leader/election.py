@@ -19,6 +19,7 @@ from confluent_kafka import Consumer, KafkaException
 from moldau.client.config import Connection
 from moldau.client.diagnostics.tenant_limits import with_limit_note
 from moldau.client.net.tls_renewal import TlsWatch
+from moldau.core.base.backoff import Backoff
 from moldau.core.base.errors import ErrorCode, MoldauError
 from moldau.registry import errors
 from moldau.registry.changes.schema_changes import RegistryDecision, leader_record
@@ -26,7 +27,6 @@ from moldau.registry.errors import RegistryError
 from moldau.registry.leader.confluent_group import ConfluentGroup
 from moldau.registry.store.topic import RegistryView, SchemasTopic, read_to_end
 from moldau.registry.store.writer import NotWritten, SchemasWriter, WriteOutcomeUnknown
-from moldau.worker.backoff import Backoff
 
 logger = logging.getLogger("moldau.registry")
 

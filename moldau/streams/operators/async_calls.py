@@ -19,6 +19,7 @@ from typing import Any
 import numpy as np
 import polars as pl
 
+from moldau.core.base.backoff import Backoff
 from moldau.streams.columnar.batch import CHANGE, ChangeKind
 from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.topology import function_name, needs_retractions
@@ -27,7 +28,6 @@ from moldau.streams.engine.user_loop import UserLoop
 from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.ordered_buffer import held_back
 from moldau.streams.state.row_queue import RowQueue
-from moldau.worker.backoff import Backoff
 
 _STARTED_MAX = 4096  # records of a partition, unless the concurrency needs more
 _FIRST_WAIT_S, _LONGEST_WAIT_S = 0.1, 10.0

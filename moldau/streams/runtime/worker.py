@@ -24,6 +24,7 @@ from moldau.client.diagnostics.tenant_limits import with_limit_note
 from moldau.client.errors import TlsFailed, Unreachable
 from moldau.client.pipeline.model import PipelineError
 from moldau.client.producer.batch_limit import batch_settings
+from moldau.core.base.backoff import Backoff
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.serialization.copy_origin import OriginMarker
 from moldau.streams.dsl.plan import ExecutionPlan
@@ -46,7 +47,6 @@ from moldau.streams.runtime.transaction_timeout import TransactionTimeout
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.snapshot_manager import StateSnapshotManager
 from moldau.streams.state.state_dir import remove_abandoned_spills
-from moldau.worker.backoff import Backoff
 from moldau.worker.failures import reported_error
 from moldau.worker.shutdown import ShutdownFlag
 from moldau.worker.tracing import tracer_from_environment

@@ -22,11 +22,11 @@ from moldau.connect.runtime.config import validate_config
 from moldau.connect.runtime.source.source_conversion import SourceConversion
 from moldau.connect.runtime.tasks import WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
+from moldau.core.base.backoff import Backoff
 from moldau.serialization.errors import SchemaRejected
 from moldau.serialization.registry_client import RegistryClient
 from moldau.serialization.structs.json_derivation import json_schema
 from moldau.serialization.wire_format import prefix
-from moldau.worker.backoff import Backoff
 from tests.support.registry.confluent_serdes import CONVERTERS, deserialized, serialized
 
 New = Callable[..., Converter]

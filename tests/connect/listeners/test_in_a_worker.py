@@ -28,7 +28,7 @@ from moldau.connect.runtime.tasks import TaskState, WorkerTask, trace_of
 from moldau.connect.runtime.views import task_view
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.settings import BadSettings
-from moldau.worker.backoff import Backoff
+from moldau.core.base.backoff import Backoff
 from tests.support.apps.connect_rig import ConnectRig, until
 from tests.support.apps.listener_rig import connect, is_listening, listening, post
 from tests.support.brokers.moldau_broker import MoldauBroker

@@ -11,7 +11,7 @@ from moldau.client.pipeline.model import RecordPosition
 from moldau.connect.records import TopicPartition
 from moldau.connect.runtime.failure_streak import FailureStreak
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, TaskFenced, TaskState, WorkerTask
-from moldau.worker.backoff import Backoff
+from moldau.core.base.backoff import Backoff
 from moldau.worker.failures import caused_by
 
 

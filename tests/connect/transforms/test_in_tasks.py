@@ -20,8 +20,8 @@ from moldau.connect.runtime.config import validate_config
 from moldau.connect.runtime.source.source_conversion import SourceConversion
 from moldau.connect.runtime.tasks import WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
+from moldau.core.base.backoff import Backoff
 from moldau.serialization.errors import RegistryUnavailable
-from moldau.worker.backoff import Backoff
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.transform_functions import Remembering
 from tests.support.wire.topic_admin import make_topic

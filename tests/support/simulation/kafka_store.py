@@ -10,13 +10,13 @@ from dataclasses import dataclass, field
 from random import Random
 
 from moldau.client.errors import Unreachable
+from moldau.core.base.backoff import Backoff
 from moldau.eventstore.errors import Conflict, StreamCorrupt
 from moldau.eventstore.logs.kafka.group_batch import encode_group
 from moldau.eventstore.logs.kafka.intent_writer import IntentWriter, Transactions
 from moldau.eventstore.logs.kafka.planning import Plan
 from moldau.eventstore.logs.local_streams import LocalStreams
 from moldau.eventstore.logs.log import EncodedEvent, StoredEvent, StreamQuery, StreamWrite
-from moldau.worker.backoff import Backoff
 from tests.support.simulation.kafka_transactions import (
     ModelKafka,
     ModelSource,

@@ -24,6 +24,7 @@ from unittest.mock import patch
 from moldau.client.errors import NotFound, Unreachable
 from moldau.client.events import producer_pool
 from moldau.client.net.async_broker_connection import AsyncBrokerConnection
+from moldau.core.base import backoff
 from moldau.core.base.errors import KafkaError
 from moldau.core.net.node_client import NodeAddress, RequestFailure
 from moldau.core.protocol import codec
@@ -33,7 +34,6 @@ from moldau.core.protocol.messages.produce import ProduceRequest
 from moldau.core.protocol.schema import schema_of
 from moldau.eventstore import Conflict, Recorded, Store, StoreError
 from moldau.eventstore.writing import retries, transaction_runner
-from moldau.worker import backoff
 from tests.support.apps import bank
 from tests.support.virtual_cluster.clients import LISTENER, PORT, Broken
 from tests.support.virtual_cluster.cluster_simulation import NOW_MS, World, _disturb

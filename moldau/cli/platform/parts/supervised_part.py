@@ -11,7 +11,7 @@ from enum import StrEnum
 from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest
 from moldau.cli.platform.parts.part_process import PartProcess
 from moldau.cli.platform.platform_file import SupervisorConfig
-from moldau.worker.backoff import Backoff
+from moldau.core.base.backoff import Backoff
 
 _STABLE_S = 10.0  # a process that has run this long did not fail for the same reason as the one before
 

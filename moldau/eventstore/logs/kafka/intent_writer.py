@@ -18,13 +18,13 @@ from dataclasses import dataclass
 from typing import Protocol, TypeVar
 
 from moldau.client.errors import NotFound, Unreachable
+from moldau.core.base.backoff import Backoff
 from moldau.core.base.errors import KafkaError, MoldauError
 from moldau.eventstore.errors import StoreError
 from moldau.eventstore.logs.kafka.group_batch import encode_group
 from moldau.eventstore.logs.kafka.planning import Ends, Plan, WriteRequest, plan_group
 from moldau.eventstore.logs.local_streams import LocalStreams
 from moldau.eventstore.logs.log import EncodedEvent, StreamWrite
-from moldau.worker.backoff import Backoff
 
 GROUP_BYTES = 512 << 10  # half of Kafka's default `message.max.bytes`; one request may be larger
 _RECORD_OVERHEAD = 200  # headers, generously

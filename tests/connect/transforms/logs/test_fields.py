@@ -24,7 +24,7 @@ from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.transforms import Record
 from moldau.connect.transforms.chain import Chain
 from moldau.connect.transforms.registry import build_steps
-from moldau.worker.backoff import Backoff
+from moldau.core.base.backoff import Backoff
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.log_transforms import as_batch, chain_of, one_by_one, settings_of
 from tests.support.apps.transform_functions import Remembering

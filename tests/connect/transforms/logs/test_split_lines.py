@@ -18,7 +18,7 @@ from moldau.connect.runtime.source.source_conversion import SourceConversion
 from moldau.connect.runtime.tasks import WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.transforms import Record
-from moldau.worker.backoff import Backoff
+from moldau.core.base.backoff import Backoff
 from tests.support.apps.listener_rig import PATIENCE_S, connect
 from tests.support.apps.log_transforms import batches_of, chain_of, one_by_one, settings_of
 from tests.support.brokers.ports import free_port

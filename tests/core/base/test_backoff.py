@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.worker.backoff import Backoff
+from moldau.core.base.backoff import Backoff
 
 
 def test_waits_double_up_to_the_bound() -> None:
