@@ -5,9 +5,12 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import ErrorCode
+from moldau.core.base.options import parse
+from moldau.core.log.config import LogConfig
 from moldau.core.log.producer_state.state_manager import SEQUENCE_MASK, ProducerStateManager
 from moldau.core.protocol.batch import ProducerSequence, Record, build_batch
 from moldau.core.replication.append.rejected_batches import ENTRIES_MAX, RETENTION_MS, RejectedBatches
+from tests.support.log.log_rig import LogRig
 
 NONE, REFUSED = None, ErrorCode.NOT_ENOUGH_REPLICAS
 
@@ -102,10 +105,16 @@ def test_only_what_comes_again_is_waited_for() -> None:
     assert not batches
 
 
-def test_a_topic_whose_records_name_their_versions_may_have_gaps() -> None:
-    states = ProducerStateManager()
-    states.gaps = True
-    assert not refused(0, known=states)
+@pytest.mark.parametrize("altered", [False, True], ids=["created", "altered"])
+@pytest.mark.parametrize(("condition", "expected"), [("none", REFUSED), ("key-version", NONE)])
+def test_a_batch_waits_for_a_rejected_one_unless_the_topic_has_an_append_condition(
+    condition: str, expected: ErrorCode | None, *, altered: bool
+) -> None:
+    rig = LogRig()
+    if altered:
+        rig.log(config=parse(LogConfig, {"moldau.append.condition": "key-version" if condition == "none" else "none"}))
+    producers = rig.log(config=parse(LogConfig, {"moldau.append.condition": condition})).producers
+    assert verdict(refused(0, known=producers), batch(1), producers) == expected
 
 
 def test_it_is_forgotten_in_time_and_takes_little_room() -> None:

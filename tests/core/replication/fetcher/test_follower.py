@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.log.config import PAGE_CACHE, LogConfig
+from moldau.core.log.config import LogConfig
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.protocol.messages.fetch import EpochEndOffset, PartitionData
 from moldau.core.replication.fetcher.follower import Follower
@@ -59,15 +59,6 @@ def test_records_are_taken_and_settled_once_they_are_on_the_disk() -> None:
     assert stored(follower.log) == given
     asked = follower.ask(100)
     assert (asked.fetch_offset, asked.last_fetched_epoch) == (4, 5)
-
-
-def test_page_cache_topics_are_settled_once_written() -> None:
-    copy = Copy(LogConfig(durability=PAGE_CACHE))
-    copy.follower.take(data(batches(1)[0]))
-    assert not copy.follower.settled
-    copy.rig.turn()
-    assert copy.follower.settled
-    assert copy.settled
 
 
 def test_the_watermark_comes_from_the_leader_and_never_beyond_the_own_log() -> None:

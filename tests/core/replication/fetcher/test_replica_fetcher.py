@@ -11,6 +11,7 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.log import async_truncation
+from moldau.core.log.config import PAGE_CACHE, LogConfig
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.net.node_client import RequestFailure
 from moldau.core.protocol.messages.fetch import (
@@ -51,8 +52,8 @@ class Copies:
             lambda follower: None if follower.caught_up else self.throttle,
         )
 
-    def follow(self, index: int = 0) -> Follower:
-        follower = Follower(self.rig.log("orders", index), 2, 5, internal=False, committed=0, renew=self.renew)
+    def follow(self, index: int = 0, config: LogConfig | None = None) -> Follower:
+        follower = Follower(self.rig.log("orders", index, config), 2, 5, internal=False, committed=0, renew=self.renew)
         self.stream.add(follower)
         self.stream.maybe_fetch()
         return follower
@@ -122,6 +123,18 @@ def test_the_next_request_leaves_once_the_last_records_are_on_the_disk() -> None
     copies.rig.settle()
     assert copies.asked() == {0: 1}
     assert (copies.request().session_id, copies.request().session_epoch) == (SESSION, 1)
+
+
+def test_a_page_cache_topic_is_acknowledged_once_written_and_survives_a_kill() -> None:
+    copies = Copies()
+    follower = copies.follow(config=LogConfig(durability=PAGE_CACHE))
+    copies.answer(data(records=batch()))
+    assert not copies.sent, "the next fetch would acknowledge a record that is only in memory"
+    copies.rig.turn()
+    assert copies.asked() == {0: 1}
+    assert follower.log.synced_offset == 0
+    copies.rig.kill()
+    assert stored(copies.rig.log()) == [batch()]
 
 
 def test_a_position_is_named_again_when_the_leader_may_have_another_one() -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fnmatch
 import re
 from pathlib import Path
 
@@ -65,15 +66,10 @@ DASHBOARDS = words(
     """
 )
 
-# What goes on between voters: there is one.
-BETWEEN_VOTERS = {
-    "kafka_server_raftchannelmetrics_incoming_byte_total",
-    "kafka_server_raftchannelmetrics_outgoing_byte_total",
-    "kafka_server_raftchannelmetrics_request_total",
-    "kafka_server_raftchannelmetrics_response_total",
-    "kafka_server_raftmetrics_fetch_records_rate",
-}
 
-
-def test_dashboards_for_apache_kafka_find_their_names() -> None:
-    assert DASHBOARDS - {metric.name for metric in definitions.ALL} == BETWEEN_VOTERS
+def test_each_metric_of_common_dashboards_is_exported_or_documented_as_missing() -> None:
+    (passage,) = re.findall(r"^- \*\*Not exported:\*\*(.*?)^- ", PAGE.read_text(), re.MULTILINE | re.DOTALL)
+    documented = {
+        name for pattern in re.findall(r"`(kafka_[a-z_*]+)`", passage) for name in fnmatch.filter(DASHBOARDS, pattern)
+    }
+    assert DASHBOARDS - {metric.name for metric in definitions.ALL} == documented
