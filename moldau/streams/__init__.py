@@ -1,10 +1,16 @@
-"""Stream processing over topics: filters, functions, windows and tables, exactly once.
+"""Stream processing over topics: filters, functions, windows, joins and tables, exactly once.
 
-    app = App("top-pages")
-    views = app.stream("views", value=View, timestamp="at")
-    views.group_by("page").window(tumbling(timedelta(minutes=1))).aggregate("views-per-minute", n=count()).to("counts")
+Start with `App`, and test a program with `TestDriver`. Importing this package loads no columnar library; running a
+program does.
 
-Importing this package loads no columnar library; running a program does.
+Example:
+    The examples of this package assume that its names are imported, and use these definitions:
+
+    >>> from datetime import timedelta
+    >>> import msgspec
+    >>> class Order(msgspec.Struct):
+    ...     customer: str
+    ...     cents: int
 """
 
 from __future__ import annotations

@@ -10,7 +10,11 @@ from moldau.core.base.extras import install_command
 
 
 class TaskFailed(MoldauError):
-    """A record cannot be processed. The message gives its topic, partition and offset."""
+    """A record cannot be processed, so the program has stopped.
+
+    The message gives the record's topic, partition and offset. To continue after such records, pass `errors="skip"` or
+    `dead_letters` to `App.stream`.
+    """
 
 
 class KeysMoved(MoldauError):
@@ -25,7 +29,7 @@ class KeysMoved(MoldauError):
 
 
 class TableUnavailable(MoldauError):
-    """A query of a whole table has failed, because of a rebalance or an unreachable process. It may be retried."""
+    """A query of a whole table has failed, because of a rebalance or an unreachable process. You can retry it."""
 
 
 class ProcessFailed(MoldauError):
@@ -33,7 +37,14 @@ class ProcessFailed(MoldauError):
 
 
 class StateMismatch(MoldauError):
-    """Stored state does not fit the program."""
+    """The stored state does not fit the program, for example because a table's aggregates have changed.
+
+    Give the table another name, or delete the state with `moldau streams reset`.
+
+    Args:
+        table: The name of the table.
+        reason: What does not fit.
+    """
 
     def __init__(self, table: str, reason: str) -> None:
         super().__init__(
@@ -73,7 +84,7 @@ class NotCopartitioned(MoldauError):
 
 
 class MissingExtra(MoldauError):
-    """The `streams` extra is not installed."""
+    """The `streams` extra is not installed. It is needed to run a program, but not to define one."""
 
 
 def require_streams_extra() -> None:

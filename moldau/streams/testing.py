@@ -40,6 +40,16 @@ GivenHeaders = Mapping[str, str | bytes | None] | Sequence[tuple[str, str | byte
 
 
 class DriverRecord(NamedTuple):
+    """A record that `TestDriver.read` returns.
+
+    Attributes:
+        key: The encoded key, or None.
+        value: The encoded value, or None for a tombstone.
+        timestamp: The record timestamp in epoch milliseconds.
+        partition: The partition that the record was written to.
+        headers: The headers, as pairs of name and value.
+    """
+
     key: bytes | None
     value: bytes | None
     timestamp: int
@@ -47,11 +57,15 @@ class DriverRecord(NamedTuple):
     headers: Sequence[tuple[str, str | bytes | None]] = ()
 
     def json(self) -> Any:
-        """The value, decoded."""
+        """Return the value as plain JSON data, such as a dict, whatever the topic's format. A tombstone gives None."""
         return None if self.value is None else msgspec.json.decode(self.value)
 
     def decode(self, kind: Any) -> Any:
-        """The value as a `kind`, such as a msgspec.Struct."""
+        """Return the value as an instance of a type, whatever the topic's format. A tombstone gives None.
+
+        Args:
+            kind: The type, such as a `msgspec.Struct`.
+        """
         return None if self.value is None else ValueSerde(value_type(kind), is_external=True).decode([self.value])[0]
 
 
@@ -76,15 +90,41 @@ class FormattedRecord(DriverRecord):
 
 
 class TestDriver:
-    """`partitions`: the partition count of every topic. `now_ms`: the initial time.
+    """Runs a stream program in a test, with topics in memory and a clock that the test controls.
 
-    Records may run ahead of the clock without `advance`: any distance if `now_ms` is not given, else in steps of up to
-    the stream's `ahead`. Without `now_ms`, a partition without records is idle at once. With `strict_clock` both are
-    treated as on a cluster.
+    It uses the same engine as a running program, but needs no broker. Schemas are registered in memory, whatever the
+    program's registry settings say.
 
-    State beyond `memory_bytes` spills to a temporary directory; 0 spills all state at each commit.
+    By default, it is more lenient about time than a cluster. Record timestamps may run ahead of its clock without
+    `advance`: by any amount, or in steps of up to the stream's `ahead` if `now_ms` is given. Without `now_ms`, a
+    partition without records is idle at once.
 
-    Schemas are registered in memory, whatever the program's registry settings say.
+    Args:
+        app: The program. Add all its steps before you create the driver.
+        partitions: The number of partitions of every topic.
+        now_ms: The clock's initial time in epoch milliseconds. The default is 1,700,000,000,000.
+        strict_clock: Whether to treat future timestamps and empty partitions as a cluster does.
+        memory_bytes: The memory budget for state. More state spills to a temporary directory; with 0, all state spills
+            at each commit.
+
+    Attributes:
+        now_ms: The clock's current time in epoch milliseconds.
+
+    Raises:
+        ValueError: The program has no input, or its steps do not fit together.
+
+    Example:
+        >>> app = App("shop")
+        >>> orders = app.stream("orders", value=Order)
+        >>> hourly = orders.group_by("customer").window(tumbling(timedelta(hours=1)))
+        >>> hourly.aggregate("hourly", cents=sum("cents")).to("hourly")
+        >>> driver = TestDriver(app)
+        >>> driver.send("orders", Order("ann", 250))
+        >>> driver.read("hourly")  # the window is still open
+        []
+        >>> driver.advance(timedelta(hours=2))
+        >>> [(record.key, record.json()["cents"]) for record in driver.read("hourly")]
+        [(b'ann', 250)]
     """
 
     __test__ = False  # not a test class for pytest
@@ -123,7 +163,7 @@ class TestDriver:
 
     @property
     def dropped(self) -> Mapping[str, int]:
-        """The number of dropped records, by reason."""
+        """The number of records dropped since the last start, by reason, such as "late" or "broken"."""
         return {reason: number for reason, number in self._engine.dropped.items() if number}
 
     def send(
@@ -136,9 +176,20 @@ class TestDriver:
         partition: int = -1,
         headers: GivenHeaders = (),
     ) -> None:
-        """Write a record and process it. Bytes are written as they are, and other values in the topic's format.
+        """Write a record to a topic, and process all pending records.
 
-        A struct brings its own schema, so an older version of a class tests how the program reads old records.
+        Args:
+            topic: The name of the topic.
+            value: The value, or None for a tombstone. Bytes are written as they are, and other values in the topic's
+                format. A struct is written with its own schema, so an older version of a class tests how the program
+                reads old records.
+            key: The record key. A string is written as UTF-8.
+            at: The record timestamp in epoch milliseconds. The default is the clock's time.
+            partition: The partition. By default, it is chosen by the key, and is 0 for a record without one.
+            headers: The headers, as a mapping or as pairs.
+
+        Raises:
+            TaskFailed: A record cannot be processed, and its stream has neither `errors="skip"` nor `dead_letters`.
         """
         self.put(topic, value, key=key, at=at, partition=partition, headers=headers)
         self.run()
@@ -153,13 +204,36 @@ class TestDriver:
         partition: int = -1,
         headers: GivenHeaders = (),
     ) -> None:
-        """Write a record. The next `run`, `send` or `advance` processes all pending records as a batch."""
+        """Write a record to a topic without processing it.
+
+        The next `run`, `send` or `advance` processes all pending records as one batch.
+
+        Args:
+            topic: The name of the topic.
+            value: The value, or None for a tombstone. Bytes are written as they are, and other values in the topic's
+                format. A struct is written with its own schema, so an older version of a class tests how the program
+                reads old records.
+            key: The record key. A string is written as UTF-8.
+            at: The record timestamp in epoch milliseconds. The default is the clock's time.
+            partition: The partition. By default, it is chosen by the key, and is 0 for a record without one.
+            headers: The headers, as a mapping or as pairs.
+        """
         data = value if value is None or isinstance(value, bytes) else self._encoded(topic, value)
         pairs: Headers = [*unpack_headers(pack_headers(headers.items() if isinstance(headers, Mapping) else headers))]
         self._write(topic, key.encode() if isinstance(key, str) else key, data, at, partition, pairs)
 
     def advance(self, time: timedelta) -> None:
-        """Advance the clock without new records."""
+        """Process the pending records, and then move the clock forward.
+
+        This lets partitions become idle, so that windows close and timers fire.
+
+        Args:
+            time: How far to move the clock.
+
+        Raises:
+            TaskFailed: A record cannot be processed, and its stream has neither `errors="skip"` nor `dead_letters`.
+            ValueError: The time is negative.
+        """
         self.run()
         passed_ms = milliseconds(time, "time")
         self.now_ms += passed_ms
@@ -168,7 +242,11 @@ class TestDriver:
         self.run()
 
     def run(self) -> None:
-        """Process all pending records."""
+        """Process all pending records, and commit the results.
+
+        Raises:
+            TaskFailed: A record cannot be processed, and its stream has neither `errors="skip"` nor `dead_letters`.
+        """
         self._clock.now_ms = self.now_ms
         while True:
             worked = False
@@ -196,15 +274,19 @@ class TestDriver:
                 return
 
     def restart(self) -> None:
-        """Simulate a restart: restore state from snapshots and changelogs, and resume at the committed offsets."""
+        """Simulate a restart of the program.
+
+        State is restored from the changelogs, and from snapshots if `save` was called. Processing resumes at the
+        committed offsets.
+        """
         self._start()
 
     def close(self) -> None:
-        """End the program's lifespans, and the event loop of its `async def` functions."""
+        """Finish the program's lifespan functions, and stop the event loop of its async functions."""
         self._clock.user_loop.close()
 
     def save(self) -> None:
-        """Take snapshots of the state for the next `restart`."""
+        """Take snapshots of the state, from which later calls of `restart` restore it."""
         for place, state in self._engine.states().items():
             taken = state.snapshot()
             spilled = ""
@@ -217,7 +299,11 @@ class TestDriver:
             self._saved[place] = LoadedSnapshot(taken.offset, taken.times, list(taken.frames()), spilled)
 
     def read(self, topic: str) -> list[DriverRecord]:
-        """The records written to a topic since the last call, in write order."""
+        """Return the records that were written to a topic since the last call for it, in the order of writing.
+
+        Args:
+            topic: The name of the topic. A topic that nothing has written to gives an empty list.
+        """
         records = self._order.get(topic, [])
         begin = self._read.get(topic, 0)
         self._read[topic] = len(records)

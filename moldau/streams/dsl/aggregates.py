@@ -22,25 +22,48 @@ _NUMBERS = ("int", "float", "decimal")
 
 
 class Accumulator(Protocol):
-    """A user-defined aggregate. The return annotations of `create` and `result` give the types of state and result.
+    """The methods that your own aggregate function needs; see `accumulate` for an example.
 
-    It may also have `retract(state, value) -> state`, which undoes `add`; results that are updated need that.
+    The return annotations of `create` and `result` are required: they give the types of the state and the result.
+    Values are added in any order, and possibly to states that are then discarded, so the methods must have no side
+    effects. To aggregate results that can be updated, such as those of a table, also define `retract(state, value)`,
+    which undoes `add` and returns the state.
     """
 
     def create(self) -> Any:
-        """The state of no values. It is stored as JSON."""
+        """Return the state of a group without values. States are stored as JSON."""
 
-    def add(self, state: Any, value: Any, /) -> Any: ...
+    def add(self, state: Any, value: Any, /) -> Any:
+        """Return the state after one more value.
+
+        Args:
+            state: The state so far.
+            value: The value to add.
+        """
 
     def merge(self, state: Any, other: Any, /) -> Any:
-        """The state of the values of both."""
+        """Return the state that combines the values of two states.
 
-    def result(self, state: Any, /) -> Any: ...
+        Args:
+            state: The state of some of a group's values.
+            other: The state of other values of the same group.
+        """
+
+    def result(self, state: Any, /) -> Any:
+        """Return the column's value for a state.
+
+        Args:
+            state: The state of all values of the group.
+        """
 
 
 @dataclass(frozen=True, slots=True)
 class Aggregate:
-    """Created by the function that `kind` names, or by `reduce`. The fields are those functions' arguments."""
+    """The definition of one column of `Grouped.aggregate`.
+
+    Do not create it directly: use a function such as `count`, `sum` or `top`. Its fields hold that function's name and
+    arguments.
+    """
 
     kind: str
     of: Expr | None = None
@@ -67,16 +90,31 @@ class Aggregate:
 
     @property
     def grows(self) -> bool:
-        """Whether its state has an entry for each value."""
+        """Whether the aggregate's state has an entry for each value.
+
+        For internal use.
+        """
         return self.kind in ("count_distinct", "quantile", "collect")
 
     @property
     def passes_values(self) -> bool:
-        """Whether it takes values of any type: those of `of`, or else whole records."""
+        """Whether the aggregate takes values of any type: those of `of`, or else whole records.
+
+        For internal use.
+        """
         return self.kind in _PICKING or self.accumulator is not None
 
     def inferred(self, schema: FieldTypes) -> Aggregate:
-        """With types for the undeclared fields of a dict. Raises TypeError where its use does not decide one."""
+        """Return a copy in which the undeclared fields of a dict have types.
+
+        For internal use.
+
+        Args:
+            schema: The types of the input's fields.
+
+        Raises:
+            TypeError: The type of a field does not follow from its use.
+        """
         for expr in (self.of if self.kind in ("sum", "min", "max") else None, *self.by):
             if isinstance(expr, FieldExpr) and schema[expr.name] is FieldType.ANY:
                 raise TypeError(f"{self!r} needs the type of {expr.name!r}: give it as in col({expr.name!r}, int)")
@@ -89,7 +127,13 @@ class Aggregate:
         )
 
     def needs_rows(self, value: ValueType) -> bool:
-        """Whether it needs whole values, because columns would change what it passes."""
+        """Return whether the aggregate needs whole values, because a conversion to columns would change them.
+
+        For internal use.
+
+        Args:
+            value: The type of the input values.
+        """
         if not self.passes_values:
             return self.kind == "reduce"
         if self.of is None:
@@ -97,14 +141,26 @@ class Aggregate:
         return is_stored_field(self.of, value) and not is_plain(self.value_annotation(value))
 
     def columns(self, value: ValueType) -> list[str]:
-        """The fields that it reads as columns."""
+        """Return the names of the fields that the aggregate reads as columns.
+
+        For internal use.
+
+        Args:
+            value: The type of the input values.
+        """
         needs_rows = self.needs_rows(value)
         exprs = [each for each in (None if needs_rows else self.of, self.where, *self.by) if each is not None]
         is_whole = self.passes_values and self.of is None and not needs_rows
         return [*(name for expr in exprs for name in fields_of(expr)), *(value.schema if is_whole else ())]
 
     def value_annotation(self, value: ValueType) -> Any:
-        """The type of the values that it passes."""
+        """Return the Python type of the values that the aggregate takes.
+
+        For internal use.
+
+        Args:
+            value: The type of the input values.
+        """
         if self.of is None:
             return value.type
         if self.passes_values and is_stored_field(self.of, value):
@@ -112,7 +168,17 @@ class Aggregate:
         return PYTHON_TYPES[type_of(self.of, value.schema)]
 
     def annotation(self, value: ValueType) -> Any:
-        """The Python type of the result. Raises TypeError or ValueError if it cannot be computed over `value`."""
+        """Return the Python type of the aggregate's result.
+
+        For internal use.
+
+        Args:
+            value: The type of the input values.
+
+        Raises:
+            ValueError: A field does not exist.
+            TypeError: An expression does not fit the types of its fields.
+        """
         if self.where is not None and type_of(self.where, value.schema) is not FieldType.BOOL:
             raise TypeError(f"where= needs a condition, but {self.where!r} is not boolean")
         for expr in self.by:
@@ -125,7 +191,17 @@ class Aggregate:
         return each if self.n is None and self.kind != "collect" else list[each]  # type: ignore[valid-type]
 
     def result(self, schema: FieldTypes) -> FieldType:
-        """The type of a computed result. Raises TypeError or ValueError if it cannot be computed over `schema`."""
+        """Return the field type of a computed result.
+
+        For internal use.
+
+        Args:
+            schema: The types of the input's fields.
+
+        Raises:
+            ValueError: A field does not exist.
+            TypeError: An expression does not fit the types of its fields.
+        """
         if self.of is None or self.passes_values:
             return FieldType.INT if self.kind == "count" else FieldType.OTHER
         kind = type_of(self.of, schema)
@@ -139,40 +215,113 @@ class Aggregate:
 
 
 def count(of: str | Expr | None = None, *, where: Expr | None = None) -> Aggregate:
-    """The number of records; with a field or expression, of those where it is not null."""
+    """Count the records of a group.
+
+    Args:
+        of: A field or expression. If it is given, only the records in which it is not null are counted.
+        where: A condition that selects the records for this aggregate. Other aggregates of the table are not affected.
+
+    Returns:
+        A column for `Grouped.aggregate`.
+
+    Example:
+        >>> app = App("shop")
+        >>> orders = app.stream("orders", value=Order)
+        >>> orders.group_all().aggregate("counts", n=count(), large=count(where=col("cents") > 500)).to("counts")
+        >>> driver = TestDriver(app)
+        >>> for order in Order("ann", 250), Order("bob", 900), Order("ann", 50):
+        ...     driver.send("orders", order)
+        >>> driver.read("counts")[-1].json()
+        {'group': 'all', 'n': 3, 'large': 1}
+    """
     return _aggregate("count", of, where)
 
 
 def sum(of: str | Expr, *, where: Expr | None = None) -> Aggregate:
-    """The sum. An integer overflow of 64 bits is an error."""
+    """Add up the values of a group.
+
+    The sum of no values is 0. In a stream, a record that makes a sum of integers exceed 64 bits fails.
+
+    Args:
+        of: The numeric field or expression. Nulls are ignored.
+        where: A condition that selects the records for this aggregate. Other aggregates of the table are not affected.
+
+    Returns:
+        A column for `Grouped.aggregate`.
+    """
     return _aggregate("sum", of, where)
 
 
 def min(of: str | Expr, *, where: Expr | None = None) -> Aggregate:
-    """The minimum; null if all values are null."""
+    """Find the smallest value of a group, or null if it has no values.
+
+    Args:
+        of: The field or expression. Nulls are ignored.
+        where: A condition that selects the records for this aggregate. Other aggregates of the table are not affected.
+
+    Returns:
+        A column for `Grouped.aggregate`.
+    """
     return _aggregate("min", of, where)
 
 
 def max(of: str | Expr, *, where: Expr | None = None) -> Aggregate:
-    """The maximum; null if all values are null."""
+    """Find the largest value of a group, or null if it has no values.
+
+    Args:
+        of: The field or expression. Nulls are ignored.
+        where: A condition that selects the records for this aggregate. Other aggregates of the table are not affected.
+
+    Returns:
+        A column for `Grouped.aggregate`.
+    """
     return _aggregate("max", of, where)
 
 
 def mean(of: str | Expr, *, where: Expr | None = None) -> Aggregate:
-    """The arithmetic mean."""
+    """Compute the arithmetic mean of a group's values as a float, or null if it has no values.
+
+    Args:
+        of: The numeric field or expression. Nulls are ignored.
+        where: A condition that selects the records for this aggregate. Other aggregates of the table are not affected.
+
+    Returns:
+        A column for `Grouped.aggregate`.
+    """
     return _aggregate("mean", of, where)
 
 
 def first(of: str | Expr | None = None, *, n: int | None = None, where: Expr | None = None) -> Aggregate:
-    """The earliest value by timestamp, then partition and offset; without `of` the whole record.
+    """Find the earliest value of a group, ordered by timestamp, then by partition and offset.
 
-    With `n`, a list of the first `n`.
+    Args:
+        of: The field or expression that gives the values. Nulls are ignored. By default, the values are whole records.
+        n: If it is given, the result is a list of the `n` earliest values, starting with the earliest.
+        where: A condition that selects the records for this aggregate. Other aggregates of the table are not affected.
+
+    Returns:
+        A column for `Grouped.aggregate`.
+
+    Raises:
+        ValueError: `n` is less than 1.
     """
     return _aggregate("first", of, where, n=None if n is None else _size(n))
 
 
 def last(of: str | Expr | None = None, *, n: int | None = None, where: Expr | None = None) -> Aggregate:
-    """The latest value, as for `first`. With `n`, a list of the last `n`, the latest first."""
+    """Find the latest value of a group, ordered by timestamp, then by partition and offset.
+
+    Args:
+        of: The field or expression that gives the values. Nulls are ignored. By default, the values are whole records.
+        n: If it is given, the result is a list of the `n` latest values, starting with the latest.
+        where: A condition that selects the records for this aggregate. Other aggregates of the table are not affected.
+
+    Returns:
+        A column for `Grouped.aggregate`.
+
+    Raises:
+        ValueError: `n` is less than 1.
+    """
     return _aggregate("last", of, where, n=None if n is None else _size(n))
 
 
@@ -182,9 +331,31 @@ Order = str | Expr | Sequence[str | Expr] | None
 def top(
     n: int, of: str | Expr | None = None, *, by: Order = None, ties: bool = False, where: Expr | None = None
 ) -> Aggregate:
-    """A list of the `n` values with the highest `by`, the highest first; without `of`, of whole records.
+    """List the highest-ranking values of a group, starting with the highest.
 
-    `by` is `of` by default. Among equals the earlier record wins; `ties` also keeps all that equal the last one.
+    Args:
+        n: The maximum length of the list.
+        of: The field or expression that gives the values. Nulls are ignored. By default, the values are whole records.
+        by: The field or expression to rank by, or a list of them. The default is `of`. Of two equal records, the
+            earlier one comes first.
+        ties: Whether to also keep, beyond `n`, the values that rank equal to the last one.
+        where: A condition that selects the records for this aggregate. Other aggregates of the table are not affected.
+
+    Returns:
+        A column for `Grouped.aggregate`.
+
+    Raises:
+        ValueError: `n` is less than 1, or neither `of` nor `by` is given.
+
+    Example:
+        >>> app = App("shop")
+        >>> orders = app.stream("orders", value=Order)
+        >>> orders.group_all().aggregate("best", customers=top(2, "customer", by="cents")).to("best")
+        >>> driver = TestDriver(app)
+        >>> for order in Order("ann", 250), Order("bob", 900), Order("ann", 50):
+        ...     driver.send("orders", order)
+        >>> driver.read("best")[-1].json()["customers"]
+        ['bob', 'ann']
     """
     return _aggregate("top", of, where, n=_size(n), by=_order("top", of, by), ties=ties)
 
@@ -192,39 +363,147 @@ def top(
 def bottom(
     n: int, of: str | Expr | None = None, *, by: Order = None, ties: bool = False, where: Expr | None = None
 ) -> Aggregate:
-    """As `top`, for the lowest."""
+    """List the lowest-ranking values of a group, starting with the lowest.
+
+    Args:
+        n: The maximum length of the list.
+        of: The field or expression that gives the values. Nulls are ignored. By default, the values are whole records.
+        by: The field or expression to rank by, or a list of them. The default is `of`. Of two equal records, the
+            earlier one comes first.
+        ties: Whether to also keep, beyond `n`, the values that rank equal to the last one.
+        where: A condition that selects the records for this aggregate. Other aggregates of the table are not affected.
+
+    Returns:
+        A column for `Grouped.aggregate`.
+
+    Raises:
+        ValueError: `n` is less than 1, or neither `of` nor `by` is given.
+    """
     return _aggregate("bottom", of, where, n=_size(n), by=_order("bottom", of, by), ties=ties)
 
 
 def collect(of: str | Expr | None = None, *, distinct: bool = False, where: Expr | None = None) -> Aggregate:
-    """A list of all values, or whole records, in the order of `first`. `distinct`: each once, in no stated order."""
+    """List all values of a group, ordered by timestamp, then by partition and offset.
+
+    The state grows with each value.
+
+    Args:
+        of: The field or expression that gives the values. Nulls are ignored. By default, the values are whole records.
+        distinct: Whether to list each value only once. The order is then not defined.
+        where: A condition that selects the records for this aggregate. Other aggregates of the table are not affected.
+
+    Returns:
+        A column for `Grouped.aggregate`.
+    """
     return _aggregate("collect", of, where, distinct=distinct)
 
 
 def count_distinct(of: str | Expr, *, where: Expr | None = None) -> Aggregate:
-    """The exact number of different values."""
+    """Count the different values of a group exactly.
+
+    The state has an entry for each different value. `approx_count_distinct` needs less.
+
+    Args:
+        of: The field or expression. Nulls are ignored.
+        where: A condition that selects the records for this aggregate. Other aggregates of the table are not affected.
+
+    Returns:
+        A column for `Grouped.aggregate`.
+    """
     return _aggregate("count_distinct", of, where)
 
 
 def approx_count_distinct(of: str | Expr, *, where: Expr | None = None) -> Aggregate:
-    """The number of different values with a standard error of 0.8%, from at most 16 KiB of state (HyperLogLog)."""
+    """Estimate the number of different values of a group, with a standard error of 0.8%.
+
+    It uses HyperLogLog, with at most 16 KiB of state for each group. Over results that can be updated, such as those of
+    a table, it stores each value and is exact.
+
+    Args:
+        of: The field or expression. Nulls are ignored.
+        where: A condition that selects the records for this aggregate. Other aggregates of the table are not affected.
+
+    Returns:
+        A column for `Grouped.aggregate`.
+    """
     return _aggregate("approx_count_distinct", of, where)
 
 
 def quantile(of: str | Expr, q: float, *, where: Expr | None = None) -> Aggregate:
-    """The exact quantile, interpolated linearly between two values. The median has `q` 0.5."""
+    """Compute an exact quantile of a group's values as a float, interpolating linearly between two values.
+
+    The state grows with the values. `approx_quantile` needs less.
+
+    Args:
+        of: The numeric field or expression. Nulls and NaN are ignored.
+        q: The quantile, from 0 to 1. The median is 0.5.
+        where: A condition that selects the records for this aggregate. Other aggregates of the table are not affected.
+
+    Returns:
+        A column for `Grouped.aggregate`.
+
+    Raises:
+        ValueError: `q` is not between 0 and 1.
+    """
     return _aggregate("quantile", of, where, q=_fraction(q))
 
 
 def approx_quantile(of: str | Expr, q: float, *, error: float = 0.01, where: Expr | None = None) -> Aggregate:
-    """The value at place `floor(q * (count - 1))` in ascending order, within the relative `error` (DDSketch)."""
+    """Estimate a quantile of a group's values with a bounded relative error, using DDSketch.
+
+    The result approximates the value at index `floor(q * (count - 1))` in ascending order.
+
+    Args:
+        of: The numeric field or expression. Nulls and NaN are ignored.
+        q: The quantile, from 0 to 1. The median is 0.5.
+        error: The maximum relative error. It must be at least 0.001 and less than 1.
+        where: A condition that selects the records for this aggregate. Other aggregates of the table are not affected.
+
+    Returns:
+        A column for `Grouped.aggregate`.
+
+    Raises:
+        ValueError: `q` or `error` is out of range.
+    """
     if not isinstance(error, int | float) or not 0.001 <= error < 1:
         raise ValueError(f"error must be at least 0.001 and less than 1, not {error!r}")
     return _aggregate("approx_quantile", of, where, q=_fraction(q), error=error)
 
 
 def accumulate(accumulator: Accumulator, of: str | Expr | None = None, *, where: Expr | None = None) -> Aggregate:
-    """The result of an `Accumulator` over the values of `of`, or over whole records, in any order."""
+    """Aggregate the values of a group with your own functions.
+
+    Args:
+        accumulator: An object with the methods of `Accumulator`.
+        of: The field or expression that gives the values. Nulls are ignored. By default, the values are whole records.
+        where: A condition that selects the records for this aggregate. Other aggregates of the table are not affected.
+
+    Returns:
+        A column for `Grouped.aggregate`.
+
+    Raises:
+        TypeError: The accumulator is a class instead of an instance, a method is missing or async, or `create` has no
+            return annotation.
+
+    Example:
+        >>> class SumOfSquares:
+        ...     def create(self) -> int:
+        ...         return 0
+        ...     def add(self, state, value):
+        ...         return state + value**2
+        ...     def merge(self, state, other):
+        ...         return state + other
+        ...     def result(self, state) -> int:
+        ...         return state
+        >>> app = App("shop")
+        >>> orders = app.stream("orders", value=Order)
+        >>> orders.group_by("customer").aggregate("squares", total=accumulate(SumOfSquares(), "cents")).to("squares")
+        >>> driver = TestDriver(app)
+        >>> for order in Order("ann", 250), Order("bob", 900), Order("ann", 50):
+        ...     driver.send("orders", order)
+        >>> driver.read("squares")[-1].json()
+        {'customer': 'ann', 'total': 65000}
+    """
     if isinstance(accumulator, type):
         raise TypeError(f"accumulate takes an instance: write {accumulator.__name__}()")
     for name in ("create", "add", "merge", "result", *(["retract"] if hasattr(accumulator, "retract") else [])):

@@ -40,9 +40,31 @@ ERRORS = ("stop", "skip")
 
 
 class App:
-    """A stream program. `name` is its consumer group id and the prefix of its internal topics.
+    """A stream program: the topics that it reads, and the steps that process their records.
 
-    `settings`: Kafka client settings, and those of the schema registry. Command-line options override them.
+    Declare the inputs with `stream` and `table`, and add steps to them. Nothing is processed until you call `run`,
+    start `moldau streams run`, or pass the app to a `TestDriver`.
+
+    Args:
+        name: The program's consumer group id, and the prefix of its internal topics. It has up to 150 letters, digits,
+            dots, underscores and dashes.
+        bootstrap_servers: The brokers, as a comma-separated list of HOST:PORT. The default is `bootstrap.servers` from
+            `settings`, or else localhost:9092.
+        settings: Settings of the Kafka clients, the schema registry and the program, by their Kafka names. Command-line
+            options override them.
+
+    Raises:
+        ValueError: The name is not valid.
+
+    Example:
+        >>> app = App("shop")
+        >>> orders = app.stream("orders", value=Order)
+        >>> orders.group_by("customer").aggregate("spent", cents=sum("cents")).to("spent")
+        >>> driver = TestDriver(app)
+        >>> for order in Order("ann", 250), Order("bob", 900), Order("ann", 50):
+        ...     driver.send("orders", order)
+        >>> driver.read("spent")[-1].json()
+        {'customer': 'ann', 'cents': 300}
     """
 
     def __init__(
@@ -71,24 +93,42 @@ class App:
         idle: timedelta | None = IDLE,
         ahead: timedelta = AHEAD,
     ) -> Stream:
-        """The records of a topic.
+        """Read a topic as a stream of records.
 
-        `value`: the value type: a msgspec.Struct, dataclass, pydantic model or TypedDict, or dict, str, bytes, int,
-        float. `format`: "json" (in which a str or bytes is written as it is), "msgpack", or with a schema registry
-        "avro", "protobuf" or "json-schema".
+        Args:
+            topic: The name of the topic. It must exist when the program starts.
+            value: The type of the values: a `msgspec.Struct`, a dataclass, a pydantic model, a `TypedDict`, or one of
+                `dict`, `str`, `bytes`, `int`, `float` and `bool`.
+            format: The encoding of the values: "json", "msgpack", or with a schema registry "avro", "protobuf" or
+                "json-schema". With "json", a `str` or `bytes` value is not encoded as JSON.
+            timestamp: The field with the event time, or a function of the value that returns it. The time is an `int`
+                of epoch milliseconds, or a `datetime` or ISO 8601 text with a time zone. The default is the record
+                timestamp.
+            errors: What happens to a record that cannot be processed: "stop" stops the program, and "skip" skips and
+                counts the record.
+            dead_letters: A topic that receives such records, with the reason in their headers. The program then
+                continues.
+            partitioned_by_key: Whether the topic's producers partition by key as Kafka's Java client does. A join on
+                the record key then needs no repartitioning.
+            idle: How long a partition must be without new records before it stops keeping windows open. With None, a
+                partition is never idle.
+            ahead: How far a record's time may be ahead of the wall clock. Windows drop later records.
 
-        `timestamp`: the field with the event time, or a function of the value that returns it: epoch milliseconds, a
-        datetime or ISO 8601 text. By default it is the record's timestamp.
+        Returns:
+            The stream of the topic's records. Records without a value are dropped and counted; see `Stream.to` for how
+            to pass them on.
 
-        `errors`: a record that cannot be processed stops the program ("stop"), or is skipped and counted ("skip").
-        `dead_letters`: a topic that receives such records unchanged, with the reason in their headers; the program
-        then continues.
+        Raises:
+            ValueError: A topic name, `format`, `errors` or the `timestamp` field is not valid.
+            TypeError: The value type is not supported, or a duration is not a `timedelta`.
 
-        `partitioned_by_key`: the topic is partitioned as by Kafka's Java clients, so a join on the key needs no
-        repartitioning.
-
-        `idle`: a partition without records for this long keeps no window open; None means never. `ahead`: windows drop
-        a record whose time is further ahead of the clock.
+        Example:
+            >>> app = App("shop")
+            >>> app.stream("orders", value=Order, errors="skip").to("valid-orders")
+            >>> driver = TestDriver(app)
+            >>> driver.send("orders", b"not JSON")
+            >>> driver.dropped
+            {'broken': 1}
         """
         found = value_type(value)
         if timestamp is not None:
@@ -122,15 +162,33 @@ class App:
         errors: str = "stop",
         dead_letters: str | None = None,
     ) -> SourceTable:
-        """A topic read as a table: the latest value per key. A null value deletes its key.
+        """Read a topic as a table that holds the latest value of each key.
 
-        `format` and `partitioned_by_key` are as for `stream`; with the latter, a join does not copy the table.
+        A record with a null value deletes its key. A stream that joins the table gets the row as of each record's time.
 
-        A stream is joined with the row as of its record's time. `timestamp` is a row's time, as for `stream`. A row
-        that was replaced is kept until the stream is `history` past that, but at most `history_rows` per partition.
+        Args:
+            topic: The name of the topic.
+            value: The type of the values, as for `stream`.
+            format: The encoding of the values, as for `stream`.
+            timestamp: The field with a row's time, or a function of the value that returns it, as for `stream`. The
+                default is the record timestamp.
+            history: How long a replaced row is kept for joins: until the joined stream is this far past its
+                replacement.
+            history_rows: The maximum number of replaced rows that are kept in each partition. The oldest are deleted
+                first.
+            partitioned_by_key: Whether the topic's producers partition by key as Kafka's Java client does. A join then
+                reads the topic itself instead of a repartitioned copy.
+            name: The name under which the rows are stored and can be queried. The default is "TOPIC-table". Without a
+                name, a table that is used only for lookups by streams is not stored in this way.
+            errors: What happens to a record that cannot be stored in that table, as for `stream`.
+            dead_letters: A topic that receives such records, as for `stream`.
 
-        Unless only streams look it up, the program stores its rows as the table `name`, by default "TOPIC-table".
-        With a `name` it always does. `errors` and `dead_letters` apply to that table, and are as for `stream`.
+        Returns:
+            The table. See `Stream.join` for an example.
+
+        Raises:
+            ValueError: An argument is not valid, or the app already has a table with this name.
+            TypeError: The value type is not supported.
         """
         source = table_source(
             topic, value_type(value), format, timestamp, history, history_rows, partitioned_by_key=partitioned_by_key
@@ -156,16 +214,48 @@ class App:
         history: timedelta = HISTORY,
         history_rows: int = HISTORY_ROWS,
     ) -> GlobalTable:
-        """A table of which every process has all rows, so that a join needs no repartitioning. See `table`."""
+        """Read a topic as a table of which every process holds all rows.
+
+        A stream can join it by any field without repartitioning. Each process reads the whole topic at every start.
+
+        Args:
+            topic: The name of the topic.
+            value: The type of the values, as for `stream`.
+            format: The encoding of the values, as for `stream`.
+            timestamp: The field with a row's time, or a function of the value that returns it, as for `stream`. The
+                default is the record timestamp.
+            history: How long a replaced row is kept for joins: until the joined stream is this far past its
+                replacement.
+            history_rows: The maximum number of replaced rows that are kept in each partition. The oldest are deleted
+                first.
+
+        Returns:
+            A table that can be passed to `Stream.join`.
+
+        Raises:
+            ValueError: An argument is not valid.
+            TypeError: The value type is not supported.
+        """
         source = table_source(topic, value_type(value), format, timestamp, history, history_rows, is_global=True)
         return GlobalTable(source)
 
     def faust_table(
         self, app_id: str, table: str, *, value: Any = dict, windowed: bool = False, **options: Any
     ) -> SourceTable:
-        """The table `table` of the Faust app `app_id`, read from its changelog. `options` are those of `table`.
+        """Read a table of a Faust application from its changelog topic.
 
-        `windowed`: it is a windowed table. Its key is then the array of Faust's key and the window's start in ms.
+        The table must use Faust's JSON codec, which is the default.
+
+        Args:
+            app_id: The id of the Faust application.
+            table: The name of the table in that application.
+            value: The type of the values, as for `stream`.
+            windowed: Whether the Faust table has windows. A key is then a JSON array of Faust's key and the window's
+                start in epoch milliseconds.
+            **options: Further arguments of `App.table`, except for `format` and `partitioned_by_key`.
+
+        Returns:
+            The table, which is used like the result of `App.table`.
         """
         topic = f"{app_id}-{table}-changelog"
         self._faust_changelogs[topic] = FaustChangelog(windowed, value is str)
@@ -173,9 +263,31 @@ class App:
         return self.table(topic, value=value, format=JSON, partitioned_by_key=False, **options)
 
     def lifespan(self, function: Callable[[], AsyncIterator[None]]) -> Callable[[], AsyncIterator[None]]:
-        """Decorates an `async def` with one `yield`, which opens and closes what the `async def` functions share.
+        """Register a function that opens and closes the resources that the program's async functions share.
 
-        It runs on their event loop: up to the `yield` before the first record, and the rest when the program stops.
+        Use it as a decorator. The function runs on the event loop of the async steps: up to its `yield` before the
+        first record, and the rest when the program stops.
+
+        Args:
+            function: An `async def` without arguments that yields once.
+
+        Returns:
+            The function, unchanged.
+
+        Raises:
+            TypeError: The function is not an async generator function.
+
+        Example:
+            >>> app = App("shop")
+            >>> app.stream("orders", value=Order).to("copies")
+            >>> @app.lifespan
+            ... async def connection():
+            ...     print("open")
+            ...     yield
+            ...     print("close")
+            >>> TestDriver(app).close()
+            open
+            close
         """
         if not inspect.isasyncgenfunction(function):
             raise TypeError(f"a lifespan must be an `async def` with one `yield`, not {function!r}")
@@ -183,7 +295,13 @@ class App:
         return function
 
     def plan(self) -> ExecutionPlan:
-        """The execution plan."""
+        """Return the execution plan, with the program's steps and internal topics.
+
+        For internal use.
+
+        Raises:
+            ValueError: The program has no input, or its steps do not fit together.
+        """
         if not self._roots:
             raise ValueError(f"{self.name} reads nothing: it needs app.stream(...)")
         plan = ExecutionPlan(self.name, self._roots)
@@ -192,10 +310,19 @@ class App:
         return plan
 
     def run(self, *, http: str | None = None, once: bool = False) -> None:
-        """Run until SIGTERM or Ctrl-C, or with `once` to the end of the input. Call it from the main thread.
+        """Run the program in this process until it receives SIGTERM or Ctrl-C.
 
-        `http`: the HOST:PORT for queries, "" for none; by default 127.0.0.1:8084, or a free port if that is in use.
-        Raises TaskFailed, StateMismatch, MissingExtra, and errors of the cluster.
+        Call it from the main thread. Errors of the cluster that a retry cannot fix are raised too.
+
+        Args:
+            http: The HOST:PORT on which to serve queries, status and metrics, or "" for no HTTP server. The default is
+                127.0.0.1:8084, or a free port if that one is in use.
+            once: Whether to return after the available input has been processed. Open windows stay open.
+
+        Raises:
+            TaskFailed: A record cannot be processed, and its stream has neither `errors="skip"` nor `dead_letters`.
+            StateMismatch: The stored state does not fit the program.
+            MissingExtra: The `streams` extra is not installed.
         """
         require_streams_extra()
         from moldau.client.config import Connection, from_java
@@ -205,9 +332,28 @@ class App:
         run(self.plan(), self.attach, connection, http, once=once)
 
     def view(self, table: str, *, whole: bool = False) -> TableView:
-        """The partitions of a table that this process computes. Query it from other threads while the program runs.
+        """Return a view for querying a table while the program runs.
 
-        With `whole`, it also has those of the other processes, and its methods may raise TableUnavailable.
+        Queries see the last commit. Because `run` blocks, make them from other threads.
+
+        Args:
+            table: The name of the table.
+            whole: Whether the view also covers the partitions of the program's other processes. Its methods may then
+                raise `TableUnavailable`. By default, it covers only those of this process.
+
+        Raises:
+            ValueError: The program has no table with this name.
+            MissingExtra: The `streams` extra is not installed.
+
+        Example:
+            >>> app = App("shop")
+            >>> orders = app.stream("orders", value=Order)
+            >>> spent = orders.group_by("customer").aggregate("spent", cents=sum("cents"))
+            >>> driver = TestDriver(app)
+            >>> for order in Order("ann", 250), Order("bob", 900), Order("ann", 50):
+            ...     driver.send("orders", order)
+            >>> app.view("spent").get("ann")
+            {'customer': 'ann', 'cents': 300}
         """
         if table not in self._tables:
             raise ValueError(f"{self.name} has no table {table!r}; it has {', '.join(sorted(self._tables)) or 'none'}")
@@ -224,7 +370,14 @@ class App:
         return self._engine() is not None
 
     def attach(self, engine: Callable[[], StreamEngine | None], peers: QueryPeers | None = None) -> None:
-        """For runners: make views read from `engine`."""
+        """Connect the app's views to a running engine.
+
+        For internal use.
+
+        Args:
+            engine: A function that returns the engine, or None while the program is not running.
+            peers: The client for queries to the program's other processes.
+        """
         self._engine, self._peers = engine, peers
 
     def _register(self, table: str) -> None:

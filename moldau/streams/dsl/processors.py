@@ -28,7 +28,10 @@ NewHeaders = Mapping[str, str | bytes | None] | Sequence[tuple[str, str | bytes 
 
 
 class Context(Protocol[S]):
-    """What a function of `process` can read and do for the current key. It is valid only during the call."""
+    """The state, timers and output of the current key, as the functions of `Grouped.process` receive them.
+
+    It is valid only during the call. `Context[S]` has a state of type `S`.
+    """
 
     state: S | None
     """The key's state. Assign it, or change it in place; None deletes it."""
@@ -58,15 +61,40 @@ class Context(Protocol[S]):
         """The record's headers; empty for a timer."""
 
     def set_timer(self, time: int | datetime, name: str = "", *, wall_clock: bool = False) -> None:
-        """Call `on_timer` when event time, or the wall clock, reaches `time`. Replaces the key's timer of that name."""
+        """Schedule a call of the processor's `on_timer` function for the current key.
+
+        Args:
+            time: When the timer fires, in epoch milliseconds or as a `datetime`.
+            name: The name of the timer. It replaces the key's timer with the same name.
+            wall_clock: Whether `time` refers to the wall clock instead of event time. Wall-clock timers do not fire in
+                a run with `once`.
+
+        Raises:
+            TypeError: The processor has no `on_timer` function.
+            ValueError: The timer that is firing is set again for the same or an earlier time.
+        """
 
     def cancel_timer(self, name: str = "") -> None:
-        """Delete the key's timer of that name, if there is one."""
+        """Delete a timer of the current key, if it is set.
+
+        Args:
+            name: The name of the timer.
+        """
 
     def emit(
         self, value: Any, *, key: Any = ..., timestamp: int | datetime | None = None, headers: NewHeaders | None = None
     ) -> None:
-        """Add a record to the output. By default it has the group's key, the timestamp `time` and `headers`."""
+        """Add a record to the processor's output stream.
+
+        Args:
+            value: The value. It is copied, so you may change it afterwards.
+            key: The record key, or None for no key. The default is the group's key.
+            timestamp: The record's time, in epoch milliseconds or as a `datetime`. The default is `Context.time`.
+            headers: The headers, as a mapping or as pairs. The default is the headers of the current record.
+
+        Raises:
+            TypeError: The processor has no `value` type, or the value does not fit it.
+        """
 
 
 @dataclass(frozen=True, eq=False)

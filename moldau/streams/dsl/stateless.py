@@ -31,10 +31,15 @@ V = TypeVar("V")
 
 @dataclass(slots=True)
 class StreamRecord(Generic[V]):
-    """A function may change the record that it gets, or create others.
+    """A whole record, as the function of `Stream.map_record` receives and returns it.
 
-    `key` is bytes or None when read; anything else is written as the key of a group is. A `value` of None is a
-    tombstone. `timestamp` is the event time in milliseconds since 1970. Names of `headers` may repeat.
+    The function may change the record that it receives, or create new ones.
+
+    Attributes:
+        key: The key, which is bytes or None when it is read. You can assign other types, as for `Stream.with_key`.
+        value: The decoded value. None is a tombstone.
+        timestamp: The event time in epoch milliseconds.
+        headers: The headers, as pairs of name and value. A name may occur more than once.
     """
 
     key: Any
@@ -43,11 +48,22 @@ class StreamRecord(Generic[V]):
     headers: list[tuple[str, Any]] = field(default_factory=list)
 
     def header(self, name: str) -> Any:
-        """The value of the last header with this name, as bytes unless it was set as a str; None if there is none."""
+        """Return the value of the last header with a name, or None if there is none.
+
+        The value is bytes, unless your function has set it as a string.
+
+        Args:
+            name: The name of the header.
+        """
         return dict(self.headers).get(name)
 
     def set_header(self, name: str, value: str | bytes | None) -> None:
-        """Replace all headers with this name."""
+        """Set a header, replacing all headers with the same name.
+
+        Args:
+            name: The name of the header.
+            value: Its value. A string is written as UTF-8.
+        """
         self.headers = [*(each for each in self.headers if each[0] != name), (name, value)]
 
 

@@ -62,14 +62,46 @@ from moldau.worker.user_code import require_sync
 
 
 class Stream:
-    """Records, each with a key, a value and a timestamp. Methods return a new stream and leave this one unchanged."""
+    """A stream of records, each with a key, a value, a timestamp and headers.
+
+    Do not create it directly: use `App.stream`. A method adds a step to the program and leaves this stream unchanged,
+    so several steps can read the same stream. Field names and types are checked when a step is added. If one of your
+    functions raises an exception later, the `errors` and `dead_letters` arguments of `App.stream` decide what happens
+    to the record.
+    """
 
     def __init__(self, step: Step, register: Callable[[str], None]) -> None:
         self._step = step
         self._register = register
 
     def filter(self, predicate: Expr | Callable[[Any], object], **options: Unpack[AsyncOptions]) -> Stream:
-        """Keep the records for which `predicate` is true: an expression, or a function of the value."""
+        """Keep only the records that match a condition.
+
+        Args:
+            predicate: A boolean expression, or a function of the value. The function may be an `async def`. A record is
+                dropped if the result is false or null.
+            **options: Options for an `async def` function only. `concurrency` (default 32) limits the calls that run at
+                once in a process. `timeout` (default 30 seconds) is a `timedelta` that limits one attempt. `retries`
+                (default 0) is the number of further attempts after a failure. `name` names the step's internal topics.
+
+        Returns:
+            The stream of matching records.
+
+        Raises:
+            ValueError: A field does not exist.
+            TypeError: An expression does not fit the types of its fields. It must be boolean. This error is also raised
+                for options with a function that is not async.
+
+        Example:
+            >>> app = App("shop")
+            >>> orders = app.stream("orders", value=Order)
+            >>> orders.filter(col("cents") > 500).to("large")
+            >>> driver = TestDriver(app)
+            >>> for order in Order("ann", 250), Order("bob", 900), Order("ann", 50):
+            ...     driver.send("orders", order)
+            >>> [record.json() for record in driver.read("large")]
+            [{'customer': 'bob', 'cents': 900}]
+        """
         if is_async(predicate, options) and callable(predicate):
             return self._async("filter", predicate, self._step.value, options)
         if isinstance(predicate, Expr):
@@ -81,59 +113,252 @@ class Stream:
         return self._then(FilterNode(predicate), self._step.value)
 
     def map(self, function: Callable[[Any], Any], *, value: Any = None, **options: Unpack[AsyncOptions]) -> Stream:
-        """Transform each value. `value` is the result type; by default the function's return annotation.
+        """Replace each value with the result of a function.
 
-        Here, in `flat_map` and in `filter`, the function may be an `async def`. Only then do `options` apply.
+        Args:
+            function: A function that takes a value and returns the new one. It may be an `async def`, and it may modify
+                its argument.
+            value: The type of the new values. The default is the function's return annotation.
+            **options: Options for an `async def` function only. `concurrency` (default 32) limits the calls that run at
+                once in a process. `timeout` (default 30 seconds) is a `timedelta` that limits one attempt. `retries`
+                (default 0) is the number of further attempts after a failure. `name` names the step's internal topics.
+
+        Returns:
+            The stream of new values, with the same keys, timestamps and headers.
+
+        Raises:
+            TypeError: The result type is unknown or not supported, or options are given for a function that is not
+                async.
+
+        Example:
+            >>> app = App("shop")
+            >>> orders = app.stream("orders", value=Order)
+            >>> def receipt(order: Order) -> str:
+            ...     return f"{order.customer} paid {order.cents / 100:.2f}"
+            >>> orders.map(receipt).to("receipts")
+            >>> driver = TestDriver(app)
+            >>> driver.send("orders", Order("ann", 250))
+            >>> driver.read("receipts")[0].value
+            b'ann paid 2.50'
         """
         if is_async(function, options):
             return self._async("map", function, _result_type(function, value, many=False), options)
         return self._then(MapNode(function, many=False), _result_type(function, value, many=False))
 
     def flat_map(self, function: Callable[[Any], Any], *, value: Any = None, **options: Unpack[AsyncOptions]) -> Stream:
-        """Transform each value into zero or more values of type `value`."""
+        """Replace each value with any number of values that a function returns.
+
+        Args:
+            function: A function that takes a value and returns or yields the new ones. It may be an `async def`.
+            value: The type of one new value. By default, it is taken from a return annotation such as `list[str]`.
+            **options: Options for an `async def` function only. `concurrency` (default 32) limits the calls that run at
+                once in a process. `timeout` (default 30 seconds) is a `timedelta` that limits one attempt. `retries`
+                (default 0) is the number of further attempts after a failure. `name` names the step's internal topics.
+
+        Returns:
+            The stream of new values. Each has the key, timestamp and headers of the record that it came from.
+
+        Raises:
+            TypeError: The result type is unknown or not supported, or options are given for a function that is not
+                async.
+
+        Example:
+            >>> app = App("words")
+            >>> app.stream("lines", value=str).flat_map(lambda line: line.split(), value=str).to("words")
+            >>> driver = TestDriver(app)
+            >>> driver.send("lines", "to be")
+            >>> [record.value for record in driver.read("words")]
+            [b'to', b'be']
+        """
         if is_async(function, options):
             return self._async("flat_map", function, _result_type(function, value, many=True), options)
         return self._then(MapNode(function, many=True), _result_type(function, value, many=True))
 
     def map_record(self, function: Callable[[StreamRecord[Any]], Any], *, value: Any = None) -> Stream:
-        """Transform key, value, timestamp and headers: `function` returns a `StreamRecord`, or a list of any number.
+        """Replace each record, including its key, timestamp and headers, with the result of a function.
 
-        `value` is the type of the new values; by default that of the annotation `StreamRecord[X]`, else the old one.
-        The timestamp can be changed only if no stateful step follows.
+        The timestamp can be changed only if no stateful step follows. A value of None is written as a tombstone if `to`
+        follows directly; other steps drop such a record.
+
+        Args:
+            function: A synchronous function that takes a `StreamRecord` and returns one, or a list of any number.
+            value: The type of the new values. The default is `X` if the return annotation is `StreamRecord[X]` or a
+                list of it, and otherwise the type of the old values.
+
+        Returns:
+            The stream of new records.
+
+        Raises:
+            TypeError: `function` is not a synchronous function.
+
+        Example:
+            >>> app = App("shop")
+            >>> orders = app.stream("orders", value=Order)
+            >>> def stamp(record):
+            ...     record.key = record.value.customer
+            ...     record.set_header("checked-by", "billing")
+            ...     return record
+            >>> orders.map_record(stamp).to("checked")
+            >>> driver = TestDriver(app)
+            >>> driver.send("orders", Order("ann", 250))
+            >>> [(record.key, list(record.headers)) for record in driver.read("checked")]
+            [(b'ann', [('checked-by', b'billing')])]
         """
         return Stream(add_record_map(self._step, function, value), self._register)
 
     def select(self, /, *fields: str, **expressions: object) -> Stream:
-        """Values with only these fields and named expressions. As in polars, a string names a field."""
+        """Replace each value with one that has only the given fields.
+
+        Args:
+            *fields: The names of the fields to keep. A nested field "a.b" is named "b" in the result.
+            **expressions: New fields by name. Each is an expression, the name of a field, or a constant. Write a
+                constant string as `lit("text")`.
+
+        Returns:
+            The stream of new values, which are instances of a generated `msgspec.Struct`.
+
+        Raises:
+            ValueError: No field is given, a field does not exist, or two fields have the same name.
+            TypeError: An expression does not fit the types of its fields.
+
+        Example:
+            >>> app = App("shop")
+            >>> orders = app.stream("orders", value=Order)
+            >>> orders.select("customer", euros=col("cents") / 100).to("amounts")
+            >>> driver = TestDriver(app)
+            >>> driver.send("orders", Order("ann", 250))
+            >>> driver.read("amounts")[0].json()
+            {'customer': 'ann', 'euros': 2.5}
+        """
         return Stream(add_select(self._step, fields, expressions, keeps_others=False), self._register)
 
     def with_columns(self, /, **expressions: object) -> Stream:
-        """Add fields, or replace them."""
+        """Add fields to each value, or replace existing ones.
+
+        Args:
+            **expressions: The fields by name, as for `select`.
+
+        Returns:
+            The stream of extended values. A plain dict keeps all its other fields, and a class its declared ones.
+
+        Raises:
+            ValueError: A field does not exist.
+            TypeError: An expression does not fit the types of its fields.
+
+        Example:
+            >>> app = App("shop")
+            >>> orders = app.stream("orders", value=Order)
+            >>> orders.with_columns(currency=lit("EUR")).to("priced")
+            >>> driver = TestDriver(app)
+            >>> driver.send("orders", Order("ann", 250))
+            >>> driver.read("priced")[0].json()
+            {'customer': 'ann', 'cents': 250, 'currency': 'EUR'}
+        """
         return Stream(add_select(self._step, (), expressions, keeps_others=True), self._register)
 
     def with_key(self, key: str | Selector) -> Stream:
-        """Replace the record key with a field, an expression, or the result of a function of the value."""
+        """Replace the key of each record.
+
+        Strings, dates, times, decimals and UUIDs are written as UTF-8 text, bytes as they are, and other keys as JSON.
+
+        Args:
+            key: The name of a field, an expression, or a synchronous function of the value.
+
+        Returns:
+            The stream with the new keys. A later `group_by_key` or join repartitions it.
+
+        Raises:
+            ValueError: A field does not exist.
+            TypeError: An expression does not fit the types of its fields.
+        """
         return Stream(add_key(self._step, key), self._register)
 
     def branch(self, *conditions: Selector) -> list[Stream]:
-        """A stream for each condition, and a last one for the rest. A record goes to the first that it matches."""
+        """Split the stream, sending each record to the first branch whose condition it matches.
+
+        Args:
+            *conditions: Boolean expressions, or synchronous functions of the value.
+
+        Returns:
+            One stream for each condition, and a last one for the records that match none.
+
+        Raises:
+            ValueError: No condition is given, or a field does not exist.
+            TypeError: A condition is neither a boolean expression nor a synchronous function.
+
+        Example:
+            >>> app = App("shop")
+            >>> orders = app.stream("orders", value=Order)
+            >>> large, small = orders.branch(col("cents") > 500)
+            >>> large.to("large")
+            >>> small.to("small")
+            >>> driver = TestDriver(app)
+            >>> for order in Order("ann", 250), Order("bob", 900), Order("ann", 50):
+            ...     driver.send("orders", order)
+            >>> len(driver.read("large")), len(driver.read("small"))
+            (1, 2)
+        """
         return [Stream(step, self._register) for step in add_branches(self._step, conditions)]
 
     def peek(self, function: Callable[[Any], object]) -> Stream:
-        """Call a function with each value. After a failure, it may be called again with the same one."""
+        """Call a function with each value for its side effect, and pass the records on.
+
+        Args:
+            function: A synchronous function of the value. Its result is ignored. After a failure or a restart, it may
+                be called again with the same value.
+
+        Returns:
+            A stream with the same records.
+
+        Raises:
+            TypeError: `function` is not a synchronous function.
+        """
         return Stream(add_peek(self._step, function), self._register)
 
     def foreach(self, function: Callable[[Any], object]) -> None:
-        """`peek` at the end of a stream."""
+        """Call a function with each value for its side effect, as the last step of a stream.
+
+        Args:
+            function: A synchronous function of the value. Its result is ignored. After a failure or a restart, it may
+                be called again with the same value.
+
+        Raises:
+            TypeError: `function` is not a synchronous function.
+        """
         self.peek(function)
 
     def explode(self, field: str) -> Stream:
-        """A record for each item of the list `field`, such as the result of `top` or `collect`."""
+        """Replace each record with one record for each item of a list field.
+
+        Args:
+            field: The name of the list field, such as a column that `top` or `collect` computes.
+
+        Returns:
+            A stream whose values are the items, with the key of the record that they came from. Null items are skipped.
+
+        Raises:
+            ValueError: The field does not exist.
+            TypeError: The field is not a list.
+        """
         items, value = exploder(self._step.value, field)
         return self._then(MapNode(items, many=True, is_builtin=True), value)
 
     def group_by(self, *fields: str, **named: str | Expr) -> Grouped:
-        """Group by fields or by named expressions. Records where one of them is null are dropped and counted."""
+        """Group the records by fields or expressions, for an aggregation or a processor.
+
+        A record is dropped and counted if one of its group's values is null.
+
+        Args:
+            *fields: The names of the fields to group by. They become fields of an aggregation's results.
+            **named: Further fields or expressions to group by, each under the name that it has in the results.
+
+        Returns:
+            The grouped records. See `Grouped.aggregate` for an example.
+
+        Raises:
+            ValueError: No field is given, or a field does not exist.
+            TypeError: An expression does not fit the types of its fields.
+        """
         given = {**{column_name(name, self._step.value): name for name in fields}, **named}
         by = {name: inferred(as_expr(each), self._step.value.schema) for name, each in given.items()}
         if not by:
@@ -142,11 +367,22 @@ class Stream:
         return Grouped(self._step, self._register, Grouping(by, kinds, None, 0))
 
     def group_all(self) -> Grouped:
-        """Put all records into one group. Its key, and the field `group` of its results, is "all"."""
+        """Put all records into one group.
+
+        Returns:
+            The grouped records. The group's key, and the field `group` of an aggregation's results, is "all".
+        """
         return self.group_by(group=lit("all"))
 
     def group_by_key(self) -> Grouped:
-        """Group by the record key, as a string. Unless the keys have changed, this needs no repartitioning."""
+        """Group the records by their key, which must be a UTF-8 string.
+
+        A plain aggregation over unchanged keys needs no repartitioning. It then relies on the input topic's
+        partitioning, so the program stops if that topic gains partitions.
+
+        Returns:
+            The grouped records.
+        """
         group = Grouping({}, {KEY_FIELD: FieldType.STR}, None, 0, is_keyed=self._step.is_keyed)
         return Grouped(self._step, self._register, group)
 
@@ -168,19 +404,81 @@ class Stream:
         history: timedelta | None = None,
         history_rows: int | None = None,
     ) -> Stream:
-        """Join with a table's row as of each record's time, or with the records of another stream.
+        """Join the records with the rows of a table, or with the records of another stream.
 
-        `on`: the field or fields to join by; by default the record key. `how`: "inner", or "left" to keep records
-        without a match. `prefix` is prepended to the other side's field names. `name` identifies the stored state.
+        A stream and a table: each record gets the table's row as of the record's time. The table's key is compared with
+        `on`.
 
-        A join of two streams also takes `how="right"` or `"outer"`, `right_on` if the other side's fields have other
-        names, and one of these: `within`, how far the times of a pair may differ, or (before, after) for the right
-        record; `window`, which both must be in; `ttl`, how long a record is kept, or None for ever. `grace` is how far
-        records may be out of order; by default `within` or `ttl`. `revise_for` and `revise_bytes` are as for windows.
+        Two streams: records are paired if their keys are equal and their times are close. Exactly one of `within`,
+        `window` and `ttl` must say how close. The results of two windowed aggregations also join as streams.
 
-        `history` and `history_rows` are for a table that the program computes, and are as for `App.table`.
+        Two tables without windows: the result is a table that follows the changes of both. They are joined by key, or,
+        with `on`, by a foreign key in this table's rows.
 
-        Two tables without windows give a table: by key, with any `how`; with `on`, by the left one's foreign key.
+        Args:
+            table: The right side: a stream, a table or a global table.
+            on: This side's join key: a field, an expression, or a list of them. The default is the record key.
+            right_on: For two streams, the right side's join key. The default is `on`.
+            how: "inner" keeps only matches. "left" also keeps this side's records without a match, with nulls for the
+                other side. Two streams, and two tables that are joined by key, also support "right" and "outer".
+            prefix: Text that is prepended to the names of the right side's fields. It is needed if both sides have a
+                field with the same name.
+            name: The name of the join's stored state and internal topics. The default is derived from the inputs, so
+                give a name if you may reorder joins later.
+            within: For two streams, the most that the times of a pair may differ. With `(before, after)`, the right
+                record may be that much earlier or later than the left one.
+            window: For two streams, a `tumbling` window that both records must be in.
+            ttl: For two streams, the most that the times of a pair may differ, or None to keep all records forever.
+                Unlike with `within`, an outer join emits a record without a partner at once, and retracts that result
+                if a partner arrives.
+            grace: For two streams, how far records may be out of order before they are dropped as late. The default is
+                `within` (the larger of two values) or `ttl`, and zero with `window`.
+            revise_for: For two streams, how long to keep records that expired only because a partition was idle, so
+                that a delayed partner still finds them.
+            revise_bytes: The maximum size of those records in each partition.
+            history: For a table that this program computes, how long a replaced row is kept. The default is 24 hours.
+                For a topic's table, pass it to `App.table` instead.
+            history_rows: For such a table, the maximum number of replaced rows in each partition. The default is
+                1,000,000.
+
+        Returns:
+            A stream, or for two tables a `Table`, whose values have the fields of both sides. The key is the join key,
+            except that a join with a global table or by foreign key keeps this side's key.
+
+        Raises:
+            ValueError: An argument does not apply to this kind of join, two streams do not have exactly one of
+                `within`, `window` and `ttl`, a field does not exist, or both sides have a field with the same name.
+            TypeError: `table` is not a stream or a table, or the types of the keys cannot be joined.
+
+        Example:
+            Add each customer's country to their orders:
+
+            >>> class Customer(msgspec.Struct):
+            ...     country: str
+            >>> app = App("shop")
+            >>> orders = app.stream("orders", value=Order)
+            >>> orders.join(app.table("customers", value=Customer), on="customer").to("located")
+            >>> driver = TestDriver(app)
+            >>> driver.send("customers", Customer("CZ"), key="ann")
+            >>> driver.send("orders", Order("ann", 250))
+            >>> driver.read("located")[0].json()
+            {'customer': 'ann', 'cents': 250, 'country': 'CZ'}
+
+            Pair orders with the payments that follow within an hour:
+
+            >>> class Payment(msgspec.Struct):
+            ...     payer: str
+            >>> app = App("shop")
+            >>> orders = app.stream("orders", value=Order)
+            >>> payments = app.stream("payments", value=Payment)
+            >>> next_hour = (timedelta(0), timedelta(hours=1))
+            >>> orders.join(payments, on="customer", right_on="payer", within=next_hour).to("paid")
+            >>> driver = TestDriver(app)
+            >>> driver.send("orders", Order("ann", 250))
+            >>> driver.advance(timedelta(minutes=5))
+            >>> driver.send("payments", Payment("ann"))
+            >>> driver.read("paid")[0].json()
+            {'customer': 'ann', 'cents': 250, 'payer': 'ann'}
         """
         other = table  # the argument keeps its released name, also for a stream
         is_bounded = within is not None or window is not None or ttl is not NotGiven.NOT_GIVEN
@@ -221,30 +519,90 @@ class Stream:
         return Stream(join_computed_table(step, table._step, on, how, prefix, name, register, history), register)
 
     def merge(self, *others: Stream, name: str = "") -> Stream:
-        """The records of this stream and of `others`, which have the same value type, in timestamp order.
+        """Combine this stream with others into one, in timestamp order.
 
-        `name` names the step's internal topics; by default "INPUT-merge", after the topic or named step before it.
+        A record waits until every other input partition has passed its time or is idle. Later steps use this stream's
+        `errors` and `dead_letters`.
+
+        Args:
+            *others: Streams with the same value type. Results of `select`, joins and aggregations only need the same
+                fields.
+            name: The name of the step's state and internal topics. The default is "INPUT-merge", after the topic or
+                named step before it.
+
+        Returns:
+            The stream of all records, with their keys, timestamps and headers.
+
+        Raises:
+            ValueError: No other stream is given, or the name is invalid or taken.
+            TypeError: An argument is not a stream, or the value types differ.
         """
         if not all(isinstance(other, Stream) for other in others):
             raise TypeError(f"merge takes streams, not {others!r}")
         return Stream(add_merge([each._step for each in (self, *others)], name, self._register), self._register)
 
     def deduplicate(self, *by: str | Expr, within: timedelta, name: str = "") -> Stream:
-        """Keep the first record with each value of the fields `by`, or with each key. Drop others for `within`.
+        """Keep the first record with each id, and drop its repetitions for some time.
 
-        `name` identifies the stored state; by default "INPUT-deduplicate".
+        Dropped records are counted as `duplicate`. Records without an id pass.
+
+        Args:
+            *by: The fields or expressions that form the id. The default is the record key.
+            within: For how much stream time after the first record its id counts as a duplicate.
+            name: The name of the stored state. The default is "INPUT-deduplicate", after the topic or named step before
+                it.
+
+        Returns:
+            The stream without duplicates. It is repartitioned by the id, so records with different ids may change their
+            order.
+
+        Raises:
+            ValueError: A field does not exist, or the input consists of results that can be updated, such as those of a
+                table.
+
+        Example:
+            >>> app = App("shop")
+            >>> orders = app.stream("orders", value=Order)
+            >>> orders.deduplicate("customer", within=timedelta(hours=1)).to("first-orders")
+            >>> driver = TestDriver(app)
+            >>> for order in Order("ann", 250), Order("bob", 900), Order("ann", 50):
+            ...     driver.send("orders", order)
+            >>> [record.json()["cents"] for record in driver.read("first-orders")]
+            [250, 900]
         """
         return Stream(add_deduplication(self._step, by, within, name, self._register), self._register)
 
     def to(
         self, topic: str | Selector, *, format: str = JSON, topics: Sequence[str] = (), tombstones: bool = False
     ) -> None:
-        """Write the records into a topic. `format` is as for `App.stream`; a schema is derived and registered.
+        """Write the records to a topic.
 
-        `topic` may be an expression or a function of the value, which chooses a topic for each record. If `topics`
-        lists the choices, a record with any other fails; without it, the topics must exist.
+        Records are written in transactions, so consumers need `isolation.level=read_committed` to see each result once.
+        They keep their headers, and are partitioned by key as by Kafka's Java producer.
 
-        `tombstones`: also write the source's records that have no value, whatever the filters say.
+        Args:
+            topic: The name of the topic. An expression or a synchronous function of the value chooses a topic for each
+                record.
+            format: The encoding of the values, as for `App.stream`. For a registry format, a schema is derived from the
+                value type and registered when the program starts.
+            topics: The topics that an expression or function may choose; a record for any other topic fails. Without
+                this list, the chosen topics must exist, and registry formats cannot be used.
+            tombstones: Whether to also write the source's records that have no value, regardless of filters. This needs
+                a fixed topic, and only stateless steps that keep the key may precede it.
+
+        Raises:
+            ValueError: A topic name or the format is not valid, or the arguments cannot be combined.
+            TypeError: The expression does not give a string, or a registry format is used for plain dicts.
+
+        Example:
+            >>> app = App("shop")
+            >>> orders = app.stream("orders", value=Order)
+            >>> orders.to("orders-" + col("customer"), topics=["orders-ann", "orders-bob"])
+            >>> driver = TestDriver(app)
+            >>> for order in Order("ann", 250), Order("bob", 900), Order("ann", 50):
+            ...     driver.send("orders", order)
+            >>> len(driver.read("orders-ann")), len(driver.read("orders-bob"))
+            (2, 1)
         """
         add_sink(self._step, topic, format, topics, tombstones=tombstones)
 
@@ -256,7 +614,10 @@ class Stream:
 
 
 class Grouped:
-    """Grouped records. `aggregate` or `reduce` turns them into a table."""
+    """Records that are grouped by a key, ready for `aggregate`, `reduce` or `process`.
+
+    Do not create it directly: use `Stream.group_by`, `Stream.group_by_key` or `Stream.group_all`.
+    """
 
     def __init__(self, step: Step, register: Callable[[str], None], group: Grouping) -> None:
         self._step = step
@@ -274,15 +635,42 @@ class Grouped:
         revise_for: timedelta = REVISE_FOR,
         revise_bytes: int = REVISE_BYTES,
     ) -> Grouped:
-        """Aggregate per window. A window's result is emitted when it has ended and `grace` has passed.
+        """Divide the records of each group into time windows, which are aggregated separately.
 
-        It stays queryable for `keep` after that; by default for the window's size.
+        A window closes, and its result is emitted, when all partitions that are not idle have passed its end plus
+        `grace`. The results of `aggregate` get the fields `window_start` and `window_end`, in epoch milliseconds.
 
-        With `emit="update"` an open window also emits each change, and with a timedelta its changes at that interval.
-        These results have the header `moldau.early`. `time="processing"` uses the clock instead of the timestamps.
+        Args:
+            window: The kind of window, from `tumbling`, `hopping`, `calendar`, `session` or `sliding`.
+            grace: How long a window still accepts records after its end. Later records are dropped and counted as
+                `late`; see `Table.late`.
+            keep: How long a closed window can be queried. The default is the window's size, or a session's gap.
+            emit: "close" emits a result only when its window closes. "update" also emits the changes of open windows at
+                each commit, and a `timedelta` emits them at that interval. Such early results have the header
+                `moldau.early`.
+            time: "event" uses the records' timestamps. "processing" uses the wall clock, and allows no `grace`.
+            revise_for: How long to keep the state of a window that closed only because a partition was idle. If a
+                record for it arrives in that time, a corrected result is emitted.
+            revise_bytes: The maximum size of that state in each partition of the table.
 
-        A window that idleness closed keeps its state for corrections: for `revise_for` after its close, and up to
-        `revise_bytes` of such state in each partition of the table.
+        Returns:
+            The grouped records with windows, for `aggregate` or `reduce`.
+
+        Raises:
+            ValueError: The records already have windows, a group field is named `window_start` or `window_end`, or an
+                option is not valid.
+            TypeError: `window` is not a window, or a duration is not a `timedelta`.
+
+        Example:
+            >>> app = App("shop")
+            >>> orders = app.stream("orders", value=Order)
+            >>> per_minute = orders.group_by("customer").window(tumbling(timedelta(minutes=1)))
+            >>> per_minute.aggregate("per-minute", n=count()).to("counts")
+            >>> driver = TestDriver(app, now_ms=0)
+            >>> for time_ms in 1_000, 59_000, 61_000:
+            ...     driver.send("orders", Order("ann", 250), at=time_ms)
+            >>> [record.json() for record in driver.read("counts")]
+            [{'customer': 'ann', 'window_start': 0, 'window_end': 60000, 'n': 2}]
         """
         for name in (WINDOW_START, WINDOW_END):
             if name in self._group.kinds:
@@ -294,9 +682,32 @@ class Grouped:
         return Grouped(self._step, self._register, group)
 
     def aggregate(self, name: str, **given: Aggregate | timedelta | None) -> Table:
-        """A table with one column per aggregate. `name` identifies its stored state, so do not change it.
+        """Compute a table with one row for each group, or for each group and window.
 
-        `ttl=timedelta(...)`: without windows, a row is deleted when it has had no record for that long, by the clock.
+        Without windows, a row is emitted whenever it changes. Several changes in one commit are emitted as one.
+
+        Args:
+            name: The name of the table. It identifies the stored state, so a table that is renamed loses its state.
+            **given: The columns by name, each an aggregate such as `count()` or `sum("cents")`. Without windows,
+                `ttl=timedelta(...)` deletes a row that has had no record for that long by the wall clock.
+
+        Returns:
+            The table. Its rows have the group's fields, the window's bounds if there are windows, and the columns.
+
+        Raises:
+            ValueError: No aggregate is given, the table's name is invalid or taken, two columns have the same name, or
+                `ttl` or an aggregate is not supported for this input.
+            TypeError: A column is not an aggregate, or does not fit the type of its field.
+
+        Example:
+            >>> app = App("shop")
+            >>> orders = app.stream("orders", value=Order)
+            >>> orders.group_by("customer").aggregate("totals", n=count(), largest=max("cents")).to("totals")
+            >>> driver = TestDriver(app)
+            >>> for order in Order("ann", 250), Order("bob", 900), Order("ann", 50):
+            ...     driver.send("orders", order)
+            >>> driver.read("totals")[-1].json()
+            {'customer': 'ann', 'n': 2, 'largest': 250}
         """
         aggregates, ttl = split_ttl(given)
         group = with_ttl(self._step, self._group, ttl)
@@ -316,10 +727,33 @@ class Grouped:
         return self._table(AggregationNode(name, group, aggregates, self._step.value), value_type(row))
 
     def reduce(self, name: str, function: Callable[[Any, Any], Any], *, ttl: timedelta | None = None) -> Table:
-        """A table named `name` with one value per group: `function(a, b)` combines two values.
+        """Compute a table by combining the values of each group with a function.
 
-        It must be associative: subsets of a group are reduced first, and then their results. `ttl`: as for
-        `aggregate`.
+        Args:
+            name: The name of the table. It identifies the stored state, so a table that is renamed loses its state.
+            function: A synchronous function that combines two values into one of the same type. It must be associative,
+                because parts of a group are reduced separately first.
+            ttl: Without windows, a row is deleted when it has had no record for this long by the wall clock.
+
+        Returns:
+            The table, whose rows have the type of the input values.
+
+        Raises:
+            ValueError: The name is invalid or taken, `ttl` is combined with windows, or the input consists of results
+                that can be updated, such as those of a table.
+            TypeError: The function is not synchronous.
+
+        Example:
+            >>> app = App("shop")
+            >>> orders = app.stream("orders", value=Order)
+            >>> def add(left, right):
+            ...     return Order(left.customer, left.cents + right.cents)
+            >>> orders.group_by("customer").reduce("totals", add).to("totals")
+            >>> driver = TestDriver(app)
+            >>> for order in Order("ann", 250), Order("bob", 900), Order("ann", 50):
+            ...     driver.send("orders", order)
+            >>> driver.read("totals")[-1].decode(Order)
+            Order(customer='ann', cents=300)
         """
         require_sync(function, "the function of reduce")
         aggregates = {REDUCED: Aggregate("reduce", function=function)}
@@ -336,15 +770,63 @@ class Grouped:
         value: Any = None,
         ttl: timedelta | None = None,
     ) -> Stream:
-        """Call `on_record(value, ctx)` for each record in timestamp order, and `on_timer(ctx)` for each due timer.
+        """Call your own function for each record, with state and timers for each group.
 
-        `name` identifies the stored state. `state` is the type of `ctx.state`, and `value` that of what `ctx.emit` adds
-        to the result. A key's state expires when `ttl` of event time has passed without a call for it.
+        Records arrive in timestamp order. State and output are committed exactly once, but a call may be repeated after
+        a crash. A call that raises an exception leaves no state change, timer or output.
+
+        Args:
+            name: The name of the processor. It identifies the stored state.
+            on_record: A synchronous function `on_record(value, ctx)`, where `ctx` is a `Context`.
+            on_timer: A synchronous function `on_timer(ctx)` that is called when a timer fires. `Context.set_timer`
+                needs it.
+            state: The type of `ctx.state`, such as `int`, `list[str]`, a `msgspec.Struct`, a dataclass or a pydantic
+                model.
+            value: The type of the emitted values. `Context.emit` needs it.
+            ttl: A key's state is deleted when this much event time has passed without a call for it. Its timers stay.
+
+        Returns:
+            The stream of the values that the functions pass to `Context.emit`.
+
+        Raises:
+            ValueError: The name is invalid or taken, or the input has windows or consists of results that can be
+                updated, such as those of a table.
+            TypeError: A function is async, is a generator or takes other arguments, or the state type cannot be stored.
+
+        Example:
+            Report how many orders a customer placed, once they have been quiet for a minute:
+
+            >>> def on_order(order, ctx):
+            ...     ctx.state = (ctx.state or 0) + 1
+            ...     ctx.set_timer(ctx.time + 60_000)
+            >>> def on_quiet(ctx):
+            ...     ctx.emit(ctx.state)
+            ...     ctx.state = None
+            >>> app = App("shop")
+            >>> orders = app.stream("orders", value=Order)
+            >>> by_customer = orders.group_by("customer")
+            >>> by_customer.process("visits", on_order, on_timer=on_quiet, state=int, value=int).to("visits")
+            >>> driver = TestDriver(app)
+            >>> for order in Order("ann", 250), Order("bob", 900), Order("ann", 50):
+            ...     driver.send("orders", order)
+            >>> driver.advance(timedelta(minutes=2))
+            >>> sorted((record.key, record.json()) for record in driver.read("visits"))
+            [(b'ann', 2), (b'bob', 1)]
         """
         return self.cogroup().process(name, on_record, on_timer=on_timer, state=state, value=value, ttl=ttl)
 
     def cogroup(self, *others: Grouped) -> Cogrouped:
-        """Process these records together with those of `others`, whose keys have the same type."""
+        """Combine several grouped streams, so that one processor handles the records of all.
+
+        Args:
+            *others: The other grouped streams. Their value types may differ, but their keys must have the same types.
+
+        Returns:
+            The combined groups, for `Cogrouped.process`.
+
+        Raises:
+            TypeError: An argument is not a grouped stream.
+        """
         if not all(isinstance(other, Grouped) for other in others):
             raise TypeError("cogroup takes grouped streams: call group_by(...) or group_by_key() on each")
         return Cogrouped([(each._step, each._group) for each in (self, *others)], self._register)
@@ -356,7 +838,10 @@ class Grouped:
 
 
 class Cogrouped:
-    """Grouped streams of any value types that share the state and timers of each key."""
+    """Several grouped streams, of any value types, that share the state and timers of each key.
+
+    Do not create it directly: use `Grouped.cogroup`.
+    """
 
     def __init__(self, groups: list[tuple[Step, Grouping]], register: Callable[[str], None]) -> None:
         self._groups = groups
@@ -372,13 +857,40 @@ class Cogrouped:
         value: Any = None,
         ttl: timedelta | None = None,
     ) -> Stream:
-        """As `Grouped.process`. `on_record` gets each value in the type of its own stream."""
+        """Call your own function for the records of all streams, with state and timers for each key.
+
+        It behaves like `Grouped.process`.
+
+        Args:
+            name: The name of the processor. It identifies the stored state.
+            on_record: A synchronous function `on_record(value, ctx)`. Each value has the type of its own stream.
+            on_timer: A synchronous function `on_timer(ctx)` that is called when a timer fires. `Context.set_timer`
+                needs it.
+            state: The type of `ctx.state`, such as `int`, `list[str]`, a `msgspec.Struct`, a dataclass or a pydantic
+                model.
+            value: The type of the emitted values. `Context.emit` needs it.
+            ttl: A key's state is deleted when this much event time has passed without a call for it. Its timers stay.
+
+        Returns:
+            The stream of the values that the functions pass to `Context.emit`.
+
+        Raises:
+            ValueError: The name is invalid or taken, or the input has windows or consists of results that can be
+                updated, such as those of a table.
+            TypeError: The streams' keys have different types, a function is not valid, or the state type cannot be
+                stored.
+        """
         step = add_processor(self._groups, self._register, name, on_record, on_timer, state, value, ttl)
         return Stream(step, self._register)
 
 
 class Table(Stream):
-    """Results by group, and their stream: emitted when a window closes, or without windows on every change."""
+    """A table with one row for each key, and also the stream of its results.
+
+    Do not create it directly: use `Grouped.aggregate`, `Grouped.reduce`, `App.table`, or a join of two tables. With
+    windows, a row is emitted when its window closes; without them, whenever it changes. If you group or join the
+    results again, a changed row replaces its earlier value there.
+    """
 
     def __init__(self, step: Step, register: Callable[[str], None], late: Callable[[], Step] | None = None) -> None:
         super().__init__(step, register)
@@ -386,20 +898,30 @@ class Table(Stream):
 
     @property
     def late(self) -> Stream:
-        """The input records that came too late for all their windows. They are still counted as `late`."""
+        """The stream of the input records that arrived too late for all their windows.
+
+        They are still counted as `late` among the dropped records.
+
+        Raises:
+            ValueError: The table has no event-time windows, or its input consists of results that can be updated.
+        """
         if self._late is None:
             raise ValueError(f"{self.name} has no windows, so no record is late")
         return Stream(self._late(), self._register)
 
     @property
     def name(self) -> str:
+        """The name under which the table is stored and queried."""
         what = self._step.what
         assert isinstance(what, AggregationNode | OperatorNode)
         return what.name
 
 
 class SourceTable(Table):
-    """A topic read as a table. It has steps of its own only once it is used for more than the lookups of a stream."""
+    """A table with the latest value of each key in a topic.
+
+    Do not create it directly: use `App.table` or `App.faust_table`.
+    """
 
     def __init__(self, source: TableSource, read: Callable[[], Step], register: Callable[[str], None]) -> None:
         self.source = source

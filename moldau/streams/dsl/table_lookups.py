@@ -37,7 +37,10 @@ HistoryLimits = tuple[timedelta | None, int | None]
 
 @dataclass(frozen=True, eq=False)
 class GlobalTable:
-    """A table of which every process has all rows. Streams can join it by any field without repartitioning."""
+    """A table of which every process holds all rows, so that a stream can join it without repartitioning.
+
+    Do not create it directly: use `App.global_table`. Its only use is as the argument of `Stream.join`.
+    """
 
     source: TableSource
 

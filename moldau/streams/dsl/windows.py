@@ -25,7 +25,13 @@ _LONGEST_DAYS = {"day": 1, "week": 7, "month": 31}
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Window(ABC):
-    """Base class. `by_clock`: a record belongs to the time when it is processed, not to its timestamp."""
+    """The base class of the window definitions that `Grouped.window` takes.
+
+    Do not create it directly: use `tumbling`, `hopping`, `calendar`, `session` or `sliding`.
+
+    Attributes:
+        by_clock: Whether a record belongs to the time at which it is processed, instead of its timestamp.
+    """
 
     by_clock: bool = field(default=False, kw_only=True)
 
@@ -38,12 +44,13 @@ class Window(ABC):
 
     @property
     @abstractmethod
-    def default_keep_ms(self) -> int: ...
+    def default_keep_ms(self) -> int:
+        """How many milliseconds a closed window can be queried, unless `keep` is given."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
 class FixedWindow(Window):
-    """`size_ms`: the length of the longest window."""
+    """Windows whose bounds follow from the time alone. `size_ms` is the length of the longest one."""
 
     size_ms: int
 
@@ -53,22 +60,43 @@ class FixedWindow(Window):
 
     @abstractmethod
     def start(self, timestamp: int) -> int:
-        """The start of the first window that contains `timestamp`. All earlier windows have ended by then."""
+        """Return the start of the first window that contains a time. All earlier windows have ended by then.
+
+        Args:
+            timestamp: The time in epoch milliseconds.
+        """
 
     def end(self, start: int) -> int:
-        """The first millisecond after a window."""
+        """Return the first millisecond after a window.
+
+        Args:
+            start: The window's start in epoch milliseconds.
+        """
         return start + self.size_ms
 
     def next_start(self, start: int) -> int:
+        """Return the start of the window that follows a window.
+
+        Args:
+            start: The window's start in epoch milliseconds.
+        """
         return self.end(start)
 
     def previous_end(self, start: int) -> int:
+        """Return the first millisecond after the window that precedes a window.
+
+        Args:
+            start: The window's start in epoch milliseconds.
+        """
         return start
 
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Tumbling(FixedWindow):
-    """Adjacent windows aligned to the epoch: [start, start + size_ms)."""
+    """Adjacent windows of `size_ms` milliseconds, aligned to the epoch.
+
+    Do not create it directly: use `tumbling`.
+    """
 
     def _call(self) -> str:
         return f"tumbling({_text(self.size_ms)})"
@@ -79,7 +107,10 @@ class Tumbling(FixedWindow):
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Hopping(FixedWindow):
-    """Overlapping windows that start at the multiples of `every_ms`."""
+    """Overlapping windows of `size_ms` milliseconds that start at the multiples of `every_ms`.
+
+    Do not create it directly: use `hopping`.
+    """
 
     every_ms: int
 
@@ -88,7 +119,7 @@ class Hopping(FixedWindow):
 
     @property
     def overlap(self) -> int:
-        """The most windows that a record belongs to."""
+        """The maximum number of windows that a record belongs to."""
         return -(-self.size_ms // self.every_ms)
 
     def start(self, timestamp: int) -> int:
@@ -103,7 +134,10 @@ class Hopping(FixedWindow):
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Calendar(FixedWindow):
-    """Days, weeks or months in a time zone."""
+    """Windows that are the days, weeks or months of a time zone.
+
+    Do not create it directly: use `calendar`.
+    """
 
     unit: str
     zone: ZoneInfo
@@ -144,7 +178,10 @@ class DynamicWindow(Window):
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Session(DynamicWindow):
-    """From a key's first record to its last record plus the gap: [start, end)."""
+    """Windows that last from a group's first record to its last record plus `gap_ms`, which is excluded.
+
+    Do not create it directly: use `session`.
+    """
 
     gap_ms: int
 
@@ -162,7 +199,10 @@ class Session(DynamicWindow):
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Sliding(DynamicWindow):
-    """[end - size_ms, end], as in Kafka Streams. `per_record`: only the windows that end at a record."""
+    """Windows of `size_ms` milliseconds that follow the records and include both bounds, as in Kafka Streams.
+
+    Do not create it directly: use `sliding`.
+    """
 
     size_ms: int
     per_record: bool
@@ -180,12 +220,38 @@ class Sliding(DynamicWindow):
 
 
 def tumbling(size: timedelta) -> Tumbling:
-    """Adjacent windows of one size. Raises ValueError unless `size` is at least a millisecond."""
+    """Define adjacent windows of one size, so that each record is in exactly one.
+
+    They are aligned to 1970-01-01T00:00Z. A window includes its start, but not its end.
+
+    Args:
+        size: The length of a window.
+
+    Returns:
+        A window definition for `Grouped.window`.
+
+    Raises:
+        TypeError: A duration is not a `timedelta`.
+        ValueError: The size is less than a millisecond.
+    """
     return Tumbling(milliseconds(size, "a window's size", least=1))
 
 
 def hopping(size: timedelta, every: timedelta) -> Hopping:
-    """Windows of one size, of which one starts `every` so often. A record counts in each that contains it."""
+    """Define overlapping windows of one size. A record counts in each window that contains its time.
+
+    Args:
+        size: The length of a window.
+        every: The time between the starts of two windows. They start at its multiples since 1970-01-01T00:00Z.
+
+    Returns:
+        A window definition for `Grouped.window`.
+
+    Raises:
+        TypeError: A duration is not a `timedelta`.
+        ValueError: A duration is less than a millisecond, `every` exceeds `size`, or a record would be in more than
+            100,000 windows.
+    """
     found = Hopping(milliseconds(size, "a window's size", least=1), milliseconds(every, "every", least=1))
     if found.every_ms > found.size_ms:
         raise ValueError(f"every is {every}, more than the size {size}: records between two windows would be lost")
@@ -195,7 +261,21 @@ def hopping(size: timedelta, every: timedelta) -> Hopping:
 
 
 def calendar(unit: str, zone: str | ZoneInfo = "UTC") -> Calendar:
-    """A window per "day", "week" (from Monday) or "month" in a time zone, such as "Europe/Berlin"."""
+    """Define one window for each day, week or month in a time zone.
+
+    With daylight saving time, a day can have 23 or 25 hours.
+
+    Args:
+        unit: "day", "week" or "month". A week starts on Monday.
+        zone: The time zone, or its IANA name, such as "Europe/Berlin".
+
+    Returns:
+        A window definition for `Grouped.window`.
+
+    Raises:
+        ValueError: The unit or the time zone is unknown.
+        TypeError: The zone is neither a name nor a `ZoneInfo` that has one.
+    """
     if unit not in _LONGEST_DAYS:
         raise ValueError(f"a calendar window is a 'day', a 'week' or a 'month', not {unit!r}")
     name = zone.key if isinstance(zone, ZoneInfo) else zone
@@ -212,15 +292,51 @@ def calendar(unit: str, zone: str | ZoneInfo = "UTC") -> Calendar:
 
 
 def session(gap: timedelta) -> Session:
-    """Records of a group that are less than `gap` apart are one session. It ends at its last record plus the gap."""
+    """Define windows that each cover one period of activity of a group.
+
+    A session starts at its first record, and ends at its last record plus the gap. A record that arrives out of order
+    can merge two sessions.
+
+    Args:
+        gap: Records that are less than this far apart belong to the same session.
+
+    Returns:
+        A window definition for `Grouped.window`.
+
+    Raises:
+        TypeError: A duration is not a `timedelta`.
+        ValueError: The gap is less than a millisecond.
+
+    Example:
+        >>> app = App("shop")
+        >>> orders = app.stream("orders", value=Order)
+        >>> visits = orders.group_by("customer").window(session(timedelta(seconds=10)))
+        >>> visits.aggregate("visits", n=count()).to("visits")
+        >>> driver = TestDriver(app, now_ms=0)
+        >>> for time_ms in 1_000, 8_000, 60_000:
+        ...     driver.send("orders", Order("ann", 250), at=time_ms)
+        >>> [record.json() for record in driver.read("visits")]
+        [{'customer': 'ann', 'window_start': 1000, 'window_end': 18000, 'n': 2}]
+    """
     return Session(milliseconds(gap, "a session's gap", least=1))
 
 
 def sliding(size: timedelta, *, per_record: bool = False) -> Sliding:
-    """A window for each distinct set of a group's records that are at most `size` apart.
+    """Define one window for each distinct set of a group's records that are at most `size` apart.
 
-    A window ends at each record, and another starts just after it. With `per_record` there is only the first kind:
-    the last `size` as seen from each record.
+    As in Kafka Streams, one window ends at each record, and another starts a millisecond after it unless it would be
+    empty. A window includes both bounds. For groups with many records, `hopping` is much cheaper.
+
+    Args:
+        size: The length of a window.
+        per_record: Whether to have only the windows that end at a record, as in Quix Streams.
+
+    Returns:
+        A window definition for `Grouped.window`.
+
+    Raises:
+        TypeError: A duration is not a `timedelta`.
+        ValueError: The size is less than a millisecond.
     """
     return Sliding(milliseconds(size, "a window's size", least=1), bool(per_record))
 

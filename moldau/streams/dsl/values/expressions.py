@@ -18,9 +18,22 @@ _INTERVAL = re.compile(r"[1-9][0-9]{0,8}(ms|s|m|h|d|w|mo|q|y)")
 
 
 class Expr:
-    """A value per row, built from `col`, operators and the methods below. Use `&`, `|`, `~` for and, or, not.
+    """An expression that computes a value for each record, and is evaluated for whole batches at once.
 
-    Nulls propagate as in polars: a comparison with null is null, and a filter drops the row.
+    Do not create it directly: start with `col`, `lit` or `when`. Combine expressions and constants with arithmetic and
+    comparison operators, and write `&`, `|` and `~` for and, or and not. Nulls propagate as in polars: a comparison
+    with null is null, and a filter drops that record. Types are checked when the expression is passed to a step.
+
+    Example:
+        >>> app = App("shop")
+        >>> orders = app.stream("orders", value=Order)
+        >>> is_match = col("cents").is_between(100, 1000) & col("customer").str.starts_with("a")
+        >>> orders.filter(is_match).select(name=col("customer").str.to_uppercase()).to("names")
+        >>> driver = TestDriver(app)
+        >>> for order in Order("ann", 250), Order("bob", 900), Order("ann", 50):
+        ...     driver.send("orders", order)
+        >>> [record.json() for record in driver.read("names")]
+        [{'name': 'ANN'}]
     """
 
     def __eq__(self, other: object) -> Expr:  # type: ignore[override]
@@ -86,184 +99,394 @@ class Expr:
         raise TypeError("an expression is neither true nor false: write & for and, | for or, ~ for not")
 
     def is_null(self) -> Expr:
+        """Return a condition that is true where the value is null."""
         return OperationExpr("is_null", (self,))
 
     def is_not_null(self) -> Expr:
+        """Return a condition that is true where the value is not null."""
         return ~self.is_null()
 
     def fill_null(self, value: object) -> Expr:
-        """`value` where this is null."""
+        """Return an expression in which nulls are replaced.
+
+        Args:
+            value: The constant or expression to use in place of null.
+        """
         return OperationExpr("fill_null", (self, _expr(value)))
 
     def is_in(self, values: Collection[object]) -> Expr:
-        """Whether it is one of `values`."""
+        """Return a condition that is true where the value equals one of some constants.
+
+        Args:
+            values: The constants.
+        """
         return OperationExpr("is_in", (self, LiteralExpr(tuple(values))))
 
     def is_between(self, lower: object, upper: object) -> Expr:
-        """Both bounds are included."""
+        """Return a condition that is true where the value is in a range, including both bounds.
+
+        Args:
+            lower: The lower bound, as a constant or an expression.
+            upper: The upper bound, as a constant or an expression.
+        """
         return (self >= lower) & (self <= upper)
 
     def __neg__(self) -> Expr:
         return 0 - self
 
     def abs(self) -> Expr:
+        """Return an expression for the absolute value of a number."""
         return OperationExpr("abs", (self,))
 
     def round(self, decimals: int = 0) -> Expr:
-        """To `decimals` places; a tie goes to the even digit, as in Python."""
+        """Return an expression for the rounded number. A tie goes to the even digit, as in Python.
+
+        Args:
+            decimals: The number of digits to keep after the decimal point.
+
+        Raises:
+            ValueError: `decimals` is negative or not an integer.
+        """
         return _call("round", self, _integer(decimals, "decimals", 0))
 
     def cast(self, type: Any) -> Expr:
-        """Convert to int, float, str, bytes, Decimal, datetime or date. A value that cannot be converted fails.
+        """Return an expression that converts the value to another type.
 
-        An int is truncated toward zero. Between int and datetime, the unit is milliseconds since 1970.
+        A record whose value cannot be converted fails. A conversion to `int` truncates toward zero. A `datetime`
+        converts to and from epoch milliseconds and ISO 8601 text.
+
+        Args:
+            type: The new type: `int`, `float`, `str`, `bytes`, `Decimal`, `datetime` or `date`.
+
+        Raises:
+            TypeError: Expressions do not support the type.
         """
         return _call("cast", self, _declared(type))
 
     def field(self, name: builtins.str) -> Expr:
-        """A field of a nested value."""
+        """Return an expression for a field of a nested object, which is null if the object is null.
+
+        Args:
+            name: The name of the field.
+        """
         return FieldExpr(f"{self.name}.{name}") if isinstance(self, FieldExpr) else _call("field", self, name)
 
     @property
     def dt(self) -> TimeMethods:
-        """Operations on a datetime or a date."""
+        """The methods for a datetime or a date, as in `col("at").dt.hour()`."""
         return TimeMethods(self)
 
     @property
     def list(self) -> ListMethods:
-        """List operations."""
+        """The methods for a list, as in `col("tags").list.len()`."""
         return ListMethods(self)
 
     @property
     def str(self) -> TextMethods:
-        """String operations."""
+        """The methods for a string, as in `col("path").str.starts_with("/api")`."""
         return TextMethods(self)
 
 
 class TextMethods:
-    """`col("path").str...`"""
+    """The methods of a string expression.
+
+    Do not create it directly: use `Expr.str`. Arguments are constants, not expressions. Regular expressions support
+    neither look-around nor backreferences.
+    """
 
     def __init__(self, text: Expr) -> None:
         self._text = text
 
     def starts_with(self, prefix: str) -> Expr:
+        """Return a condition that is true where the string starts with a prefix.
+
+        Args:
+            prefix: The text to look for.
+        """
         return OperationExpr("str.starts_with", (self._text, LiteralExpr(prefix)))
 
     def ends_with(self, suffix: str) -> Expr:
+        """Return a condition that is true where the string ends with a suffix.
+
+        Args:
+            suffix: The text to look for.
+        """
         return OperationExpr("str.ends_with", (self._text, LiteralExpr(suffix)))
 
     def contains(self, part: str) -> Expr:
-        """Whether it contains `part` literally, not as a regular expression."""
+        """Return a condition that is true where the string contains some text.
+
+        Args:
+            part: The text to look for. For a regular expression, use `matches`.
+        """
         return OperationExpr("str.contains", (self._text, LiteralExpr(part)))
 
     def to_lowercase(self) -> Expr:
+        """Return an expression for the string in lower case."""
         return OperationExpr("str.to_lowercase", (self._text,))
 
     def to_uppercase(self) -> Expr:
+        """Return an expression for the string in upper case."""
         return OperationExpr("str.to_uppercase", (self._text,))
 
     def len_chars(self) -> Expr:
+        """Return an expression for the number of characters in the string."""
         return OperationExpr("str.len_chars", (self._text,))
 
     def strip_chars(self, characters: str | None = None) -> Expr:
-        """Without these characters at both ends; by default whitespace."""
+        """Return an expression for the string without certain characters at both ends.
+
+        Args:
+            characters: The characters to remove, in any order. The default is whitespace.
+        """
         return _call("str.strip_chars", self._text, characters)
 
     def split(self, by: str) -> Expr:
+        """Return an expression for the list of the string's parts.
+
+        Args:
+            by: The text that separates the parts.
+        """
         return _call("str.split", self._text, by)
 
     def slice(self, offset: int, length: int | None = None) -> Expr:
-        """`length` characters from `offset`, which counts from the end if it is negative."""
+        """Return an expression for a part of the string.
+
+        Args:
+            offset: The index of the first character. A negative index counts from the end.
+            length: The maximum number of characters. By default, the part reaches to the end.
+
+        Raises:
+            ValueError: An argument is not an integer, or `length` is negative.
+        """
         length = None if length is None else _integer(length, "length", 0)
         return _call("str.slice", self._text, _integer(offset, "offset"), length)
 
     def matches(self, pattern: str) -> Expr:
-        """Whether the regular expression matches anywhere."""
+        """Return a condition that is true where a regular expression matches any part of the string.
+
+        Args:
+            pattern: The regular expression.
+
+        Raises:
+            ValueError: The regular expression is not valid or not supported.
+        """
         return _call("str.matches", self._text, _pattern(pattern))
 
     def extract(self, pattern: str, group: int = 1) -> Expr:
-        """A group of the first match of a regular expression; null if there is none."""
+        """Return an expression for a group of a regular expression's first match, which is null without a match.
+
+        Args:
+            pattern: The regular expression.
+            group: The number of the group. Group 0 is the whole match.
+
+        Raises:
+            ValueError: The regular expression is not valid or not supported, or has no such group.
+        """
         if _integer(group, "group", 0) > re.compile(_portable(_pattern(pattern))).groups:
             raise ValueError(f"the pattern {pattern!r} has no group {group}")
         return _call("str.extract", self._text, pattern, group)
 
     def replace(self, pattern: str, value: str, *, literal: bool = False) -> Expr:
-        """Replace the first match of a regular expression. `value` may refer to groups as `${1}`."""
+        """Return an expression for the string with the first match of a pattern replaced.
+
+        Args:
+            pattern: The regular expression to look for.
+            value: The replacement. It may refer to groups, as in `${1}`.
+            literal: Whether `pattern` is plain text instead of a regular expression.
+
+        Raises:
+            ValueError: The regular expression is not valid or not supported.
+        """
         return _call("str.replace", self._text, pattern if literal else _pattern(pattern), value, literal)
 
     def replace_all(self, pattern: str, value: str, *, literal: bool = False) -> Expr:
+        """Return an expression for the string with all matches of a pattern replaced.
+
+        Args:
+            pattern: The regular expression to look for.
+            value: The replacement. It may refer to groups, as in `${1}`.
+            literal: Whether `pattern` is plain text instead of a regular expression.
+
+        Raises:
+            ValueError: The regular expression is not valid or not supported.
+        """
         return _call("str.replace_all", self._text, pattern if literal else _pattern(pattern), value, literal)
 
 
 class ListMethods:
-    """`col("tags").list...`"""
+    """The methods of a list expression.
+
+    Do not create it directly: use `Expr.list`.
+    """
 
     def __init__(self, items: Expr) -> None:
         self._items = items
 
     def len(self) -> Expr:
+        """Return an expression for the number of items."""
         return _call("list.len", self._items)
 
     def contains(self, item: object) -> Expr:
-        """Whether the list has this constant."""
+        """Return a condition that is true where the list contains an item.
+
+        Args:
+            item: The constant to look for.
+
+        Raises:
+            TypeError: The item is an expression.
+        """
         return _call("list.contains", self._items, item)
 
     def get(self, index: int) -> Expr:
-        """An item, from the end if `index` is negative; null if there is none."""
+        """Return an expression for one item, which is null if the index is out of range.
+
+        Args:
+            index: The index of the item. A negative index counts from the end.
+
+        Raises:
+            ValueError: The index is not an integer.
+        """
         return _call("list.get", self._items, _integer(index, "index"))
 
     def sum(self) -> Expr:
-        """This and the next three ignore nulls. The sum of no items is 0; the others are null."""
+        """Return an expression for the sum of the items that are not null, which is 0 if there are none."""
         return _call("list.sum", self._items)
 
     def mean(self) -> Expr:
+        """Return an expression for the mean of the items that are not null, which is null if there are none."""
         return _call("list.mean", self._items)
 
     def min(self) -> Expr:
+        """Return an expression for the smallest item that is not null, which is null if there is none."""
         return _call("list.min", self._items)
 
     def max(self) -> Expr:
+        """Return an expression for the largest item that is not null, which is null if there is none."""
         return _call("list.max", self._items)
 
 
 class TimeMethods:
-    """`col("at").dt...`. `time_zone` is a name such as "Europe/Prague"."""
+    """The methods of a datetime or date expression.
+
+    Do not create it directly: use `Expr.dt`. For a field with epoch milliseconds, write `col("at").cast(datetime).dt`.
+    """
 
     def __init__(self, time: Expr) -> None:
         self._time = time
 
     def year(self, time_zone: str = "UTC") -> Expr:
+        """Return an expression for the year.
+
+        Args:
+            time_zone: The IANA name of the time zone, such as "Europe/Prague".
+
+        Raises:
+            ValueError: The time zone is unknown.
+        """
         return self._in("year", time_zone)
 
     def month(self, time_zone: str = "UTC") -> Expr:
+        """Return an expression for the month, from 1 to 12.
+
+        Args:
+            time_zone: The IANA name of the time zone, such as "Europe/Prague".
+
+        Raises:
+            ValueError: The time zone is unknown.
+        """
         return self._in("month", time_zone)
 
     def day(self, time_zone: str = "UTC") -> Expr:
+        """Return an expression for the day of the month, from 1 to 31.
+
+        Args:
+            time_zone: The IANA name of the time zone, such as "Europe/Prague".
+
+        Raises:
+            ValueError: The time zone is unknown.
+        """
         return self._in("day", time_zone)
 
     def weekday(self, time_zone: str = "UTC") -> Expr:
-        """Monday is 1, Sunday 7."""
+        """Return an expression for the day of the week, from 1 for Monday to 7 for Sunday.
+
+        Args:
+            time_zone: The IANA name of the time zone, such as "Europe/Prague".
+
+        Raises:
+            ValueError: The time zone is unknown.
+        """
         return self._in("weekday", time_zone)
 
     def hour(self, time_zone: str = "UTC") -> Expr:
+        """Return an expression for the hour, from 0 to 23.
+
+        Args:
+            time_zone: The IANA name of the time zone, such as "Europe/Prague".
+
+        Raises:
+            ValueError: The time zone is unknown.
+        """
         return self._in("hour", time_zone)
 
     def minute(self, time_zone: str = "UTC") -> Expr:
+        """Return an expression for the minute, from 0 to 59.
+
+        Args:
+            time_zone: The IANA name of the time zone, such as "Europe/Prague".
+
+        Raises:
+            ValueError: The time zone is unknown.
+        """
         return self._in("minute", time_zone)
 
     def second(self, time_zone: str = "UTC") -> Expr:
+        """Return an expression for the second, from 0 to 59.
+
+        Args:
+            time_zone: The IANA name of the time zone, such as "Europe/Prague".
+
+        Raises:
+            ValueError: The time zone is unknown.
+        """
         return self._in("second", time_zone)
 
     def date(self, time_zone: str = "UTC") -> Expr:
+        """Return an expression for the date.
+
+        Args:
+            time_zone: The IANA name of the time zone, such as "Europe/Prague".
+
+        Raises:
+            ValueError: The time zone is unknown.
+        """
         return self._in("date", time_zone)
 
     def truncate(self, every: str, time_zone: str = "UTC") -> Expr:
-        """The start of its interval, such as "15m", "1h", "1d", "1w" or "1mo"."""
+        """Return an expression for the start of the interval that contains the time.
+
+        Args:
+            every: The length of the intervals, such as "15m": a number followed by ms, s, m, h, d, w, mo, q or y.
+            time_zone: The IANA name of the time zone, such as "Europe/Prague".
+
+        Raises:
+            ValueError: The interval is not valid, or the time zone is unknown.
+        """
         if not isinstance(every, str) or not _INTERVAL.fullmatch(every):
             raise ValueError(f"every must be a number and one of ms, s, m, h, d, w, mo, q, y, not {every!r}")
         return self._in("truncate", time_zone, every)
 
     def strftime(self, format: str, time_zone: str = "UTC") -> Expr:
+        """Return an expression for the time as text.
+
+        Args:
+            format: The format in the syntax of polars, such as "%Y-%m-%d %H:%M".
+            time_zone: The IANA name of the time zone, such as "Europe/Prague".
+
+        Raises:
+            ValueError: The time zone is unknown.
+        """
         return self._in("strftime", time_zone, format)
 
     def _in(self, name: str, time_zone: str, *arguments: object) -> Expr:
@@ -314,27 +537,50 @@ class RecordExpr(FieldExpr):
 
 @dataclass(frozen=True, slots=True)
 class When:
-    """A condition that waits for its result. `earlier`: the conditions and results before it."""
+    """A condition that still needs its result from `then`.
+
+    Do not create it directly: use `when`.
+    """
 
     condition: Expr
     earlier: tuple[tuple[Expr, Expr], ...] = ()
 
     def then(self, value: object) -> Then:
-        """A constant, or an expression. Unlike in polars, a string is a constant."""
+        """Return an expression that has a given result where the condition is true.
+
+        Args:
+            value: A constant or an expression. Unlike in polars, a string is a constant and does not name a field.
+        """
         cases = (*self.earlier, (self.condition, _expr(value)))
         return Then("when", _chosen(cases, None).of, cases)
 
 
 @dataclass(frozen=True, slots=True, eq=False, repr=False)
 class Then(OperationExpr):
-    """Null where no condition is true, unless `otherwise` follows."""
+    """A conditional expression. It is null where none of its conditions is true, unless `otherwise` follows.
+
+    Do not create it directly: use `When.then`.
+    """
 
     cases: tuple[tuple[Expr, Expr], ...]
 
     def when(self, condition: Expr) -> When:
+        """Add a condition for the records that match none of the earlier ones.
+
+        Args:
+            condition: A boolean expression.
+
+        Returns:
+            The condition, on which you call `then`.
+        """
         return When(condition, self.cases)
 
     def otherwise(self, value: object) -> Expr:
+        """Return the expression with a result for the records that match no condition.
+
+        Args:
+            value: A constant or an expression. A string is a constant.
+        """
         return _chosen(self.cases, value)
 
 
@@ -343,32 +589,82 @@ def _chosen(cases: tuple[tuple[Expr, Expr], ...], otherwise: object) -> Operatio
 
 
 def col(name: str, type: Any = None) -> Expr:
-    """The field `name` of each value; "a.b" is a nested field. `type` is needed for some fields of a plain dict."""
+    """Return an expression for a field of each record's value.
+
+    Args:
+        name: The name of the field, or "a.b" for a nested one. A value of a plain type, such as `str`, has the single
+            field "value".
+        type: The type of a field that is not declared, such as one of a plain dict. It is needed where the type does
+            not follow from the field's use, as in `sum(col("cents", int))`.
+
+    Raises:
+        TypeError: Expressions do not support the type.
+    """
     return FieldExpr(name if type is None else f"{name}{TYPE_MARK}{_declared(type)}")
 
 
 def lit(value: object) -> Expr:
-    """A constant."""
+    """Return an expression for a constant.
+
+    It is needed where a string would otherwise name a field, as in `Stream.select`.
+
+    Args:
+        value: The constant.
+    """
     return LiteralExpr(value)
 
 
 def when(condition: Expr) -> When:
-    """`when(a).then(x).when(b).then(y).otherwise(z)`"""
+    """Start a conditional expression, in which the first true condition decides the result.
+
+    Args:
+        condition: A boolean expression.
+
+    Returns:
+        The condition, on which you call `then`.
+
+    Example:
+        >>> app = App("shop")
+        >>> orders = app.stream("orders", value=Order)
+        >>> cents = col("cents")
+        >>> size = when(cents > 500).then("large").when(cents > 100).then("medium").otherwise("small")
+        >>> orders.select(size=size).to("sizes")
+        >>> driver = TestDriver(app)
+        >>> for order in Order("ann", 250), Order("bob", 900), Order("ann", 50):
+        ...     driver.send("orders", order)
+        >>> [record.json()["size"] for record in driver.read("sizes")]
+        ['medium', 'large', 'small']
+    """
     return When(condition)
 
 
 def record_key(type: Any = str) -> Expr:
-    """The record's key, as `str` or `bytes`."""
+    """Return an expression for the record's key.
+
+    Args:
+        type: `str` to decode it as UTF-8, or `bytes`.
+
+    Raises:
+        TypeError: The type is neither `str` nor `bytes`.
+    """
     return RecordExpr(f"{RECORD_MARK}key{TYPE_MARK}{_textual(type)}", f"record_key({_textual(type)})")
 
 
 def record_timestamp() -> Expr:
-    """The record's event time, in milliseconds since 1970."""
+    """Return an expression for the record's event time in epoch milliseconds."""
     return RecordExpr(f"{RECORD_MARK}timestamp{TYPE_MARK}int", "record_timestamp()")
 
 
 def header(name: str, type: Any = str) -> Expr:
-    """The last header with this name, as `str` or `bytes`; null if there is none."""
+    """Return an expression for the value of the record's last header with a name, which is null if there is none.
+
+    Args:
+        name: The name of the header.
+        type: `str` to decode it as UTF-8, or `bytes`.
+
+    Raises:
+        TypeError: The type is neither `str` nor `bytes`.
+    """
     return RecordExpr(f"{RECORD_MARK}header {name}{TYPE_MARK}{_textual(type)}", f"header({name!r}, {_textual(type)})")
 
 

@@ -36,9 +36,11 @@ _NEVER = 1 << 62  # after every window
 
 
 class TableView:
-    """The partitions of a table that this process has. `engine` returns the running engine, or None.
+    """Queries the rows of a table of a running program, as of its last commit.
 
-    Methods raise ValueError for a query that does not fit the table. Times are in milliseconds.
+    Do not create it directly: use `App.view`. A row is a dict of the table's columns, and times are epoch milliseconds.
+    A view of this process's partitions is empty while the program is not running. A view of the whole table raises
+    `TableUnavailable` then, and also during a rebalance or if another process does not respond.
     """
 
     def __init__(self, engine: Callable[[], StreamEngine | None], name: str) -> None:
@@ -46,31 +48,55 @@ class TableView:
         self._name = name
 
     def windows(self) -> list[int]:
-        """The start times of the queryable windows. Sessions and sliding windows differ by key, and are not listed."""
+        """Return the starts of the windows that can be queried, in ascending order.
+
+        Sessions and sliding windows differ by key, and are not listed.
+        """
         return sorted({window for each in self._partitions() for window in each.windows()})
 
     def closed(self) -> int | None:
-        """The start of the last closed window, or None."""
+        """Return the start of the last closed window that can be queried, or None if there is none."""
         before = self.closed_before()
         return next((window for window in reversed(self.windows()) if window < before), None)
 
     def closed_before(self) -> int:
-        """The results of windows that begin earlier are final."""
+        """Return a time such that all windows that start before it have closed."""
         times = (each.closed_before() for each in self._partitions())
         return min((time for time in times if time is not None), default=_NEVER)
 
     def partitions(self) -> list[int]:
-        """The partitions assigned to this process."""
+        """Return the table's partitions that are assigned to this process."""
         return sorted(each.partition for each in self._partitions())
 
     def get(self, *group: Any, window: int | None = None) -> Row | None:
-        """The row of a group, or None. `window` is a window's start; by default the latest window or session."""
+        """Return the row of one key, or None if there is none.
+
+        Args:
+            *group: The key, with one value for each field that the table is grouped by.
+            window: The start of a window. The default is the table's latest window, or for sessions and sliding windows
+                the key's latest.
+
+        Raises:
+            ValueError: The number of values does not match the table's key.
+        """
         table = self._table()
         by = WINDOW_END if table is not None and table.windowing is Windowing.DYNAMIC else ""
         return next(iter(self.select(RowQuery(self._key(group), window=window, by=by, first=1))), None)
 
     def history(self, *group: Any, since: int = 0, until: int | None = None, first: int = 100) -> list[Row]:
-        """The rows of a group in the windows from `since` to before `until`, oldest first."""
+        """Return the rows of one key in a range of windows, oldest first.
+
+        Sessions and sliding windows are selected if they overlap the range, and other windows if they start in it.
+
+        Args:
+            *group: The key, with one value for each field that the table is grouped by.
+            since: The start of the range.
+            until: The end of the range, which is excluded. By default, the range has no end.
+            first: The maximum number of rows.
+
+        Raises:
+            ValueError: The table has no windows, or the number of values does not match its key.
+        """
         return self.select(RowQuery(self._key(group), since=since, until=until, first=first))
 
     def rows(
@@ -85,15 +111,42 @@ class TableView:
         since: int | None = None,
         until: int | None = None,
     ) -> list[Row]:
-        """The `first` rows in descending order of column `by`, or else in the order of their keys. Nulls come last.
+        """Return the top rows by a column, or the rows of a range of keys.
 
-        `start <= key < stop`; for a key of several fields, a bound is a tuple of the first ones. `since` and `until`
-        select a range of windows instead of one `window`.
+        Args:
+            window: The start of a window. The default is the latest window; for sessions and sliding windows, all.
+            by: The column to sort by, with the highest value first and nulls last. By default, rows are sorted by key.
+            first: The maximum number of rows. A view of the whole table allows at most 10,000.
+            ascending: Whether `by` sorts the lowest value first.
+            start: The lowest key to include. For a key with several fields, a bound is a tuple of the first ones.
+            stop: The key at which to stop, which is excluded.
+            since: The start of a range of windows, as for `history`. It cannot be combined with `window`.
+            until: The end of that range, which is excluded.
+
+        Raises:
+            ValueError: The query does not fit the table, for example because it has no such column.
+
+        Example:
+            >>> app = App("shop")
+            >>> orders = app.stream("orders", value=Order)
+            >>> spent = orders.group_by("customer").aggregate("spent", cents=sum("cents"))
+            >>> driver = TestDriver(app)
+            >>> for order in Order("ann", 250), Order("bob", 900), Order("ann", 50):
+            ...     driver.send("orders", order)
+            >>> app.view("spent").rows(by="cents", first=1)
+            [{'customer': 'bob', 'cents': 900}]
         """
         low, high = (() if each is None else each if isinstance(each, tuple) else (each,) for each in (start, stop))
         return self.select(RowQuery((), low, high, window, since, until, by, first, ascending))
 
     def select(self, query: RowQuery) -> list[Row]:
+        """Return the rows that a query selects.
+
+        For internal use.
+
+        Args:
+            query: The keys, windows, order and limit.
+        """
         table = self._table()
         if table is None:
             return []
@@ -108,7 +161,20 @@ class TableView:
         return found
 
     def resolved(self, table: QueriedTable, query: RowQuery) -> RowQuery:
-        """Check a query, and choose the latest window if it needs one."""
+        """Check a query, and return it with the latest window filled in if it needs one.
+
+        For internal use.
+
+        Args:
+            table: The table that is queried.
+            query: The query to check.
+
+        Returns:
+            The query to run.
+
+        Raises:
+            ValueError: The query does not fit the table.
+        """
         if query.has_times and table.windowing is Windowing.NONE:
             raise ValueError(f"{table.name} has no windows, so since and until do not apply")
         if query.has_times and query.window is not None:
