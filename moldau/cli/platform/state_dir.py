@@ -33,6 +33,7 @@ class StateDirectory:
     def __init__(self, path: Path, log_file_bytes: int) -> None:
         self.path = path
         self.logs = path / "logs"
+        self.locks: tuple[int, ...] = ()  # the descriptors that each part inherits
         self.on_error: Callable[[str], None] = lambda _: None
         self._log_file_bytes = log_file_bytes
         self._is_failing = False
@@ -40,21 +41,22 @@ class StateDirectory:
     def __enter__(self) -> Self:
         try:
             self._create()
-            self.lock = os.open(self.path / "up.lock", os.O_RDWR | os.O_CREAT, 0o600)
+            self._lock = os.open(self.path / "up.lock", os.O_RDWR | os.O_CREAT, 0o600)
         except OSError as error:
             raise CliError(f"cannot write to {self.path}: {error.strerror}", hint=_HINT) from None
         try:
             self._acquire()
         except BaseException:
-            os.close(self.lock)
+            os.close(self._lock)
             raise
+        self.locks = (self._lock,)
         shutil.rmtree(self.path / STATUS, ignore_errors=True)
         (self.path / "addresses.json").unlink(missing_ok=True)
         return self
 
     def __exit__(self, *_: object) -> None:
         (self.path / "addresses.json").unlink(missing_ok=True)
-        os.close(self.lock)
+        os.close(self._lock)
 
     def write_addresses(self, addresses: Mapping[str, str]) -> None:
         temporary = self.path / "addresses.tmp"
@@ -92,14 +94,14 @@ class StateDirectory:
         deadline = time.monotonic() + _LOCK_WAIT_S
         while True:
             try:
-                fcntl.flock(self.lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 break
             except BlockingIOError:
                 if time.monotonic() > deadline:
-                    pid = os.pread(self.lock, 20, 0).decode(errors="replace").strip()
+                    pid = os.pread(self._lock, 20, 0).decode(errors="replace").strip()
                     raise CliError(
                         f"`moldau up` is running with {self.path}, as process {pid}", hint=f"stop it first; {_HINT}"
                     ) from None
                 time.sleep(0.05)
-        os.ftruncate(self.lock, 0)
-        os.pwrite(self.lock, f"{os.getpid()}\n".encode(), 0)
+        os.ftruncate(self._lock, 0)
+        os.pwrite(self._lock, f"{os.getpid()}\n".encode(), 0)

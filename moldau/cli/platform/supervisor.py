@@ -12,7 +12,6 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Protocol
 
@@ -108,7 +107,8 @@ class PlatformSupervisor:
             files = [path for each in processes if each.checked for path in each.checked.files]
             raise CheckFailed("\n       ".join(lines), files)
         config = self.platform.file.config
-        return {each.spec.name: SupervisedPart(each, config, self._spawn, self.note) for each in processes}
+        parts = (SupervisedPart(process, config, self._spawn, self.note, self.wait_for_broker) for process in processes)
+        return {part.spec.name: part for part in parts}
 
     async def start(self, stages: Sequence[Sequence[PartKind]] = STAGES) -> None:
         """Start the waiting parts, and return when each is ready or has failed once.
@@ -117,12 +117,12 @@ class PlatformSupervisor:
         """
         for kinds in stages:
             starting = [part for part in self.of_kind(*kinds) if part.state is PartState.WAITING]
-            vital = [part for part in starting if not self._has_started and part.spec.kind not in _MAY_FAIL]
             for part in starting:
-                part.start(partial(self.wait_for_broker, part), is_vital=part in vital)
-            for part in sorted(starting, key=lambda part: part not in vital):
+                part.is_vital = not self._has_started and part.spec.kind not in _MAY_FAIL
+                part.start()
+            for part in sorted(starting, key=lambda part: not part.is_vital):
                 await part.first_attempt.wait()
-                if part in vital and not part.was_ready.is_set():
+                if part.is_vital and not part.was_ready.is_set():
                     log = self.state.logs / f"{part.spec.name}.log"
                     raise CliError(f"{part.spec.name} did not start: {part.error}", hint=f"its output is in {log}")
             if PartKind.BROKER in kinds:
@@ -134,7 +134,7 @@ class PlatformSupervisor:
         """Stop them in the reverse order of their start. Returns False if one had to be killed."""
         results: list[bool] = []
         for kinds in reversed(STAGES):
-            results += await asyncio.gather(*(part.stop() for part in parts if part.spec.kind in kinds))
+            results += await asyncio.gather(*(part.stop_in_time() for part in parts if part.spec.kind in kinds))
         return all(results)
 
     async def stop(self, is_hurried: Callable[[], bool]) -> bool:
@@ -178,7 +178,7 @@ class PlatformSupervisor:
             self.state.log(spec.name, lines)
             self._output.write(spec.name, lines)
 
-        process = PartProcess(spec, on_lines, self.state.lock)
+        process = PartProcess(spec, on_lines, self.state.locks)
         self._processes = {each for each in self._processes if each.exit_code is None} | {process}
         return process
 

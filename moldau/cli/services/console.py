@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
-import os
-import signal
 import sys
 from dataclasses import replace
 from pathlib import Path
@@ -18,6 +15,7 @@ from moldau.cli.common.options import NumberRange, connection_options
 from moldau.cli.common.output import message
 from moldau.cli.common.profile_files import Profile, all_profiles
 from moldau.core.base.extras import install_command
+from moldau.core.base.orphans import signal_when_orphaned
 from moldau.core.base.properties import decode_properties
 
 if TYPE_CHECKING:
@@ -25,7 +23,6 @@ if TYPE_CHECKING:
     from moldau.client.pipeline.parts import PartAddress
     from moldau.console.site import TenantServices
 
-PR_SET_PDEATHSIG = 1  # Linux: prctl.h
 _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
 
 
@@ -110,7 +107,8 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
     from moldau.console.records.masking import read as read_masking
     from moldau.console.site import ConsoleOptions, TenantServices
 
-    exit_with_parent(given["with_parent"])
+    if given["with_parent"] and not signal_when_orphaned(given["with_parent"]):
+        sys.exit(Exit.ERROR)
     host, port = _address(listen)
     public = urlsplit(url)
     if url and (public.scheme not in ("http", "https") or not public.netloc):
@@ -137,15 +135,6 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
         options = replace(options, tenant_services={tenant: own, **options.tenant_services})
     targets = [ConsoleCluster(*each) for each in clusters(connection)]
     run(targets, host, port, options, message, notify_ready)
-
-
-def exit_with_parent(parent: int) -> None:
-    """On Linux, receive SIGTERM when the process `parent` dies. 0 disables this."""
-    if not parent or sys.platform != "linux":
-        return
-    ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGTERM)
-    if os.getppid() != parent:
-        sys.exit(Exit.ERROR)
 
 
 def clusters(given: Connection) -> list[tuple[str, Connection, str]]:

@@ -7,21 +7,22 @@ A child stops when its socket is closed, so none outlives a parent that was kill
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import os
 import signal
 import socket
-import subprocess
 import threading
-import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from multiprocessing.connection import Connection as Channel
 
 from moldau.client.config import Connection, follow_inherited_settings
 from moldau.client.pipeline.model import NodeState, PipelineError
 from moldau.client.pipeline.reports import ProgramReport
+from moldau.core.base.supervision import ChildProcess, ProcessSupervisor, RestartBackoff
 from moldau.streams.errors import ProcessFailed
 from moldau.streams.runtime.session import ONCE_IDLE_S, WorkerActivity
 from moldau.worker.failures import caused_by, reported_error
@@ -58,40 +59,114 @@ class ChildReport:
     failure: PipelineError | None = None
 
 
+class _WorkerProcess(ChildProcess):
+    """One child. `latest` is its last report."""
+
+    def __init__(self, command: Sequence[str], spec: ChildSpec) -> None:
+        self.latest = ChildReport(ProgramReport())
+        self._spec = spec
+        self._socket, theirs = socket.socketpair()
+        with theirs:
+            super().__init__([*command, str(theirs.fileno())], pass_fds=[theirs.fileno()])
+
+    def _wait(self) -> int:
+        with Channel(self._socket.detach()) as channel:
+            with suppress(EOFError, OSError):
+                channel.send(self._spec)
+                while True:
+                    self.latest = channel.recv()
+            return super()._wait()
+
+
+class _WorkerSupervisor(ProcessSupervisor):
+    """Restarts a child that was killed. Any other end stops the program; an error is appended to `failures`."""
+
+    process: _WorkerProcess | None
+
+    def __init__(
+        self, spawn: Callable[[], _WorkerProcess], stopping: ShutdownFlag, failures: list[PipelineError]
+    ) -> None:
+        super().__init__(RestartBackoff(_RESTART_WAIT_S, _RESTART_WAIT_S, _STABLE_S))
+        self.ended: list[ProgramReport] = []  # so that counters do not go back with a restart
+        self._spawn = spawn
+        self._stopping = stopping
+        self._failures = failures
+
+    @property
+    def latest(self) -> ChildReport:
+        process = self.process
+        return ChildReport(ProgramReport()) if process is None else process.latest
+
+    async def finish(self) -> None:
+        await self.stop(_STOP_S)
+        self._record_failure()
+
+    def _record_failure(self) -> int:
+        """Fail the program if the child has ended with an error. Returns its exit code."""
+        code = 0 if self.process is None else self.process.exit_code or 0
+        if self.latest.failure is not None or code > 0:
+            self._fail(self.latest.failure or reported_error(f"a worker process exited with code {code}"))
+        return code
+
+    def _fail(self, failure: PipelineError) -> None:
+        self._failures.append(failure)
+        self._stopping.request()
+
+    async def _run_process(self) -> None:
+        if self._stopping.is_requested:
+            return
+        try:
+            self.process = self._spawn()
+        except OSError as error:
+            self._fail(reported_error(f"cannot start a worker process: {error}"))
+        else:
+            await self.process.until()
+
+    def _should_restart(self, delay_s: float) -> bool:
+        del delay_s
+        code = self._record_failure()
+        if code == 0:  # it was told to stop
+            self._stopping.request()
+        elif not self._stopping.is_requested and (deaths := self._backoff.tries) == _QUICK_DEATHS_MAX:
+            self._fail(reported_error(f"a worker process was killed {deaths} times in a row, by signal {-code}"))
+        if self._stopping.is_requested:
+            return False
+        logger.warning("a worker process was killed by signal %d; restarting it", -code)
+        counters = {name: getattr(self.latest.report, name) for name in ("records_in", "records_out", "dropped")}
+        self.process = None
+        self.ended.append(ProgramReport(state=NodeState.RUNNING, **counters))
+        return True
+
+
 class ProcessPool:
     """`command` starts a child, and gets the number of its socket as a further argument."""
 
     def __init__(self, command: Sequence[str], processes: int) -> None:
         self.processes = processes
         self._command = command
-        self._latest = [ChildReport(ProgramReport()) for _ in range(processes - 1)]
-        self._ended: list[ProgramReport] = []  # so that counters do not go back with a restart
-        self._children: dict[int, subprocess.Popen[bytes]] = {}
-        self._lock = threading.Lock()
-        self._threads: list[threading.Thread] = []
-        self._stopping = ShutdownFlag()
-        self._failure: PipelineError | None = None
+        self._workers: list[_WorkerSupervisor] = []
+        self._failures: list[PipelineError] = []
+        self._closing = threading.Event()
 
     @property
     def is_ready(self) -> bool:
-        return all(each.activity is not None for each in self._latest)
+        return sum(worker.latest.activity is not None for worker in self._workers) == self.processes - 1
 
     def reports(self) -> list[ProgramReport]:
-        return [*(each.report for each in self._latest), *self._ended]
+        latest = [worker.latest.report for worker in self._workers] or [ProgramReport()] * (self.processes - 1)
+        return [*latest, *(report for worker in self._workers for report in worker.ended)]
 
     def start(self, spec: ChildSpec, stopping: ShutdownFlag, is_done: Callable[[], bool]) -> None:
         """`is_done` is polled, and requests the stop."""
         self._stopping = stopping
-        self._threads = [
-            threading.Thread(target=self._supervise, args=(at, spec), name=f"child-{at}", daemon=True)
-            for at in range(self.processes - 1)
-        ]
-        for thread in [*self._threads, threading.Thread(target=self._watch, args=(is_done,), daemon=True)]:
-            thread.start()
+        spawn = partial(_WorkerProcess, self._command, spec)
+        self._workers = [_WorkerSupervisor(spawn, stopping, self._failures) for _ in range(self.processes - 1)]
+        self._thread = threading.Thread(target=asyncio.run, args=(self._supervise(is_done),), name="pool", daemon=True)
+        self._thread.start()
 
     def has_finished(self, own: WorkerActivity, partitions: int) -> bool:
         """Whether all processes have been idle at the same time. One that ended alone could leave records unread."""
-        activities = [own, *(each.activity for each in self._latest if each.activity is not None)]
+        activities = [own, *filter(None, (worker.latest.activity for worker in self._workers))]
         if len(activities) < self.processes:
             return False
         idle_s = min(each.checked_s for each in activities) - max(each.busy_s for each in activities)
@@ -100,75 +175,31 @@ class ProcessPool:
     def close(self) -> None:
         """Stop the children and wait for them."""
         self._stopping.request()
-        self._signal(signal.SIGTERM)
-        deadline = time.monotonic() + _STOP_S
+        self._closing.set()
         try:
-            for thread in self._threads:
-                thread.join(max(0.0, deadline - time.monotonic()))
-        finally:
+            self._thread.join(_STOP_S)
+        finally:  # also after a second Ctrl-C
             self._signal(signal.SIGKILL)
 
     def check(self) -> None:
         """Raises ProcessFailed if a child has failed."""
-        if (failure := self._failure) is not None:
+        if self._failures:
+            failure = self._failures[0]
             raise caused_by(ProcessFailed(failure.message), failure.record, failure.origin)
 
-    def _watch(self, is_done: Callable[[], bool]) -> None:
-        while not self._stopping.wait(_REPORT_S):
+    async def _supervise(self, is_done: Callable[[], bool]) -> None:
+        for worker in self._workers:
+            worker.start()
+        while not await asyncio.to_thread(self._stopping.wait, _REPORT_S):
             if is_done():
                 self._stopping.request()
         self._signal(signal.SIGTERM)  # all at once, or the last ones would restore the state of the first
+        await asyncio.to_thread(self._closing.wait)
+        await asyncio.gather(*(worker.finish() for worker in self._workers))
 
     def _signal(self, number: int) -> None:
-        with self._lock:
-            for child in self._children.values():
-                child.send_signal(number)
-
-    def _supervise(self, at: int, spec: ChildSpec) -> None:
-        deaths = 0
-        while True:
-            began_s = time.monotonic()
-            try:
-                code = self._run_child(at, spec)
-            except OSError as error:
-                self._fail(reported_error(f"cannot start a worker process: {error}"))
-                return
-            last = self._latest[at]
-            if last.failure is not None or code > 0:
-                self._fail(last.failure or reported_error(f"a worker process exited with code {code}"))
-            elif code == 0:  # it was told to stop
-                self._stopping.request()
-            if self._stopping.is_requested:
-                return
-            deaths = deaths + 1 if time.monotonic() - began_s < _STABLE_S else 1
-            if deaths == _QUICK_DEATHS_MAX:
-                self._fail(reported_error(f"a worker process was killed {deaths} times in a row, by signal {-code}"))
-                return
-            logger.warning("a worker process was killed by signal %d; restarting it", -code)
-            counters = {name: getattr(last.report, name) for name in ("records_in", "records_out", "dropped")}
-            self._latest[at] = ChildReport(ProgramReport())
-            self._ended.append(ProgramReport(state=NodeState.RUNNING, **counters))
-            if self._stopping.wait(_RESTART_WAIT_S):
-                return
-
-    def _run_child(self, at: int, spec: ChildSpec) -> int:
-        ours, theirs = socket.socketpair()
-        with Channel(ours.detach()) as channel:
-            with theirs, self._lock:
-                if self._stopping.is_requested:
-                    return 0
-                command = [*self._command, str(theirs.fileno())]
-                child = subprocess.Popen(command, stdin=subprocess.DEVNULL, pass_fds=[theirs.fileno()])
-                self._children[at] = child
-            with suppress(EOFError, OSError):
-                channel.send(spec)
-                while True:
-                    self._latest[at] = channel.recv()
-            return child.wait()
-
-    def _fail(self, failure: PipelineError) -> None:
-        self._failure = self._failure or failure
-        self._stopping.request()
+        for process in filter(None, (worker.process for worker in self._workers)):
+            process.send_signal(number)
 
 
 class ParentLink:

@@ -1,4 +1,4 @@
-"""The entry point of a part's process. Its arguments are NAME, and the descriptors CONTROL and LOCK. See `messages`."""
+"""The entry point of a part's process. Its arguments are NAME and the descriptors CONTROL and LOCKS. See `messages`."""
 
 from __future__ import annotations
 

@@ -7,7 +7,6 @@ it or `up`, even after kill -9, unless it has left the group.
 
 from __future__ import annotations
 
-import asyncio
 import os
 import signal
 import socket
@@ -16,7 +15,7 @@ import sys
 import threading
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
@@ -24,9 +23,12 @@ import msgspec
 
 from moldau.cli.common.notify_socket import VARIABLE, NotifyListener
 from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest, encode
+from moldau.core.base.supervision import ChildProcess
 
 LINE_BYTES_MAX = 1 << 16  # a longer line is split
 
+# -P: a file of the user's, such as queue.py, must not replace a module that Moldau imports.
+_COMMAND = (sys.executable, "-P", "-m", "moldau.cli.platform.parts.part_main")
 _GUARD = ("/bin/sh", "-c", 'trap "" HUP INT TERM; read line; kill -s KILL 0', "moldau-guard")
 # The file alone says how the parts reach the cluster.
 _NOT_INHERITED = ("MOLDAU_BOOTSTRAP", "MOLDAU_COMMAND_CONFIG", "MOLDAU_PROFILE", "MOLDAU_DATABASE", "MOLDAU_ONCE")
@@ -35,19 +37,16 @@ _READ_BYTES = 1 << 16
 _GROUP_POLL_S = 0.05
 
 
-class PartProcess:
-    """`on_lines` gets its output. It keeps the descriptor `lock` open. Create and use it on the event loop."""
+class PartProcess(ChildProcess):
+    """`on_lines` gets its output. It keeps the descriptors `locks` open."""
 
-    def __init__(self, spec: PartSpec, on_lines: Callable[[list[str]], None], lock: int) -> None:
+    def __init__(self, spec: PartSpec, on_lines: Callable[[list[str]], None], locks: Sequence[int]) -> None:
         self.spec = spec
         self.checked: CheckResult | None = None  # the latest
         self.is_ready = False
-        self.exit_code: int | None = None  # negative after a signal
         self.status = ""  # the last one that it has notified
         self._on_lines = on_lines
         self._last_lines: deque[str] = deque(maxlen=_LAST_LINES)
-        self._changed = asyncio.Event()
-        self._loop = asyncio.get_running_loop()
         self._open = ExitStack()
         self._notifications = self._open.enter_context(NotifyListener())
         self._control, control = socket.socketpair()
@@ -58,7 +57,7 @@ class PartProcess:
         self._waits_for_group = False  # a service's children are shutting down
         self._reaping = threading.Lock()
         try:
-            self._guard, self._process = self._spawn(control.fileno(), lock, output)
+            self._spawn([control.fileno(), *locks], output)
         except OSError:
             self._open.close()
             raise
@@ -70,18 +69,11 @@ class PartProcess:
         self._watch(self._output, self._read_output)
         self._watch(self._control.fileno(), self._read_message)
         self._watch(self._notifications.fileno(), self._read_notification)
-        threading.Thread(target=self._reap, name=f"reap {spec.name}", daemon=True).start()
-
-    @property
-    def pid(self) -> int:
-        return self._process.pid
 
     async def check(self, timeout_s: float) -> CheckResult:
         """Send the spec and wait for the result. A process that ends meanwhile has that as its problem."""
         await self._send(self.spec)
-        try:
-            await asyncio.wait_for(self.until(lambda: self.checked is not None), timeout_s)
-        except TimeoutError:
+        if not await self.until(lambda: self.checked is not None, timeout_s):
             await self.kill()
             return CheckResult(problems=[f"{self.spec.name}: its code was not imported within start.timeout.ms"])
         return self.checked or CheckResult(problems=[f"{self.spec.name}: {self.describe_exit()}"])
@@ -91,33 +83,10 @@ class PartProcess:
         if self.spec.kind is PartKind.SERVICES:  # the user's own command need not report readiness
             self.is_ready = True
 
-    async def until(self, condition: Callable[[], bool] = lambda: False) -> None:
-        """Wait until `condition` holds or the process has ended."""
-        while self.exit_code is None and not condition():
-            self._changed.clear()
-            await self._changed.wait()
-
     def send_signal(self, number: int) -> None:
         if number == signal.SIGKILL:
             self._waits_for_group = False
-        self._process.send_signal(number)
-
-    async def stop(self, timeout_s: float) -> bool:
-        """SIGTERM, and SIGKILL after the timeout. Returns whether SIGTERM sufficed."""
-        # A service is often a shell or a launcher that forwards no signals. Our own parts stop their children.
-        self._waits_for_group = self.spec.kind is PartKind.SERVICES
-        send = self._signal_group if self._waits_for_group else self.send_signal
-        send(signal.SIGTERM)
-        send(signal.SIGCONT)
-        with suppress(TimeoutError):
-            await asyncio.wait_for(self.until(), timeout_s)
-            return True
-        await self.kill()
-        return False
-
-    async def kill(self) -> None:
-        self.send_signal(signal.SIGKILL)
-        await self.until()
+        super().send_signal(number)
 
     def describe_exit(self) -> str:
         """Why it has ended, in one line."""
@@ -130,33 +99,18 @@ class PartProcess:
         last = next((line for line in reversed(self._last_lines) if line.strip()), "")
         return f"exited with {code}: {last.strip()}" if code and last else f"exited with {code}"
 
-    def _spawn(self, control: int, lock: int, output: int) -> tuple[subprocess.Popen[bytes], subprocess.Popen[bytes]]:
+    def _spawn(self, descriptors: Sequence[int], output: int) -> None:
         environment = {name: value for name, value in os.environ.items() if name not in _NOT_INHERITED}
         environment |= {"PYTHONUNBUFFERED": "1", VARIABLE: self._notifications.address, **self.spec.environment}
         silent = subprocess.DEVNULL
-        guard = subprocess.Popen(_GUARD, stdin=subprocess.PIPE, stdout=silent, stderr=silent, process_group=0)
-        # -P: a file of the user's, such as queue.py, must not replace a module that Moldau imports.
-        command = [
-            sys.executable,
-            "-P",
-            "-m",
-            "moldau.cli.platform.parts.part_main",
-            self.spec.name,
-            str(control),
-            str(lock),
-        ]
+        self._guard = subprocess.Popen(_GUARD, stdin=subprocess.PIPE, stdout=silent, stderr=silent, process_group=0)
+        command, group = [*_COMMAND, self.spec.name, *map(str, descriptors)], self._guard.pid
         try:
-            return guard, subprocess.Popen(
-                command,
-                stdin=silent,
-                stdout=output,
-                stderr=output,
-                env=environment,
-                pass_fds=[control, lock],
-                process_group=guard.pid,
+            super().__init__(
+                command, stdout=output, stderr=output, env=environment, pass_fds=descriptors, process_group=group
             )
         except OSError:
-            guard.communicate()
+            self._guard.communicate()
             raise
 
     def _watch(self, descriptor: int, read: Callable[[], object]) -> None:
@@ -167,20 +121,24 @@ class PartProcess:
         with suppress(OSError):  # it has ended, which the caller learns when it waits
             await self._loop.sock_sendall(self._control, encode(message))
 
+    def _request_stop(self, number: int) -> None:
+        # A service is often a shell or a launcher that forwards no signals. Our own parts stop their children.
+        self._waits_for_group = self.spec.kind is PartKind.SERVICES
+        (self._signal_group if self._waits_for_group else self.send_signal)(number)
+
     def _signal_group(self, number: int) -> None:
         with self._reaping, suppress(OSError):
             if self._guard.returncode is None:  # once the guard is reaped, its id may be another group's
                 os.killpg(self._guard.pid, number)
 
-    def _reap(self) -> None:
-        code = self._process.wait()
+    def _wait(self) -> int:
+        code = super()._wait()
         while self._waits_for_group and _has_followers(self._guard.pid):
             time.sleep(_GROUP_POLL_S)
         self._signal_group(signal.SIGKILL)
         with self._reaping:
             self._guard.communicate()
-        with suppress(RuntimeError):  # the loop is closed
-            self._loop.call_soon_threadsafe(self._ended, code)
+        return code
 
     def _ended(self, code: int) -> None:
         for _ in range(_LAST_LINES):  # bounded: a process that has left the group may still write
@@ -192,8 +150,7 @@ class PartProcess:
             pass
         self._read_notification()
         self._open.close()
-        self.exit_code = code
-        self._changed.set()
+        super()._ended(code)
 
     def _read_output(self) -> bool:
         data = self._read(self._output)

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from enum import StrEnum
 
 from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest
 from moldau.cli.platform.parts.part_process import PartProcess
 from moldau.cli.platform.platform_file import SupervisorConfig
-from moldau.core.base.backoff import Backoff
+from moldau.core.base.supervision import ProcessSupervisor, RestartBackoff
 
 _STABLE_S = 10.0  # a process that has run this long did not fail for the same reason as the one before
 
@@ -26,8 +24,13 @@ class PartState(StrEnum):
     STOPPED = "stopped"
 
 
-class SupervisedPart:
-    """`process` has passed its check. `spawn` creates the next one; `note` tells the user."""
+class SupervisedPart(ProcessSupervisor):
+    """`process` has passed its check. `spawn` creates the next one; `note` tells the user.
+
+    `may_restart` returns when the parts that this one needs are running.
+    """
+
+    process: PartProcess
 
     def __init__(
         self,
@@ -35,10 +38,14 @@ class SupervisedPart:
         config: SupervisorConfig,
         spawn: Callable[[PartSpec], PartProcess],
         note: Callable[[str], None],
+        may_restart: Callable[[SupervisedPart], Awaitable[None]],
     ) -> None:
+        delays_s = config.restart_delay_ms / 1000, config.restart_delay_max_ms / 1000
+        super().__init__(RestartBackoff(*delays_s, _STABLE_S, jitter=True))
         self.spec = process.spec
         self.process = process
         self.state = PartState.WAITING
+        self.is_vital = False  # if its first start fails, it is not restarted, because the platform ends
         self.restarts = 0
         self.failures = 0  # processes that exited with an error, not by a signal
         self.error = ""  # why its last process ended
@@ -48,7 +55,8 @@ class SupervisedPart:
         self._config = config
         self._spawn = spawn
         self._note = note
-        self._keeper: asyncio.Task[None] | None = None
+        self._may_restart = may_restart
+        self._has_passed_check = True
 
     @property
     def checked(self) -> CheckResult:
@@ -57,13 +65,6 @@ class SupervisedPart:
         if latest is not None and not latest.problems:
             self._checked = latest
         return self._checked
-
-    def start(self, may_restart: Callable[[], Awaitable[None]], *, is_vital: bool = False) -> None:
-        """`may_restart` returns when the parts that it needs are running.
-
-        `is_vital`: if its first start fails, it is not restarted, because the caller ends the platform.
-        """
-        self._keeper = asyncio.create_task(self._keep_running(may_restart, is_vital))
 
     async def run_to_end(self, request: StartRequest) -> int:
         """For --once: run it, without a restart, and return its exit code."""
@@ -75,13 +76,11 @@ class SupervisedPart:
         self.state = PartState.STOPPED if self.error else PartState.FINISHED
         return (self.process.exit_code or 1) if self.error else 0
 
-    async def stop(self) -> bool:
+    async def stop_in_time(self) -> bool:
         """Returns False if it had to be killed, or if it is the broker and failed."""
-        if self._keeper is not None:
-            self._keeper.cancel()
         self.state = PartState.STOPPING
         was_running = self.process.exit_code is None
-        is_orderly = await self.process.stop(self._config.stop_timeout_ms / 1000)
+        is_orderly = await self.stop(self._config.stop_timeout_ms / 1000)
         if not is_orderly:
             self._note(f"{self.spec.name} did not stop within stop.timeout.ms and was killed")
         elif was_running and self.spec.kind is PartKind.BROKER and (self.process.exit_code or 0) > 0:
@@ -90,37 +89,31 @@ class SupervisedPart:
         self.state = PartState.STOPPED
         return is_orderly
 
-    async def _keep_running(self, may_restart: Callable[[], Awaitable[None]], is_vital: bool) -> None:
-        backoff = Backoff(self._config.restart_delay_ms / 1000, self._config.restart_delay_max_ms / 1000)
-        is_checked = True
-        while True:
-            began_s = time.monotonic()
-            if is_checked:
-                await self._run()
-            if is_checked and self.spec.kind is PartKind.SERVICES and self.process.exit_code == 0:
-                self.state, self.error = PartState.FINISHED, ""
-                self._note(f"{self.spec.name} has finished")
-                return
-            if time.monotonic() - began_s > _STABLE_S:
-                backoff.succeeded()
-            self.state = PartState.RESTARTING
-            self.first_attempt.set()
-            if is_vital and not self.was_ready.is_set():
-                return
-            delay_s = backoff.failed()
-            self._note(f"{self.spec.name} has ended: {self.error}; restarting it in {delay_s:.1f} s")
-            await asyncio.sleep(delay_s)
-            await may_restart()
-            self.restarts += 1
-            is_checked = await self._replace_process()
+    def _should_restart(self, delay_s: float) -> bool:
+        if self._has_passed_check and self.spec.kind is PartKind.SERVICES and self.process.exit_code == 0:
+            self.state, self.error = PartState.FINISHED, ""
+            self._note(f"{self.spec.name} has finished")
+            return False
+        self.state = PartState.RESTARTING
+        self.first_attempt.set()
+        if self.is_vital and not self.was_ready.is_set():
+            return False
+        self._note(f"{self.spec.name} has ended: {self.error}; restarting it in {delay_s:.1f} s")
+        return True
 
-    async def _run(self) -> None:
+    async def _prepare_restart(self, delay_s: float) -> None:
+        await super()._prepare_restart(delay_s)
+        await self._may_restart(self)
+        self.restarts += 1
+        self._has_passed_check = await self._replace_process()
+
+    async def _run_process(self) -> None:
+        if not self._has_passed_check:
+            return
         process = self.process
         self.state = PartState.STARTING
         await process.start(StartRequest())
-        with suppress(TimeoutError):
-            await asyncio.wait_for(process.until(lambda: process.is_ready), self._config.start_timeout_ms / 1000)
-        if process.exit_code is None and not process.is_ready:
+        if not await process.until(lambda: process.is_ready, self._config.start_timeout_ms / 1000):
             await process.kill()
             self.error = "it did not start within start.timeout.ms"
             return

@@ -29,6 +29,7 @@ EXIT_FAILED = 1
 
 
 POLL_S = 0.1  # poll interval while interrupting a start
+CONSOLE_STOP_TIMEOUT_S = 5.0
 NOTE_S = 0.5  # how often a supervised broker refreshes its note for the supervisor
 
 log = logging.getLogger("moldau.server")
@@ -148,7 +149,7 @@ async def _serve(configs: NodeConfig, report: Callable[[str], None] | None) -> i
         log.info("stopping")
     tell.send(STOPPING, "STATUS=stopping")
     control.close()
-    await console.stop()
+    await console.stop(CONSOLE_STOP_TIMEOUT_S)
     clean = await broker.stop()
     tell.close()
     return EXIT_OK if clean and not failed else EXIT_FAILED

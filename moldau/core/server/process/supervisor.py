@@ -2,30 +2,29 @@
 
 A broker that dies is restarted, and the controller is notified at once. A stop signal stops all of them. If a broker
 fails before it was ever ready, all are stopped, just as a single broker would exit.
+
+The brokers are forked, so there is no event loop or thread here, and no `ProcessSupervisor`.
 """
 
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import logging
 import os
 import signal
-import sys
 import time
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from moldau.core.base.orphans import signal_when_orphaned
+from moldau.core.base.supervision import RestartBackoff
 from moldau.core.server.process.container_init import reap
 from moldau.core.server.process.systemd_notify import ALIVE, READY, STOPPING, notifier
 
 log = logging.getLogger("moldau.supervisor")
 
 POLL_S = 0.05
-AGAIN_FIRST_S, AGAIN_MOST_S = 0.2, 10.0
 STOP_OTHERS_TIMEOUT_S = 10.0  # how long the first broker waits for the others to stop
-STEADY_S = 60.0  # running this long resets the restart backoff
-PR_SET_PDEATHSIG = 1  # Linux: prctl.h
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 READ_BYTES = 65536
 
@@ -52,7 +51,7 @@ class _BrokerProcess:
         self.was_ready = False  # at any time, including before a restart
         self.started = 0.0
         self.due = 0.0
-        self._wait_s = 0.0
+        self._backoff = RestartBackoff(0.2, 10.0, stable_s=60.0)
         self._reports = -1
         self._received = b""  # its last complete note, and any partial next one
 
@@ -68,10 +67,8 @@ class _BrokerProcess:
             return False
         os.close(reading)
         self._reports = writing
-        if sys.platform == "linux":  # an orphaned broker would block the next start
-            ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGTERM)
-            if os.getppid() != parent:
-                os.kill(os.getpid(), signal.SIGTERM)
+        if not signal_when_orphaned(parent):  # an orphaned broker would block the next start
+            os.kill(os.getpid(), signal.SIGTERM)
         return True
 
     def report(self, note: str) -> None:
@@ -103,10 +100,9 @@ class _BrokerProcess:
         """Record its exit and return the delay before the restart."""
         self.read_reports()
         os.close(self._reports)
-        steady = time.monotonic() - self.started > STEADY_S
-        self._wait_s = AGAIN_FIRST_S if steady else min(max(2 * self._wait_s, AGAIN_FIRST_S), AGAIN_MOST_S)
-        self.pid, self.ready, self.due = 0, False, time.monotonic() + self._wait_s
-        return self._wait_s
+        wait_s = self._backoff.ended(time.monotonic() - self.started)
+        self.pid, self.ready, self.due = 0, False, time.monotonic() + wait_s
+        return wait_s
 
 
 def supervise(brokers: Sequence[SupervisedBroker], say_ready: Callable[[], None]) -> int:

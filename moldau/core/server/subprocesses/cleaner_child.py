@@ -7,7 +7,6 @@ the broker dies. It must start quickly, so keep its imports minimal.
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import os
 import signal
 import sys
@@ -17,13 +16,13 @@ from typing import BinaryIO
 from moldau.core.base.clock import SystemClock
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.files import OsFiles
+from moldau.core.base.orphans import signal_when_orphaned
 from moldau.core.log.cleaner.job import RoundFailed, decode_job, encode_report
 from moldau.core.log.cleaner.round import CleanerRound
 from moldau.core.log.cleaner.throttler import CleanerThrottler
 from moldau.core.log.segments.damage import DamagedSegment
 
 NICE = 10
-PR_SET_PDEATHSIG = 1  # Linux: prctl.h
 
 
 def main() -> None:
@@ -31,9 +30,8 @@ def main() -> None:
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, signal.SIG_IGN)  # these are meant for the broker, which then stops this process
     os.nice(NICE)
-    if sys.platform == "linux":
-        # A killed broker must not leave a process behind that writes to its directories.
-        ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
+    # A killed broker must not leave a process behind that writes to its directories.
+    signal_when_orphaned(parent, signal.SIGKILL)
     with contextlib.suppress(BrokenPipeError):
         serve(sys.stdin.buffer, sys.stdout.buffer, parent)
     os._exit(0)  # skip freeing the offset map

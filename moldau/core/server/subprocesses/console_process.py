@@ -5,20 +5,18 @@ The console is an ordinary client of the broker; the broker never imports it.
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 import logging
+import math
 import os
-import signal
 import sys
 from collections.abc import Sequence
 
+from moldau.core.base.supervision import ChildProcess, ProcessSupervisor, RestartBackoff
 from moldau.core.server.config.broker_config import WILDCARDS, BrokerConfig, ListenerAddress
 
 log = logging.getLogger("moldau.server")
 
-AGAIN_FIRST_S, AGAIN_MOST_S = 1.0, 60.0
-STOP_TIMEOUT_S = 5.0
+RESTART_DELAY_S, RESTART_DELAY_MAX_S = 1.0, 60.0
 # Exit codes after which a restart would not help. The console has printed the cause.
 FATAL_EXIT_CODES = frozenset({1, 2})
 
@@ -41,45 +39,28 @@ def command(config: BrokerConfig, endpoints: Sequence[ListenerAddress]) -> list[
     return [*line, "-X", f"security.protocol={protocol}"]
 
 
-class ConsoleProcess:
+class ConsoleProcess(ProcessSupervisor):
     """Runs the console from `start` to `stop`. Both do nothing unless a console listener is configured."""
 
     def __init__(self, config: BrokerConfig, endpoints: Sequence[ListenerAddress]) -> None:
+        super().__init__(RestartBackoff(RESTART_DELAY_S, RESTART_DELAY_MAX_S, stable_s=math.inf))
         self._command = command(config, endpoints) if config.console_listener else []
-        self._task: asyncio.Task[None] | None = None
-        self._process: asyncio.subprocess.Process | None = None
 
-    def start(self) -> None:
-        """Does not wait until the console is ready."""
-        if self._command:
-            self._task = asyncio.create_task(self._run())
-
-    async def stop(self) -> None:
-        """Terminate the console and wait for it to exit."""
-        if self._task is None:
-            return
-        self._task.cancel()
-        with contextlib.suppress(asyncio.CancelledError):
-            await self._task
-        process = self._process
-        if process is None or process.returncode is not None:
-            return
-        with contextlib.suppress(ProcessLookupError):
-            process.send_signal(signal.SIGTERM)
+    async def _run_process(self) -> None:
         try:
-            await asyncio.wait_for(process.wait(), STOP_TIMEOUT_S)
-        except TimeoutError:
-            process.kill()
-            await process.wait()
+            self.process = ChildProcess(self._command) if self._command else None
+        except OSError as error:
+            self.process = None
+            log.error("cannot start the console: %s", error)
+        if self.process is not None:
+            await self.process.until()
 
-    async def _run(self) -> None:
-        wait_s = AGAIN_FIRST_S
-        while True:
-            self._process = await asyncio.create_subprocess_exec(*self._command, stdin=asyncio.subprocess.DEVNULL)
-            code = await self._process.wait()
-            if code in FATAL_EXIT_CODES:
-                log.error("the console exited with code %d and will not be restarted: see its error message", code)
-                return
-            log.error("the console exited with code %d: restarting it in %.0f s", code, wait_s)
-            await asyncio.sleep(wait_s)
-            wait_s = min(2 * wait_s, AGAIN_MOST_S)
+    def _should_restart(self, delay_s: float) -> bool:
+        if self.process is None:
+            return False
+        code = self.process.exit_code
+        if code in FATAL_EXIT_CODES:
+            log.error("the console exited with code %d and will not be restarted: see its error message", code)
+            return False
+        log.error("the console exited with code %d: restarting it in %.0f s", code, delay_s)
+        return True

@@ -7,6 +7,7 @@ import logging
 
 import pytest
 
+from moldau.core.base.supervision import ChildProcess
 from moldau.core.server.config.node_config import parse_node_config
 from moldau.core.server.subprocesses import console_process as module
 from moldau.core.server.subprocesses.console_process import ConsoleProcess, command
@@ -33,17 +34,17 @@ def test_it_is_started_only_with_a_listener(monkeypatch: pytest.MonkeyPatch, lis
     config = parse_node_config({"log.dirs": "/x", "moldau.console.listener": listener}).broker
     started: list[tuple[str, ...]] = []
 
-    async def spawn(*arguments: str, **_options: object) -> None:
-        started.append(arguments)
-        await asyncio.Event().wait()
+    def spawn(arguments: list[str]) -> ChildProcess:
+        started.append(tuple(arguments))
+        return ChildProcess(["sleep", "600"])
 
-    monkeypatch.setattr(asyncio, "create_subprocess_exec", spawn)
+    monkeypatch.setattr(module, "ChildProcess", spawn)
 
     async def live() -> None:
         process = ConsoleProcess(config, config.endpoints())
         process.start()
         await asyncio.sleep(0)  # lets its task run; `stop` would cancel it before its first step
-        await process.stop()
+        await process.stop(60)
 
     asyncio.run(live())
     assert started == [tuple(command(config, config.endpoints()))] * starts
@@ -54,7 +55,7 @@ def test_one_that_dies_is_started_again(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, status: int, starts: int
 ) -> None:
     config = parse_node_config({"log.dirs": "/x", "moldau.console.listener": "127.0.0.1:1"}).broker
-    monkeypatch.setattr(module, "AGAIN_FIRST_S", 0.0)
+    monkeypatch.setattr(module, "RESTART_DELAY_S", 0.0)
     ended = [f"the console exited with code {status}"]
 
     async def live() -> None:
@@ -63,7 +64,7 @@ def test_one_that_dies_is_started_again(
         process.start()
         while len([text for text in caplog.messages if ended[0] in text]) < starts:
             await asyncio.sleep(0.01)
-        await process.stop()
+        await process.stop(60)
 
     with caplog.at_level(logging.ERROR):
         asyncio.run(live())

@@ -1,0 +1,134 @@
+"""Starts a child process, restarts it with a back-off, and stops it with a deadline.
+
+What a child runs, and which exits deserve a restart, is up to the subclasses.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import subprocess
+import threading
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Any
+
+from moldau.core.base.backoff import Backoff
+
+
+class RestartBackoff(Backoff):
+    """The delays between restarts. They begin again with `first_s` after a process that ran for `stable_s`."""
+
+    def __init__(self, first_s: float, longest_s: float, stable_s: float, *, jitter: bool = False) -> None:
+        super().__init__(first_s, longest_s)
+        self._stable_s = stable_s
+        if not jitter:
+            self._random = lambda: 0.5
+
+    def ended(self, ran_s: float) -> float:
+        """Count the end of a process that ran for `ran_s`, and return the seconds to wait before the next."""
+        if ran_s > self._stable_s:
+            self.succeeded()
+        return self.failed()
+
+
+class ChildProcess:
+    """A process without standard input. Create and await it on one event loop.
+
+    `options` are those of `subprocess.Popen`, which unlike uvloop does not copy the memory map of a large parent.
+    Raises OSError.
+    """
+
+    def __init__(self, command: Sequence[str], **options: Any) -> None:
+        self.exit_code: int | None = None  # negative after a signal
+        self._changed = asyncio.Event()
+        self._loop = asyncio.get_running_loop()
+        self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, **options)
+        threading.Thread(target=self._reap, name=f"reap {self._process.pid}", daemon=True).start()
+
+    async def until(self, condition: Callable[[], bool] = lambda: False, timeout_s: float | None = None) -> bool:
+        """Wait until `condition` holds or the process has ended. Returns False after the timeout."""
+        # Not `wait_for`, which in Python 3.11 loses a cancellation that arrives together with the result.
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while self.exit_code is None and not condition():
+                    self._changed.clear()
+                    await self._changed.wait()
+                return True
+        return False
+
+    def send_signal(self, number: int) -> None:
+        """Any thread may call this. Does nothing once the process has ended."""
+        self._process.send_signal(number)
+
+    async def stop(self, timeout_s: float) -> bool:
+        """SIGTERM, and SIGKILL after the timeout. Returns whether SIGTERM sufficed."""
+        self._request_stop(signal.SIGTERM)
+        self._request_stop(signal.SIGCONT)  # a suspended process handles no signal
+        if await self.until(timeout_s=timeout_s):
+            return True
+        await self.kill()
+        return False
+
+    async def kill(self) -> None:
+        """SIGKILL, and wait for its end."""
+        self.send_signal(signal.SIGKILL)
+        await self.until()
+
+    def _request_stop(self, number: int) -> None:
+        self.send_signal(number)
+
+    def _wait(self) -> int:
+        """Block until it has ended, and return its exit code. Runs in a thread of its own."""
+        return self._process.wait()
+
+    def _reap(self) -> None:
+        code = self._wait()
+        with suppress(RuntimeError):  # the loop is closed
+            self._loop.call_soon_threadsafe(self._ended, code)
+
+    def _ended(self, code: int) -> None:
+        self.exit_code = code
+        self._changed.set()
+
+
+class ProcessSupervisor(ABC):
+    """Runs one process after another, from `start` to `stop`. `process` is the latest. Use it on one event loop."""
+
+    process: ChildProcess | None = None
+
+    def __init__(self, backoff: RestartBackoff) -> None:
+        self._backoff = backoff
+        self._task: asyncio.Task[None] | None = None
+
+    def start(self) -> None:
+        """Returns at once."""
+        self._task = asyncio.create_task(self._keep_running())
+
+    async def stop(self, timeout_s: float) -> bool:
+        """End the restarts and the process. Returns False if it had to be killed after the timeout."""
+        if self._task is not None:
+            self._task.cancel()
+        return self.process is None or await self.process.stop(timeout_s)
+
+    @abstractmethod
+    async def _run_process(self) -> None:
+        """Start `process`, and return when it has ended."""
+
+    @abstractmethod
+    def _should_restart(self, delay_s: float) -> bool:
+        """Report the end of the process, and decide whether another follows after `delay_s`."""
+
+    async def _prepare_restart(self, delay_s: float) -> None:
+        await asyncio.sleep(delay_s)
+
+    async def _keep_running(self) -> None:
+        while True:
+            began_s = time.monotonic()
+            await self._run_process()
+            delay_s = self._backoff.ended(time.monotonic() - began_s)
+            if not self._should_restart(delay_s):
+                return
+            await self._prepare_restart(delay_s)

@@ -1,0 +1,26 @@
+"""A child process ends when its parent is killed."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells a child that its parent died")
+
+CHILD = """
+import os, signal, sys
+from moldau.core.base.orphans import signal_when_orphaned
+signal.alarm(30)
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+parent = os.getppid()
+print(signal_when_orphaned(parent), flush=True)
+os.kill(parent, signal.SIGKILL)
+print(signal.sigwait([signal.SIGTERM]).name, signal_when_orphaned(parent))
+"""
+
+
+def test_a_child_gets_sigterm_when_its_parent_is_killed_and_can_tell_that_it_is_gone() -> None:
+    command = ["/bin/sh", "-c", '"$0" -c "$1"; true', sys.executable, CHILD]
+    assert subprocess.run(command, capture_output=True, text=True, check=False).stdout == "True\nSIGTERM False\n"
