@@ -30,9 +30,9 @@ from tests.support.workloads.producer_load import produce_request
 
 pytestmark = pytest.mark.slow
 
-TOPICS = scale.amount("console_topics", test=100, prove=1000)
-GROUPS = scale.amount("console_groups", test=20, prove=200)
-ROUNDS = scale.amount("console_rounds", test=3, prove=30)
+TOPICS = scale.amount("console_topics", test=20, prove=1000)
+GROUPS = scale.amount("console_groups", test=10, prove=200)
+ROUNDS = scale.amount("console_rounds", test=1, prove=30)
 TAIL_S = scale.amount("console_tail_s", test=2, prove=20)
 MAP_LOADS = scale.amount("console_map_loads", test=1, prove=9)
 BATCH, BATCHES_PER_S = 1000, 100
@@ -52,7 +52,7 @@ PAGES = (
 )
 
 MEDIAN_MS, CLICK_MS, ROWS_PER_S, RATE_KEPT = 100, 200, 50, 0.95
-MAP_NODES, MAP_MS = 200, 1000
+MAP_NODES, MAP_MS = scale.amount("console_map_nodes", test=40, prove=200), 1000
 
 
 @pytest.fixture(scope="module")
@@ -129,7 +129,9 @@ def test_pages_of_a_large_cluster(console: Console, broker: MoldauBroker, result
         assert max(medians.values()) < MEDIAN_MS, medians
 
 
-def test_a_map_of_200_nodes(broker: MoldauBroker, chromium: Chromium, tmp_path: Path, result: Result) -> None:
+def test_a_large_map_loads_with_all_its_nodes(
+    broker: MoldauBroker, chromium: Chromium, tmp_path: Path, result: Result
+) -> None:
     """One pipeline with many crossings. The time is from the request until the browser has loaded the page."""
     names, chance = [f"map-{number}" for number in range(MAP_NODES // 2)], random.Random(1)
     make_topics(broker.bootstrap, names)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 
+import pytest
+
 
 def proving() -> bool:
     """Whether this is `make prove`."""
@@ -16,3 +18,8 @@ def amount(name: str, *, test: int, prove: int) -> int:
     if given:
         return int(given)
     return prove if proving() else test
+
+
+def only_in_prove(*variants: object) -> list[object]:
+    """Values of one parameter that only `make prove` runs, because another value represents them in `make test`."""
+    return [pytest.param(variant, marks=pytest.mark.prove) for variant in variants]

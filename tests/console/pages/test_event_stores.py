@@ -262,7 +262,7 @@ def test_in_a_browser(chromium: Chromium, tmp_path: Path) -> None:
     ):
         with_store(connection_to(broker.port), "notes", fill)
         page = tab.page
-        tab.look_at(running.url)
+        page.goto(running.url)
         for link in ("Event stores", "notes"):
             page.get_by_role("link", name=link, exact=True).click()
             tab.look_at()

@@ -15,7 +15,9 @@ import pytest
 
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import BrokerProcess
+from tests.support.cli.in_process import ADMIN_COMMANDS, run_in_process
 from tests.support.clients.group_members import wait_until
+from tests.support.scale import only_in_prove
 from tests.support.wire.topic_admin import wait_until_served
 
 
@@ -41,6 +43,9 @@ class Shell:
         return out
 
     def any(self, *arguments: str, stdin: bytes = b"") -> bytes:
+        if arguments[0] in ADMIN_COMMANDS:
+            self.code, out, self.err = run_in_process(arguments, self.environment, stdin)
+            return out.encode()
         command = [sys.executable, "-m", "moldau", *arguments]
         done = subprocess.run(command, input=stdin, capture_output=True, env=self.environment, timeout=60)
         self.code, self.err = done.returncode, done.stderr.decode()
@@ -92,7 +97,7 @@ def test_wrong_topics_are_refused_in_words(moldau: Shell) -> None:
     assert "Traceback" not in moldau.err
 
 
-@pytest.mark.parametrize("codec", ["none", "gzip", "snappy", "lz4", "zstd"])
+@pytest.mark.parametrize("codec", ["zstd", *only_in_prove("none", "gzip", "snappy", "lz4")])
 def test_lines_go_in_and_come_out(codec: str, moldau: Shell, topic: str) -> None:
     lines = [b"line %d" % number for number in range(5000)]
     moldau("produce", topic, "-z", codec, "-p", "1", stdin=b"\n".join(lines))

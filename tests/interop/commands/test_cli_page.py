@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import signal
 import subprocess
 import sys
+from contextlib import chdir
 from pathlib import Path
 
 import pytest
@@ -17,10 +19,12 @@ import pytest
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
+from tests.support.cli.in_process import ADMIN_COMMANDS, run_in_process
 
 PAGE = Path(__file__).parents[3] / "docs" / "cli.md"
 CONSOLE = re.compile(r"^```console\n(.*?)^```", re.DOTALL | re.MULTILINE)
 COMMENT = re.compile(r"\s{2,}# .*")
+PLAIN = re.compile(r"\$ moldau [\w =:,./@-]+")  # nothing that a shell would interpret
 FOLLOWS = "$ moldau consume orders"  # goes on until Ctrl-C
 
 
@@ -67,6 +71,9 @@ class Terminal:
 
     def run(self, command: str) -> tuple[int, str, str]:
         """Exit code, output and messages of a command."""
+        if PLAIN.fullmatch(command) and (words := shlex.split(command)[2:])[0] in ADMIN_COMMANDS:
+            with chdir(self.directory):
+                return run_in_process(words, self.environment)
         done = subprocess.run(
             ["bash", "-o", "pipefail", "-c", command.removeprefix("$ ")],
             cwd=self.directory,

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import html
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from urllib.parse import quote
@@ -27,12 +27,14 @@ from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import BrokerProcess
 from tests.support.console.asgi_client import Web
-from tests.support.console.browser import DESKTOP, LOOKS, PHONE, Chromium, Console, Tab
+from tests.support.console.browser import DESKTOP, LOOKS, PHONE, Chromium, Console, Look, Tab
 from tests.support.console.browser_user import Visitor
 from tests.support.console.full_stack import BROKER, ORDER, fill, skipping_sink, surroundings
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.interop
+
+LOOK_PAIRS = [pytest.param(LOOKS[:2], id="usual"), pytest.param(LOOKS[2:], id="swapped", marks=pytest.mark.prove)]
 
 # Every view, by its route. A page that is not here fails `test_no_page_is_forgotten`.
 VIEWS = {
@@ -113,19 +115,21 @@ def test_no_page_is_forgotten() -> None:
     assert routes - NO_PAGES - PROGRAM_PAGES - EVENT_PAGES - TENANT_PAGES == VIEWS.keys()
 
 
+@pytest.mark.parametrize("looks", LOOK_PAIRS)
 @pytest.mark.parametrize("address", VIEWS.values())
-def test_every_page_in_every_look(world: World, window: Tab, address: str) -> None:
-    page = window.look_at(f"{world.url}/{address}", LOOKS)
+def test_every_page_in_every_look(world: World, window: Tab, address: str, looks: Sequence[Look]) -> None:
+    page = window.look_at(f"{world.url}/{address}", looks)
     expect(page.get_by_role("heading", level=1)).to_have_count(1)
     window.assert_quiet()
 
 
+@pytest.mark.parametrize("looks", LOOK_PAIRS)
 @pytest.mark.parametrize(("path", "button"), [("topics/orders", "Delete records"), ("acls", "Create an ACL")])
-def test_dialogues_in_every_look(world: World, window: Tab, path: str, button: str) -> None:
+def test_dialogues_in_every_look(world: World, window: Tab, path: str, button: str, looks: Sequence[Look]) -> None:
     page = window.page
     page.goto(f"{world.url}/{path}")
     page.locator("summary", has_text=button).press("Enter")
-    window.look_at("", LOOKS)
+    window.look_at("", looks)
     page.keyboard.press("Escape")
     expect(page.locator("summary", has_text=button)).to_be_focused()
 

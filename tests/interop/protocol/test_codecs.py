@@ -11,8 +11,20 @@ from tests.support.clients.libraries import CLIENTS, CODECS, Client, Confluent, 
 VALUES = [b"record %d " % number + b"abcdefgh" * (number % 600) for number in range(300)]
 
 
-@pytest.mark.parametrize("codec", CODECS)
-@pytest.mark.parametrize("client_class", CLIENTS, ids=lambda client_class: client_class.name)
+# Each run of Java's tools starts two JVMs. test_clients_foreign.py has its client use every codec in one.
+@pytest.mark.parametrize(
+    ("client_class", "codec"),
+    [
+        pytest.param(
+            client,
+            codec,
+            id=f"{client.name}-{codec}",
+            marks=pytest.mark.prove if client is Java and codec != "lz4" else (),
+        )
+        for client in CLIENTS
+        for codec in CODECS
+    ],
+)
 def test_a_client_reads_what_it_wrote_and_so_does_another(
     client_class: type[Client], codec: str, broker: BrokerProcess, new_topic
 ) -> None:

@@ -49,6 +49,7 @@ class Look(NamedTuple):
 
 DESKTOP = Look("desktop", 1280, 800, "light")
 PHONE = Look("phone", 390, 844, "dark")
+# The first two cover both widths and both colour schemes.
 LOOKS = (DESKTOP, PHONE, DESKTOP._replace(scheme="dark"), PHONE._replace(scheme="light"))
 
 
@@ -75,6 +76,8 @@ class Tab:
         """Open a page (else stay), and check it in each look: accessibility, and nothing wider than the window."""
         if address:
             self.page.goto(address)
+        if not self.page.evaluate("'axe' in window"):  # loading it takes longer than loading most pages
+            self.page.evaluate(f"() => {{ {AXE_SCRIPT}\n}}")
         widths: set[int] = set()
         for look in looks:
             self.wear(look)
@@ -127,7 +130,6 @@ class Chromium:
             accept_downloads=True, locale="en-GB", timezone_id="UTC", storage_state=cookies
         )
         context.set_default_timeout(PATIENCE_MS)
-        context.add_init_script(AXE_SCRIPT)
         tab = Tab(context)
         tab.wear(look)
         try:
