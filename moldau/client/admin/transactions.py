@@ -15,6 +15,7 @@ from moldau.client.errors import NotFound, raise_for_error
 from moldau.client.model import PartitionKey
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import TRANSACTION_KEY, BrokerPool, find_coordinator
+from moldau.client.producer.transaction_steps import NOT_APPLIED
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.messages.describe_producers import (
     DescribeProducersRequest,
@@ -37,7 +38,6 @@ from moldau.core.protocol.messages.write_txn_markers import (
 )
 
 ENDED_BY_COORDINATOR = ("Ongoing", "PrepareCommit", "PrepareAbort")
-RETRIABLE = (ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
 RETRY_S = 0.1
 
 
@@ -222,7 +222,7 @@ def fence(connection: Connection, transactional_id: str) -> None:
         request = InitProducerIdRequest(transactional_id, state.transaction_timeout_ms)
         while True:
             response = brokers.node(node_id).ask(request, InitProducerIdResponse)
-            if response.error_code not in RETRIABLE or time.monotonic() >= deadline:
+            if response.error_code not in NOT_APPLIED or time.monotonic() >= deadline:
                 break
             time.sleep(RETRY_S)  # the abort is in progress
     raise_for_error(response.error_code)

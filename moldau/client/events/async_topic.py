@@ -18,6 +18,7 @@ from moldau.client.errors import NotFound, Unreachable
 from moldau.client.events.produce_errors import produce_error
 from moldau.client.model import EARLIEST, LATEST, Address
 from moldau.client.net.async_broker_connection import AsyncBrokerConnection
+from moldau.client.producer.transaction_steps import ACKS_ALL
 from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError, MoldauError
 from moldau.core.protocol.batch import RecordBatch, read_batches
 from moldau.core.protocol.messages.fetch import (
@@ -42,7 +43,6 @@ from moldau.core.protocol.messages.produce import (
     TopicProduceData,
 )
 
-ALL = -1
 READ_COMMITTED = 1
 PARTITION_BYTES = 1 << 20
 LEADER_CHECK_S = 0.5  # how often metadata is refreshed while requests are in flight
@@ -270,7 +270,7 @@ class AsyncTopic:
         leader = self.leaders[partition] or await self._leader(partition)
         data = TopicProduceData(self.name, self.id, [PartitionProduceData(partition, batch)])
         timeout_ms = int(self._connection.timeout_s * 1000)
-        request = ProduceRequest(None, ALL, timeout_ms, [data])
+        request = ProduceRequest(None, ACKS_ALL, timeout_ms, [data])
         answer = await self._produce(partition, leader, request)
         part = answer.responses[0].partition_responses[0]
         if part.error_code:

@@ -16,48 +16,24 @@ from typing import Any, TypeVar
 
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
-from moldau.client.events.async_topic import ALL, AsyncTopic
+from moldau.client.events.async_topic import AsyncTopic
 from moldau.client.events.event_batches import as_transactional
 from moldau.client.events.produce_errors import produce_error
 from moldau.client.model import Address
 from moldau.client.net.async_broker_connection import AsyncBrokerConnection
 from moldau.client.net.broker_pool import TRANSACTION_KEY
+from moldau.client.producer.transaction_steps import FENCED, NOT_APPLIED, TransactionSteps, add_partitions_error
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
-from moldau.core.protocol.messages.add_partitions_to_txn import (
-    AddPartitionsToTxnRequest,
-    AddPartitionsToTxnResponse,
-    AddPartitionsToTxnTopic,
-)
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
-from moldau.core.protocol.messages.end_txn import EndTxnRequest, EndTxnResponse
+from moldau.core.protocol.messages.end_txn import EndTxnResponse
 from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
-from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
+from moldau.core.protocol.messages.init_producer_id import InitProducerIdResponse
 from moldau.core.protocol.messages.produce import (
     PartitionProduceData,
-    ProduceRequest,
-    ProduceResponse,
     TopicProduceData,
 )
 
-# Request versions that leave the epoch alone and need AddPartitionsToTxn.
-_PRODUCE_TV1, _END_TXN_TV1, _ADD_PARTITIONS = 9, 3, 3
-_INIT_PRODUCER_ID = 4
-_SEQUENCE_MASK = 0x7FFF_FFFF
 _FIRST_PAUSE_S, _LONGEST_PAUSE_S = 0.002, 0.2
-
-_FENCED = frozenset(
-    {
-        ErrorCode.PRODUCER_FENCED,
-        ErrorCode.INVALID_PRODUCER_EPOCH,
-        ErrorCode.INVALID_PRODUCER_ID_MAPPING,
-        ErrorCode.INVALID_TXN_STATE,
-        ErrorCode.TRANSACTION_ABORTABLE,
-        ErrorCode.UNKNOWN_PRODUCER_ID,
-        ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
-    }
-)
-# Retriable errors which show that the request had no effect.
-_NOT_APPLIED = frozenset({ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS})
 
 R = TypeVar("R")
 
@@ -87,16 +63,14 @@ class TransactionalProducer:
         admit: Admit | None = None,
     ) -> None:
         self.transactional_id = transactional_id
-        self.producer_id = self.epoch = -1
         self.is_ready = False  # False: the next transaction begins with `init`
         self._connection = connection
         self._topic = topic
         self._admit = admit
         self._timeout_ms = timeout_ms
+        self._steps = TransactionSteps(transactional_id, timeout_ms)
         self._links: dict[Address, AsyncBrokerConnection] = {}
         self._coordinator: Address | None = None
-        self._is_tv2 = False
-        self._sequences: dict[tuple[str, int], int] = {}
         self._partitions: set[tuple[str, int]] = set()  # that the open transaction may include
         self._added: set[tuple[str, int]] = set()
         self._unanswered = 0  # requests of this epoch whose effect is unknown
@@ -108,11 +82,10 @@ class TransactionalProducer:
         async def attempt() -> None:
             versions = await self._ask_coordinator(ApiVersionsRequest("moldau", "1"), ApiVersionsResponse, None)
             levels = {feature.name: feature.max_version_level for feature in versions.finalized_features}
-            request = InitProducerIdRequest(self.transactional_id, self._timeout_ms)
-            response = await self._ask_coordinator(request, InitProducerIdResponse, _INIT_PRODUCER_ID)
+            response = await self._ask_coordinator(*self._steps.init())
             self._check(response.error_code)
-            self._is_tv2 = levels.get("transaction.version", 0) >= 2
-            self._start_epoch(response.producer_id, response.producer_epoch)
+            self._steps.is_tv2 = levels.get("transaction.version", 0) >= 2
+            self._start_epoch(response)
 
         self.is_ready = False
         await self._with_retries(attempt, self._connection.timeout_s)
@@ -131,8 +104,8 @@ class TransactionalProducer:
         target = topic or self._topic
         key = target.name, partition
         self._partitions.add(key)
-        sequence = self._sequences.get(key, 0)
-        stamped, count = as_transactional(batch, self.producer_id, self.epoch, sequence)
+        sequence = self._steps.sequence(key)
+        stamped, count = as_transactional(batch, self._steps.producer_id, self._steps.epoch, sequence)
         try:
             offset = await self._with_retries(
                 lambda: self._produce(target, partition, stamped), self._timeout_ms / 1000
@@ -140,7 +113,7 @@ class TransactionalProducer:
         except BaseException:
             self._must_abort = True
             raise
-        self._sequences[key] = (sequence + count) & _SEQUENCE_MASK
+        self._steps.advance(key, sequence, count)
         return offset
 
     async def commit(self) -> None:
@@ -169,29 +142,30 @@ class TransactionalProducer:
         if self._must_abort:
             raise RuntimeError("an append of this transaction has failed: abort it")
 
-    def _start_epoch(self, producer_id: int, epoch: int) -> None:
-        self.producer_id, self.epoch, self._sequences, self._unanswered = producer_id, epoch, {}, 0
+    def _start_epoch(self, response: InitProducerIdResponse | EndTxnResponse) -> None:
+        self._steps.start_epoch(response)
+        self._unanswered = 0
 
     def _forget_transaction(self) -> None:
         self._partitions, self._added, self._must_abort = set(), set(), False
 
     async def _produce(self, topic: AsyncTopic, partition: int, batch: bytes) -> int:
-        if not self._is_tv2 and (topic.name, partition) not in self._added:
-            await self._add(topic.name, partition)
+        if not self._steps.is_tv2 and (topic.name, partition) not in self._added:
+            step = self._steps.add_partitions([(topic.name, partition)])
+            self._check(add_partitions_error(await self._ask_coordinator(*step)))
+            self._added.add((topic.name, partition))
         leader = topic.leaders[partition]
         if leader is None:
             await topic.open()
             raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, f"{topic.name}-{partition} has no leader")
         data = TopicProduceData(topic.name, topic.id, [PartitionProduceData(partition, batch)])
-        request = ProduceRequest(self.transactional_id, ALL, self._timeout_ms, [data])
         try:
-            version = None if self._is_tv2 else _PRODUCE_TV1
             link = await self._link(leader.address)
             if self._admit is not None and topic is self._topic:
                 await self._admit(link)
-            response = await self._ask(link, request, ProduceResponse, version)
+            response = await self._ask(link, *self._steps.produce(data, self._timeout_ms))
             result = response.responses[0].partition_responses[0]
-            if result.error_code in _FENCED:
+            if result.error_code in FENCED:
                 self._check(result.error_code)
             if result.error_code:
                 raise produce_error(result)
@@ -202,24 +176,13 @@ class TransactionalProducer:
             raise
         return result.base_offset
 
-    async def _add(self, topic: str, partition: int) -> None:
-        request = AddPartitionsToTxnRequest(
-            v3_and_below_transactional_id=self.transactional_id,
-            v3_and_below_producer_id=self.producer_id,
-            v3_and_below_producer_epoch=self.epoch,
-            v3_and_below_topics=[AddPartitionsToTxnTopic(topic, [partition])],
-        )
-        response = await self._ask_coordinator(request, AddPartitionsToTxnResponse, _ADD_PARTITIONS)
-        self._check(response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code)
-        self._added.add((topic, partition))
-
     async def _end(self, timeout_s: float, *, commit: bool) -> None:
         if not self._partitions:
             return
-        request = EndTxnRequest(self.transactional_id, self.producer_id, self.epoch, commit)
+        step = self._steps.end(commit=commit)
 
         async def attempt() -> EndTxnResponse:
-            response = await self._ask_coordinator(request, EndTxnResponse, None if self._is_tv2 else _END_TXN_TV1)
+            response = await self._ask_coordinator(*step)
             self._check(response.error_code)
             return response
 
@@ -228,8 +191,8 @@ class TransactionalProducer:
             response = await self._with_retries(attempt, timeout_s)
         finally:
             self._forget_transaction()
-        if self._is_tv2:
-            self._start_epoch(response.producer_id, response.producer_epoch)
+        if self._steps.is_tv2:
+            self._start_epoch(response)
         self.is_ready = not self._unanswered
 
     def _check(self, error_code: int) -> None:
@@ -237,10 +200,10 @@ class TransactionalProducer:
             return
         code = ErrorCode(error_code)
         text = f"transactional id {self.transactional_id}: {code.name}"
-        if code in _FENCED:
+        if code in FENCED:
             self.is_ready = False
             raise ProducerFenced(code, text)
-        if code not in _NOT_APPLIED:
+        if code not in NOT_APPLIED:
             self._coordinator = None
         raise KafkaError(code, text)
 
@@ -289,8 +252,8 @@ class TransactionalProducer:
 
 
 def _is_retriable(error: Unreachable | KafkaError) -> bool:
-    return not isinstance(error, KafkaError) or error.code.retriable or error.code in _NOT_APPLIED
+    return not isinstance(error, KafkaError) or error.code.retriable or error.code in NOT_APPLIED
 
 
 def _was_not_applied(error: Unreachable | KafkaError) -> bool:
-    return isinstance(error, KafkaError) and error.code in _NOT_APPLIED
+    return isinstance(error, KafkaError) and error.code in NOT_APPLIED

@@ -24,18 +24,11 @@ from moldau.client.net.client_protocol import PendingResponse
 from moldau.client.net.leader_cache import LeaderCache
 from moldau.client.producer.open_batch import OpenBatch, OutgoingRecord, encode_headers
 from moldau.client.producer.same_key_encoder import RECORDS_MAX, SameKeyEncoder
+from moldau.client.producer.transaction_steps import NOT_APPLIED, Step, TransactionSteps, add_partitions_error
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.batch import ProducerSequence, pack_batch
-from moldau.core.protocol.messages.add_partitions_to_txn import (
-    AddPartitionsToTxnRequest,
-    AddPartitionsToTxnResponse,
-    AddPartitionsToTxnTopic,
-)
-from moldau.core.protocol.messages.end_txn import EndTxnRequest, EndTxnResponse
-from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 from moldau.core.protocol.messages.produce import (
     PartitionProduceData,
-    ProduceRequest,
     ProduceResponse,
     TopicProduceData,
 )
@@ -54,14 +47,8 @@ _IDLE_S = 60.0  # then the connections may have been closed
 _Headers = tuple[tuple[str, bytes], ...]
 
 _CACHED_KEYS_MAX = 1000  # cached keys
-_SEQUENCES = 1 << 31
-_ALL = -1  # acks
 
-# Request versions that behave the same under every transaction.version.
-_PRODUCE, _ADD, _END, _INIT = 9, 3, 3, 4
-
-# Retriable errors: of any coordinator request, during coordinator lookup, and during topic creation.
-_RETRIABLE = frozenset({ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS})
+# Retriable errors during coordinator lookup, and during topic creation.
 _COORDINATOR_MOVED = frozenset({ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.NOT_COORDINATOR})
 _TOPIC_NOT_READY = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.LEADER_NOT_AVAILABLE})
 
@@ -79,14 +66,11 @@ class BulkProducer:
 
     def __init__(self, connection: Connection, transactional_id: str, timeout_ms: int) -> None:
         self._connection = connection
-        self._id = transactional_id
-        self._timeout_ms = timeout_ms
+        self._steps = TransactionSteps(transactional_id, timeout_ms)
         self._compression = str(connection.settings.get("compression.type", "lz4")).lower()
         self._leaders = LeaderCache(connection)
         self._brokers = BrokerPool(connection)
         self._coordinator = -1
-        self._producer_id = self._epoch = -1
-        self._sequences: dict[PartitionKey, int] = {}
         self._writers: dict[tuple[bytes, _Headers], SameKeyEncoder] = {}
         self._partitions: dict[tuple[str, bytes], PartitionKey] = {}
         self._batches: dict[PartitionKey, OpenBatch] = {}
@@ -105,14 +89,12 @@ class BulkProducer:
         """Initialize the transactional id, which aborts any transaction left open under it."""
 
         def begin() -> int:
-            self._coordinator = coordinator(self._brokers, self._id)
-            answer = self._ask_coordinator(
-                InitProducerIdRequest(self._id, self._timeout_ms), InitProducerIdResponse, _INIT
-            )
-            self._producer_id, self._epoch = answer.producer_id, answer.producer_epoch
-            return int(answer.error_code)
+            self._coordinator = coordinator(self._brokers, self._steps.transactional_id)
+            response = self._ask_coordinator(self._steps.init())
+            self._steps.start_epoch(response)
+            return response.error_code
 
-        _with_retries(begin, _RETRIABLE | _COORDINATOR_MOVED)
+        _with_retries(begin, NOT_APPLIED | _COORDINATOR_MOVED)
 
     def append(self, topic: str, key: bytes, values: Sequence[bytes], headers: _Headers = ()) -> None:
         """Records with one key and the same headers, in order."""
@@ -198,21 +180,21 @@ class BulkProducer:
         leader = self._leaders.of(place)
         if leader is None:
             raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, f"{place[0]}-{place[1]} has no leader")
-        sequence = self._sequences.get(place, 0)
-        self._sequences[place] = (sequence + batch.count) % _SEQUENCES
+        sequence = self._steps.sequence(place)
+        self._steps.advance(place, sequence, batch.count)
         packed = pack_batch(
             b"".join(batch.parts),
             count=batch.count,
             timestamp=batch.timestamp,
             max_timestamp=batch.max_timestamp,
             compression=self._compression,
-            producer=ProducerSequence(self._producer_id, self._epoch, sequence),
+            producer=ProducerSequence(self._steps.producer_id, self._steps.epoch, sequence),
             transactional=True,
         )
         topic = TopicProduceData(place[0], partition_data=[PartitionProduceData(place[1], packed)])
-        request = ProduceRequest(self._id, _ALL, int(self._connection.timeout_s * 1000), [topic])
+        request, _, version = self._steps.produce(topic, int(self._connection.timeout_s * 1000))
         self._await_responses(leader.address, IN_FLIGHT - 1)
-        awaited = self._leaders.link(leader.address).send(request, _PRODUCE)
+        awaited = self._leaders.link(leader.address).send(request, version)
         self._sent.setdefault(leader.address, deque()).append(awaited)
         self._used_s = time.monotonic()
 
@@ -286,7 +268,7 @@ class BulkProducer:
             self._leaders.close()
             self._brokers.close()
             self._brokers = BrokerPool(self._connection)
-            self._coordinator = coordinator(self._brokers, self._id)
+            self._coordinator = coordinator(self._brokers, self._steps.transactional_id)
             self._known_s = -math.inf
         if now - self._known_s > _METADATA_MAX_AGE_S:
             self._leaders.refresh(list(self._leaders.partitions))
@@ -298,37 +280,17 @@ class BulkProducer:
     def _add_partitions(self, places: Iterable[PartitionKey]) -> None:
         """Add partitions to the transaction before writing to them."""
         new = [place for place in places if place not in self._added]
-        if not new:
-            return
-        topics: dict[str, AddPartitionsToTxnTopic] = {}
-        for topic, partition in new:
-            topics.setdefault(topic, AddPartitionsToTxnTopic(topic)).partitions.append(partition)
-        request = AddPartitionsToTxnRequest(
-            v3_and_below_transactional_id=self._id,
-            v3_and_below_producer_id=self._producer_id,
-            v3_and_below_producer_epoch=self._epoch,
-            v3_and_below_topics=list(topics.values()),
-        )
-
-        def ask() -> int:
-            answer = self._ask_coordinator(request, AddPartitionsToTxnResponse, _ADD)
-            codes = [
-                part.partition_error_code
-                for topic in answer.results_by_topic_v3_and_below
-                for part in topic.results_by_partition
-            ]
-            return next((code for code in codes if code != ErrorCode.OPERATION_NOT_ATTEMPTED and code), 0)
-
-        _with_retries(ask, _RETRIABLE)
-        self._added.update(new)
+        if new:
+            step = self._steps.add_partitions(new)
+            _with_retries(lambda: add_partitions_error(self._ask_coordinator(step)), NOT_APPLIED)
+            self._added.update(new)
 
     def _end(self, *, committed: bool) -> None:
-        request = EndTxnRequest(self._id, self._producer_id, self._epoch, committed)
-        _with_retries(lambda: self._ask_coordinator(request, EndTxnResponse, _END).error_code, _RETRIABLE)
+        _with_retries(lambda: self._ask_coordinator(self._steps.end(commit=committed)).error_code, NOT_APPLIED)
         self._added.clear()
 
-    def _ask_coordinator(self, request: Any, response: type[R], version: int) -> R:
-        return self._brokers.node(self._coordinator).ask(request, response, version)
+    def _ask_coordinator(self, step: Step[R]) -> R:
+        return self._brokers.node(self._coordinator).ask(*step)
 
 
 def _too_large(topic: str) -> KafkaError:

@@ -57,7 +57,7 @@ def test_only_committed_transactions_are_read(broker: InProcessBroker, kind: typ
             for partition in (0, 1, 0):
                 await first.append(partition, make_batch([value]))
             await (first.abort() if value == b"aborted" else first.commit())
-        assert first.epoch == (3 if kind is TransactionalProducer else 0)
+        assert first._steps.epoch == (3 if kind is TransactionalProducer else 0)
         await first.append(0, make_batch([b"fenced"]))
         await second.init()
         with pytest.raises(ProducerFenced):

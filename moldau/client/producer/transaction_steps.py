@@ -1,0 +1,106 @@
+"""The steps of Kafka's transaction protocol that our two producers share. Pure.
+
+A step returns the request, its response class and its version. The producers send it and decide what to retry:
+`BulkProducer` gives up where librdkafka can take over, and `TransactionalProducer` recovers by itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, TypeVar
+
+from moldau.client.model import PartitionKey
+from moldau.core.base.errors import ErrorCode
+from moldau.core.protocol.messages.add_partitions_to_txn import (
+    AddPartitionsToTxnRequest,
+    AddPartitionsToTxnResponse,
+    AddPartitionsToTxnTopic,
+)
+from moldau.core.protocol.messages.end_txn import EndTxnRequest, EndTxnResponse
+from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
+from moldau.core.protocol.messages.produce import ProduceRequest, ProduceResponse, TopicProduceData
+
+R = TypeVar("R")
+Step = tuple[Any, type[R], int | None]  # version None: the newest that both sides support
+
+ACKS_ALL = -1
+# Request versions that behave the same under every transaction.version: partitions are added explicitly, and EndTxn
+# leaves the epoch alone.
+_PRODUCE_TV1, _END_TXN_TV1, _ADD_PARTITIONS, _INIT_PRODUCER_ID = 9, 3, 3, 4
+_SEQUENCE_MASK = 0x7FFF_FFFF
+
+# Retriable errors which show that the request had no effect.
+NOT_APPLIED = frozenset({ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS})
+# The errors after which only a new epoch helps.
+FENCED = frozenset(
+    {
+        ErrorCode.PRODUCER_FENCED,
+        ErrorCode.INVALID_PRODUCER_EPOCH,
+        ErrorCode.INVALID_PRODUCER_ID_MAPPING,
+        ErrorCode.INVALID_TXN_STATE,
+        ErrorCode.TRANSACTION_ABORTABLE,
+        ErrorCode.UNKNOWN_PRODUCER_ID,
+        ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
+    }
+)
+
+
+class TransactionSteps:
+    """The producer id, epoch and sequence numbers of a transactional id, and the requests that carry them.
+
+    `is_tv2`: use transaction version 2 (KIP-890), where Produce adds its partition and each EndTxn bumps the epoch.
+    """
+
+    def __init__(self, transactional_id: str, timeout_ms: int) -> None:
+        self.transactional_id = transactional_id
+        self.producer_id = self.epoch = -1
+        self.is_tv2 = False
+        self._timeout_ms = timeout_ms
+        self._sequences: dict[PartitionKey, int] = {}
+
+    def init(self) -> Step[InitProducerIdResponse]:
+        """Request a new epoch, which fences earlier producers and aborts their open transaction."""
+        return InitProducerIdRequest(self.transactional_id, self._timeout_ms), InitProducerIdResponse, _INIT_PRODUCER_ID
+
+    def start_epoch(self, response: InitProducerIdResponse | EndTxnResponse) -> None:
+        """Use the producer id and epoch of a response. Sequence numbers start again at 0."""
+        self.producer_id, self.epoch, self._sequences = response.producer_id, response.producer_epoch, {}
+
+    def sequence(self, partition: PartitionKey) -> int:
+        """The sequence number of the partition's next record."""
+        return self._sequences.get(partition, 0)
+
+    def advance(self, partition: PartitionKey, sequence: int, count: int) -> None:
+        """Continue after a batch of `count` records that starts at `sequence`."""
+        self._sequences[partition] = (sequence + count) & _SEQUENCE_MASK
+
+    def add_partitions(self, partitions: Iterable[PartitionKey]) -> Step[AddPartitionsToTxnResponse]:
+        """Add partitions to the transaction. `add_partitions_error` reads the response."""
+        topics: dict[str, AddPartitionsToTxnTopic] = {}
+        for topic, partition in partitions:
+            topics.setdefault(topic, AddPartitionsToTxnTopic(topic)).partitions.append(partition)
+        request = AddPartitionsToTxnRequest(
+            v3_and_below_transactional_id=self.transactional_id,
+            v3_and_below_producer_id=self.producer_id,
+            v3_and_below_producer_epoch=self.epoch,
+            v3_and_below_topics=list(topics.values()),
+        )
+        return request, AddPartitionsToTxnResponse, _ADD_PARTITIONS
+
+    def produce(self, data: TopicProduceData, timeout_ms: int) -> Step[ProduceResponse]:
+        """Write batches in the transaction, with acks=all."""
+        request = ProduceRequest(self.transactional_id, ACKS_ALL, timeout_ms, [data])
+        return request, ProduceResponse, None if self.is_tv2 else _PRODUCE_TV1
+
+    def end(self, *, commit: bool) -> Step[EndTxnResponse]:
+        """Commit or abort the transaction."""
+        request = EndTxnRequest(self.transactional_id, self.producer_id, self.epoch, commit)
+        return request, EndTxnResponse, None if self.is_tv2 else _END_TXN_TV1
+
+
+def add_partitions_error(response: AddPartitionsToTxnResponse) -> int:
+    """The error code of the partition that failed, or 0. The others then report OPERATION_NOT_ATTEMPTED."""
+    topics = response.results_by_topic_v3_and_below
+    codes = [part.partition_error_code for topic in topics for part in topic.results_by_partition]
+    causes = [code for code in codes if code not in (ErrorCode.NONE, ErrorCode.OPERATION_NOT_ATTEMPTED)]
+    return causes[0] if causes else max(codes, default=ErrorCode.NONE)
