@@ -373,7 +373,7 @@ class FileSource(FileSettings, SourceConnector):
         if (most := self._most_value_bytes(file)) < self.most_bytes:
             limit = f"the {most} bytes that max.message.bytes of topic {self.topic} or of the producer allows"
         self._warn_once(
-            "%s: a line of %s exceeds %s; such lines are sent unparsed, in pieces if necessary", file, limit
+            "%s: a line of %s exceeds %s; such lines are sent in pieces, without most of their fields", file, limit
         )
 
 

@@ -53,7 +53,7 @@ def preview(config: ConnectorConfig, connection: Connection, count: int, timeout
     """Up to `count` records that are available within `timeout_s`. Raises what the source or the consumer raises."""
     chain = config.make_chain()
     if config.is_source:
-        inputs = _of_source(config, timeout_s, unsplit=chain.needs_whole_values)
+        inputs = _of_source(config, timeout_s, unsplit=bool(chain))
     else:
         inputs = _of_sink(config, connection, timeout_s)
     with closing(inputs):  # type: ignore[type-var]

@@ -71,13 +71,14 @@ class Transform(_Configured, ABC):
     takes_json = False  # whether `apply_same_key` is faster for `JsonValues` than for dicts, with the same result
     # What it does to the fields of all values alike, if that is all it does. See `json_columns`.
     reshape: Callable[[dict[str, Any], str], dict[str, Any]] | None = None
-    removes_data = False  # whether it drops, masks or redacts, so that it must see an oversized value before the split
+    removes_data = False  # whether it drops, masks or redacts
     filters = False  # whether it drops or routes records, so that it must not decide for each piece of a value
     parses = False  # whether its results are log records, whose fields must not stop a sink
     masks_copies = False  # whether it treats log records differently from others
     removed_by_name: Collection[str] = ()  # the fields that it drops or masks
     old_and_new_names: Sequence[tuple[str, str]] = ()  # of the fields that it renames
     added_fields: Collection[str] = ()  # those that it sets by name
+    constant_fields: Collection[str] = ()  # those that it sets to something that is not from the value
     changed_fields: Collection[str] = ()  # those that it may give another value
     parsed_fields: Collection[str] = ()  # those whose text it makes other fields of
     inputs: Mapping[str, Collection[str]] = {}  # the fields that each added field is computed from

@@ -41,6 +41,10 @@ class Step(NamedTuple):
     negate: bool = False
     missing_fields: MissingFields | None = None
 
+    @property
+    def is_user_code(self) -> bool:
+        return self.type.startswith("python:")
+
     def look_at(self, keys: Iterable[Any], values: Iterable[Any]) -> None:
         """Note the fields of the records that reach the step."""
         if self.missing_fields is not None and self.missing_fields.unseen:
@@ -106,16 +110,6 @@ class Chain:
         return any(step.transform.removes_data for step in self.steps)
 
     @property
-    def filters(self) -> bool:
-        """Whether a step drops or routes records."""
-        return any(step.transform.filters for step in self.steps)
-
-    @property
-    def needs_whole_values(self) -> bool:
-        """Whether the steps must see an oversized value before the split."""
-        return self.removes_data or self.filters
-
-    @property
     def parses(self) -> bool:
         """Whether a step makes log records."""
         return any(step.transform.parses for step in self.steps)
@@ -124,6 +118,21 @@ class Chain:
     def removed_by_name(self) -> set[str]:
         """The fields that a step drops or masks by name."""
         return {name for step in self.steps for name in step.transform.removed_by_name}
+
+    def may_set(self, field: str) -> bool:
+        """Return whether a step may give a field other content, apart from parsing and masking."""
+        return any(
+            step.is_user_code
+            or field in step.transform.inputs
+            or field in step.transform.changed_fields
+            or field in step.transform.constant_fields
+            or any(field == new for _, new in step.transform.old_and_new_names)
+            for step in self.steps
+        )
+
+    def is_constant(self, field: str) -> bool:
+        """Return whether a step sets a field to something that is not from the value."""
+        return any(field in step.transform.constant_fields for step in self.steps)
 
     def warn_of_missing_fields(self, *, is_last_call: bool, now_s: Callable[[], float] = time.monotonic) -> None:
         """Warn of the named fields that have not occurred. A task calls it regularly, for input with few records."""
@@ -213,14 +222,24 @@ class Chain:
         for step in steps:
             earlier.before_step(step.transform, result.records, result.origins)
             apply: Apply = step.transform.apply if step.predicate is None else step.apply
-            if long_line is not None and step.transform.filters:
-                apply = self._line_decisions.once(long_line, step.name, apply)
+            if long_line is not None:
+                apply = self._for_piece(step, long_line)
             result = _run(step, apply, result)
         for step in steps:
             step.transform.earlier_values = {}  # an id is valid only while its record lives
         out = len(result.origins) if isinstance(result.origins, range) else len(set(result.origins))
         self._count(given, out, len(result.rejected), len(result.records) - out)
         return result
+
+    def _for_piece(self, step: Step, line: Hashable) -> Apply:
+        """Only the first piece of a line has the fields by which steps decide."""
+        decisions, transform = self._line_decisions, step.transform
+        if transform.filters and not step.is_user_code:
+            return decisions.once(line, step.name, step.apply)
+        apply = step.apply
+        if step.predicate is not None and (transform.removes_data or step.is_user_code):
+            apply = decisions.from_first_match(line, step.name, step.applies_to, transform.apply)
+        return decisions.following_first(line, step.name, apply, transform.counts) if step.is_user_code else apply
 
     def _count(self, given: int, out: int, rejected: int, added: int) -> None:
         self.counts["transform_records_in"] += given

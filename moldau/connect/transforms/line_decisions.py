@@ -2,33 +2,87 @@
 
 from __future__ import annotations
 
+import logging
+from collections import Counter
 from collections.abc import Callable, Hashable
+from typing import TypeVar
 
 from moldau.connect.transforms.base import Outcome, Record
 
+logger = logging.getLogger("moldau.connect")
+
 _DECISIONS_MAX = 10_000
+_DROPPED_PIECE = (
+    "Transform %s has kept the first piece of a line above line.max.bytes, but dropped a later one, which lacks the "
+    "line's fields. Raise line.max.bytes. The step's counter dropped_pieces has further ones."
+)
 
 Apply = Callable[[Record], Outcome]
+T = TypeVar("T")
 
 
 class LineDecisions:
-    """What the filters of one chain did with the first pieces of the latest long lines."""
+    """What the steps of one chain did with the first pieces of the latest long lines."""
 
     def __init__(self) -> None:
-        self._topics: dict[tuple[Hashable, str, str], list[str]] = {}  # by line, step and the topic before that step
+        self._topics: dict[Hashable, list[str]] = {}  # by line, step and the topic before that step
+        self._matches: dict[Hashable, bool] = {}  # by the same: whether the step's predicate has matched
+        self._warned_steps: set[str] = set()
 
     def once(self, line: Hashable, step_name: str, apply: Apply) -> Apply:
-        """Wrap a filter's `apply` for a piece of `line`."""
+        """Wrap a filter's `apply` for a piece of `line`. It is called only for the first piece."""
 
         def decide(record: Record) -> Outcome:
             key = line, step_name, record.topic
             if key in self._topics:
                 return [record.replace(topic=topic) for topic in self._topics[key]]
             outcome = apply(record)
-            results = [outcome] if isinstance(outcome, Record) else outcome or []
-            self._topics[key] = [result.topic for result in results]
-            if len(self._topics) > _DECISIONS_MAX:
-                del self._topics[next(iter(self._topics))]
+            _remember(self._topics, key, _topics_of(outcome))
             return outcome
 
         return decide
+
+    def following_first(self, line: Hashable, step_name: str, apply: Apply, counts: Counter[str]) -> Apply:
+        """Wrap a user's `apply`. It may remove data, so it gets each piece of a line that it keeps."""
+
+        def decide(record: Record) -> Outcome:
+            key = line, step_name, record.topic
+            topics = self._topics.get(key)
+            if topics == []:
+                return None
+            outcome = apply(record)
+            if topics is None:
+                _remember(self._topics, key, _topics_of(outcome))
+            elif isinstance(outcome, Record):
+                return [outcome.replace(topic=topic) for topic in dict.fromkeys(topics)]
+            elif not outcome:
+                counts["dropped_pieces"] += 1
+                if step_name not in self._warned_steps:
+                    self._warned_steps.add(step_name)
+                    logger.warning(_DROPPED_PIECE, step_name)
+            return outcome
+
+        return decide
+
+    def from_first_match(self, line: Hashable, step_name: str, test: Callable[[Record], bool], apply: Apply) -> Apply:
+        """Apply a step to the first piece of `line` that its predicate matches, and to all later ones."""
+
+        def decide(record: Record) -> Outcome:
+            key = line, step_name, record.topic
+            if key not in self._matches and not test(record):
+                return record
+            _remember(self._matches, key, True)
+            return apply(record)
+
+        return decide
+
+
+def _topics_of(outcome: Outcome) -> list[str]:
+    results = outcome if isinstance(outcome, list) else [outcome]
+    return [result.topic for result in results if isinstance(result, Record)]
+
+
+def _remember(decisions: dict[Hashable, T], key: Hashable, decision: T) -> None:
+    decisions[key] = decision
+    if len(decisions) > _DECISIONS_MAX:
+        del decisions[next(iter(decisions))]

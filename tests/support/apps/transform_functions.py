@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator, Sequence
 from typing import ClassVar
 
@@ -96,3 +97,31 @@ class Remembering(SinkConnector):
         if bad := {index: "a bad word" for index, each in enumerate(records) if each.value == "bad"}:
             raise BadRecords(bad)
         self.records.extend(records)
+
+
+def only_acme(record: Record) -> Record | None:
+    return record if record.value.get("tenant") == "acme" else None
+
+
+def masked_by_level(record: Record) -> Record | None:
+    """Drops info, and routes the other levels."""
+    record.value["message"] = record.value["message"].replace("x", "*")
+    record.topic = record.value["severity"]
+    return None if record.topic == "info" else record
+
+
+def only_errors(record: Record) -> Record | None:
+    return record if record.value["severity"] == "error" else None
+
+
+def with_doubled_message(record: Record) -> Record:
+    record.value["doubled"] = record.value["message"].upper() * 2
+    return record
+
+
+def as_bytes(record: Record) -> Record:
+    return record.replace(value=record.value.encode())
+
+
+def from_json(record: Record) -> Record:
+    return record.replace(value=json.loads(record.value) | {"site": "shop"})

@@ -1,4 +1,4 @@
-"""The values of a file's records: text, log lines or plain data. One that is too large is sent unparsed, in pieces."""
+"""The values of a file's records: text, log lines or plain data. One that is too large is sent in pieces."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ class FileValues:
         if size * oversized.WORST_GROWTH <= most:
             return texts
         parts = [part for text in texts for part in self._text_pieces(file, text, most)]
-        return parts if len(parts) == len(texts) else oversized.SplitValues(parts, texts, most)
+        return parts if len(parts) == len(texts) else oversized.SplitValues(parts, texts, most, are_lines=True)
 
     def _parsed(self, parser: ValueParser, file: str, texts: Sequence[str], most: int, now_ms: int) -> Sequence[Any]:
         texts, own = parser.without_blanks(texts), {"file": file, **self._node}

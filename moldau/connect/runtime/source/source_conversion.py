@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Collection, Hashable, Mapping, Sequence, Set
 from contextlib import suppress
-from functools import partial
 from itertools import groupby
 from operator import attrgetter
 from typing import Any, NamedTuple
@@ -19,8 +18,10 @@ from moldau.connect.log_keys import has_origin_key, log_header, wrapped_name
 from moldau.connect.log_records import PARSED_HEADER, has_log_fields
 from moldau.connect.records import TOPIC_NAME, EncodedRecords, SameKeyRecords, SourceRecord
 from moldau.connect.runtime.config import ConnectorConfig
+from moldau.connect.runtime.source.long_values import LongValues
 from moldau.connect.runtime.tasks import WorkerTask
 from moldau.connect.transforms.base import Record
+from moldau.connect.transforms.schemas import SchemaFitter
 
 logger = logging.getLogger("moldau.connect")
 
@@ -81,6 +82,7 @@ class SourceConversion:
         self._chain = config.make_chain(task.counts)
         self.removed_by_name = self._chain.removed_by_name
         self._has_warned_of_key = False
+        self._fitter = SchemaFitter()
         self._pending: tuple[Sequence[SourceRecord], _Transformed] | None = None  # transformed, but not yet converted
 
     @property
@@ -132,32 +134,36 @@ class SourceConversion:
         return _LogHeaders(is_parsed, {key for key in keys if type(key) is str})
 
     def _transformed(self, given: Sequence[SourceRecord]) -> _Transformed:
-        if not self._chain.needs_whole_values or (whole := before_split(given)) is given:
+        if (whole := before_split(given)) is given:
             return self._chained(given)
         assert isinstance(given, SameKeyRecords)
         assert isinstance(given.values, SplitValues)
         assert isinstance(whole, SameKeyRecords)
-        fitted = partial(given.values.fitted, is_parsed_later=self._chain.parses)
+        long_values = LongValues(given.values, self._chain)
         result = self._chained(whole, given.values.long_lines)
         if isinstance(records := result.records, SameKeyRecords) and records.key == whole.key:
-            values = [piece for value in records.values for piece in fitted(value)]
+            values = [piece for value in records.values for piece in long_values.fitted(value)]
             return _Transformed(SameKeyRecords(records.topic, records.key, values), range(len(values)), result.failed)
         pieces, origins = [], []
         for record, origin in zip(records, result.origins, strict=True):
             first = Record(*_FIELDS(record))
-            values = fitted(first.value)
-            if values[0] is not first.value:
-                first = first.replace(value=values[0], value_schema=None)
-            key = first.key
-            if values[1:] and key != whole.key:
-                key = self._key_of_later_pieces(key, given.values)
-            pieces += [first, *(first.replace(value=value, key=key) for value in values[1:])]
+            values = long_values.fitted(first.value)
+            later_key = first.key
+            if values[1:] and later_key != whole.key:
+                later_key = self._key_of_later_pieces(later_key, long_values)
+            for index, value in enumerate(values):
+                piece = first.replace(value=value, key=later_key if index else first.key)
+                if value is not first.value and first.value_schema is not None:
+                    piece.value_schema = self._fitter.fit(first.value_schema, value)
+                if piece.key is None and first.key is not None:
+                    piece.key_schema = None
+                pieces.append(piece)
             origins += [origin] * len(values)
         return _Transformed(pieces, origins, result.failed)
 
-    def _key_of_later_pieces(self, key: Any, split: SplitValues) -> Any:
+    def _key_of_later_pieces(self, key: Any, long_values: LongValues) -> Any:
         """A key that a transform took from the line may be its id, with which the pieces would replace each other."""
-        if self._chain.parses or split.is_from_line(key):
+        if self._chain.parses or long_values.is_from_line(key):
             return None
         if not self._has_warned_of_key:
             self._has_warned_of_key = True

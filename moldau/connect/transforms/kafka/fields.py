@@ -78,6 +78,7 @@ class InsertField(ReadsStructs):
         if self.static_field is not None and self.static_value is None:
             raise BadSettings({"static.value": "static.field needs it"})
         self._static = self.static_value
+        self.constant_fields = () if self.on_key else [name for _, name, _ in self._inserted]
         self.reshape = None if self.on_key else self._reshape
         self._schemas = SchemaCache(self._derive)
 

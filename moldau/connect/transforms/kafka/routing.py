@@ -22,6 +22,7 @@ class Filter(Transform):
 class RegexRouter(Transform):
     """Renames the topics that match a regular expression."""
 
+    filters = True
     regex = Setting("regex", str, doc="A regular expression for the whole topic name.")
     replacement = Setting("replacement", str, doc="The new name, with groups as $1 or ${name}.")
     timeout_ms = timeout_setting()
@@ -42,6 +43,7 @@ class RegexRouter(Transform):
 class TimestampRouter(Transform):
     """Puts the record's timestamp into its topic name."""
 
+    filters = True
     topic_format = Setting(
         "topic.format", str, "${topic}-${timestamp}", doc="The new name, with ${topic} and ${timestamp}."
     )

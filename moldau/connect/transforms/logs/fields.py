@@ -57,7 +57,7 @@ class AddFields(LogTransform):
                 self._expressions[name] = self.expression(setting)
                 inputs[name] = [field.name for field in self.named_fields[known:]]
         self._overwrite = self.overwrite
-        self.inputs = inputs
+        self.inputs, self.constant_fields = inputs, list(self._texts) if self.overwrite else ()
         self.added_fields = self.changed_fields = [*self._texts, *self._expressions] if self.overwrite else ()
         self._is_simple = self.overwrite and not any("." in name for name in (*self._texts, *self._expressions))
         self._fitter = SchemaFitter()

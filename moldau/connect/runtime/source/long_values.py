@@ -1,0 +1,129 @@
+"""Splits an oversized value after the transforms, which have seen it whole.
+
+The pieces are parts of the value's text field if that loses nothing, and otherwise parts of the value's JSON. Each piece
+has the source's own fields and those that transforms add. Only the first has the fields of the line's content: with
+its id the pieces would replace each other, and an amount would count several times.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from moldau.connect.files.oversized import SplitValues, pieces
+from moldau.connect.parsing.parsed_line import COMMON
+from moldau.connect.transforms.chain import Chain
+from moldau.connect.transforms.data import parsed
+
+_SMALL_FIELD_BYTES = 512  # a field that is no larger is kept although the text has it too
+_NOT_JSON = (TypeError, ValueError, RecursionError)
+
+_json = msgspec.json.encode
+
+
+class LongValues:
+    """The oversized values of one batch. Create it before the transforms run, because they may change the values."""
+
+    def __init__(self, split: SplitValues, chain: Chain) -> None:
+        self._split = split
+        self._chain = chain
+        self._measure = split.measure
+        self._envelope = COMMON.union(split.own)
+        oversized = [value for value in split.whole if split.measure(value) > split.most]
+        fields = [item for value in oversized if type(value) is dict for item in value.items()]
+        self._unparsed = [value for value in oversized if type(value) is str]
+        self._texts = {content for name, content in fields if name == split.text_field and type(content) is str}
+        self._texts.update(self._unparsed)
+        # Transforms may rename a field, so its content is remembered too.
+        self._line_names = {name for name, _ in fields} - self._envelope
+        self._line_contents = {_json(content) for name, content in fields if name in self._line_names} - {
+            _json(content) for name, content in fields if name in self._envelope and name != split.text_field
+        }
+
+    def is_from_line(self, content: Any) -> bool:
+        """Return whether this is what a field of an oversized line had, or a struct with such a field."""
+        if type(content) is dict and any(map(self.is_from_line, content.values())):
+            return True
+        try:
+            return _json(content) in self._line_contents
+        except _NOT_JSON:
+            return False
+
+    def fitted(self, value: Any) -> list[Any]:
+        """Return the value, or its pieces."""
+        try:
+            return self._fitted(value, self._split.most)
+        except _NOT_JSON:  # the converter decides about it
+            return [value]
+
+    def _fitted(self, value: Any, most: int) -> list[Any]:
+        if self._measure(value) <= most:
+            return [value]
+        value = parsed(value)
+        if type(value) is str:
+            return list(pieces(value, most))
+        if type(value) is bytes:
+            size = (most - self._measure(b"")) // 4 * 3  # JSON has them in base64
+            return [value[start : start + size] for start in range(0, len(value), size)]
+        if type(value) is not dict:
+            return list(pieces(_json(value).decode(), most))
+        for name, content in value.items() if self._split.text_field not in value else ():
+            is_wrapped = type(content) is dict and name not in self._line_names and self._split.text_field in content
+            if is_wrapped and (others := self._measure(value | {name: None})) <= most // 2:  # as by HoistField
+                return [value | {name: piece} for piece in self._fitted(content, most - others)]
+        return self._struct_pieces(value, most)
+
+    def _struct_pieces(self, value: dict[str, Any], most: int) -> list[Any]:
+        name = self._name_of_text(value)
+        bare, text = {name: ""}, value.get(name)
+        is_complete = type(text) is str  # otherwise it is a row of data, which must not seem to occur several times
+        is_line = is_complete and self._is_line(name, value[name])
+        room = most // 2 - self._measure(bare)
+        for field, content in value.items() if is_complete else ():
+            if field == name:
+                continue
+            size = self._measure({field: content})
+            is_in_text = self._split.as_json and field in self._line_names
+            is_in_text = is_in_text or (is_line and self._is_as_parsed(field, content))
+            if size <= room and (size <= _SMALL_FIELD_BYTES or not is_in_text):
+                bare[field] = content
+                room -= size
+            elif not is_in_text:
+                is_complete = False
+        if not is_complete or self._split.as_json:
+            text = _json(value).decode()
+        first, *others = pieces(str(text), most - self._measure(bare))
+        repeated = {field: content for field, content in bare.items() if self._is_repeated(field, content)}
+        return [bare | {name: first}, *(repeated | {name: part} for part in others)]
+
+    def _is_line(self, name: str, text: str) -> bool:
+        """Whether the text is the whole line, at most with masks."""
+        is_replaced = self._chain.parses or self._chain.may_set(name)
+        return self._split.are_lines and (text in self._texts or (name == self._split.text_field and not is_replaced))
+
+    def _is_as_parsed(self, field: str, content: Any) -> bool:
+        """Whether a field has what a parser took from the line, at most with masks."""
+        is_parsed = field in self._line_names or (self._chain.parses and not self._chain.is_constant(field))
+        return self.is_from_line(content) or (is_parsed and not self._chain.may_set(field))
+
+    def _is_repeated(self, field: str, content: Any) -> bool:
+        if field in self._envelope or self._chain.is_constant(field):
+            return True
+        if self._chain.parses or field in self._line_names or self.is_from_line(content):
+            return False
+        # A user's function may have parsed the line.
+        return not any(f'"{field}"' in line or f"{field}=" in line for line in self._unparsed)
+
+    def _name_of_text(self, value: dict[str, Any]) -> str:
+        """The field for the pieces. If a transform has renamed the text, that is the longest one with a new name."""
+        if self._split.text_field in value or not self._texts:
+            return self._split.text_field
+        lengths = {
+            name: len(content)
+            for name, content in value.items()
+            if type(content) is str
+            and name not in self._line_names
+            and (len(content) > _SMALL_FIELD_BYTES or (name not in self._envelope and content in self._texts))
+        }
+        return max(lengths, key=lengths.__getitem__, default=self._split.text_field)
