@@ -1,8 +1,8 @@
 """Splits an oversized value after the transforms, which have seen it whole.
 
-The pieces are parts of the value's text field if that loses nothing, and otherwise parts of the value's JSON. Each piece
-has the source's own fields and those that transforms add. Only the first has the fields of the line's content: with
-its id the pieces would replace each other, and an amount would count several times.
+The pieces are parts of the value's text field if that loses nothing, and otherwise parts of the value's JSON. Each
+piece has the source's own fields and those that transforms add. Only the first has the fields of the line's content:
+with its id the pieces would replace each other, and an amount would count several times.
 """
 
 from __future__ import annotations
