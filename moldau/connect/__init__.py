@@ -1,13 +1,13 @@
 """The connector API: sources bring data into topics, and sinks take it out.
 
-    class Lines(SourceConnector):
-        path = Setting("file", str, doc="The file to read.")
-        topic = Setting("topic", str, doc="The topic that gets its lines.")
+Subclass `SourceConnector` or `SinkConnector`, and run it with `moldau connect run`. `moldau.connect.testing` has the
+tests that every connector must pass.
 
-        def start(self, positions): ...
-        def poll(self, wait_s): ...
+Three names are type aliases. `Partition` identifies a source partition, such as `{"filename": "app.log"}`, and
+`Position` is a source offset in it, such as `{"position": 4096}`. Both are mappings of strings, numbers, booleans and
+None. `Offsets` maps each `TopicPartition` to the next offset to read.
 
-`moldau connect run` runs them. `moldau.connect.testing` has the tests that every connector must pass.
+The examples of this package assume that its names, and those of its subpackages, are imported.
 """
 
 from __future__ import annotations

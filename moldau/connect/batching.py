@@ -1,4 +1,4 @@
-"""For sinks that hold records across calls of `put`, and for targets that are away for a while."""
+"""For sinks that buffer records across calls of `put`, and for targets that are temporarily unavailable."""
 
 from __future__ import annotations
 
@@ -12,10 +12,14 @@ Reject = Callable[[int, str], None]  # takes a record's index in its batch, and 
 
 
 class TargetUnavailable(MoldauError):
-    """Raise it from a sink's `start`, `open`, `put`, `tick` or `flush` to have the call repeated later.
+    """Raised by a sink's `start`, `open`, `put`, `tick` or `flush` to have the worker repeat the call later.
 
-    The task is not restarted. It reads nothing meanwhile, stays in its group, and shows `why` in its status. `put` gets
-    the same records again, unless `close` comes first. Without `retry_after_s`, the wait doubles up to ten seconds.
+    The task is not restarted. Meanwhile it reads nothing and stays in its consumer group. `put` gets the same records
+    again, unless `close` comes first. A run with `--once` fails if the target stays unavailable for too long.
+
+    Args:
+        why: The reason, which the task shows in its status.
+        retry_after_s: The number of seconds to wait. By default, the wait doubles with each attempt, up to ten seconds.
     """
 
     def __init__(self, why: str, retry_after_s: float | None = None) -> None:
@@ -28,20 +32,60 @@ def _fail(index: int, why: str) -> None:
 
 
 class BatchingSink(SinkConnector, ABC):
-    """A sink that buffers. Its `flush` returns only the offsets that are written, and `close` drops the rest."""
+    """The base class of sinks that buffer records across calls of `put`.
 
-    # Set by the worker during `flush`: the task stops, pauses or loses its partitions, so write all that is buffered.
+    Its `flush` must return only the offsets of records that are written. Its `close` drops the rest of the buffer,
+    because the partitions' next owner reads those records again.
+
+    Args:
+        name: The name of the connector.
+        settings: The connector's own settings as text, by name. Each must be declared with a `Setting`.
+
+    Attributes:
+        draining: True during `flush` if the task stops, pauses or loses its partitions. Write the whole buffer then.
+        reject: A function `reject(index, why)`, which the worker sets before each `put`. Keep it with the batch. If the
+            target rejects a record later, call it in the task's thread before that record's offset is flushed. It
+            raises an exception unless `errors.tolerance` is `all`.
+
+    Example:
+        >>> class Archive(BatchingSink):
+        ...     def start(self):
+        ...         self.buffer = []
+        ...
+        ...     def put(self, records):
+        ...         self.buffer += records
+        ...
+        ...     def flush(self, written):
+        ...         if len(self.buffer) < 1000 and not self.draining:
+        ...             return {}
+        ...         print("archived", len(self.buffer))
+        ...         self.buffer = []
+        ...         return written
+        ...
+        ...     def close(self, partitions):
+        ...         self.buffer = [record for record in self.buffer if record.origin not in partitions]
+        >>> MemoryGroup(SinkRecord("words", 0, offset, None, "hello") for offset in range(25)).run(Archive("demo", {}))
+        archived 25
+    """
+
     draining = False
-    # Set by the worker before each `put`. Keep it with the batch, and call it in the task's thread for a record that
-    # the target rejects, at any time before its offset is flushed. It raises unless errors.tolerance=all.
     reject: Reject = staticmethod(_fail)
 
     def tick(self) -> bool:
-        """Write what is due. Called after each `put`, and four times a second while the topics are idle.
+        """Write the buffered records that are due, for example because of their age.
 
-        Return True to have `flush` called and the offsets committed now.
+        The worker calls it after each `put`, and four times a second while the topics are idle.
+
+        Returns:
+            True to have `flush` called and the offsets committed now. The default is False.
+
+        Raises:
+            TargetUnavailable: The target cannot be used now. The worker repeats the call later.
         """
         return False
 
     def finish(self) -> None:
-        """Raise a failure that had to wait for its commit. Called after the last commit of a run with `--once`."""
+        """Raise a failure that had to wait until the offsets were committed. By default, it does nothing.
+
+        The worker calls it after the last commit of a run with `--once`.
+        """

@@ -21,10 +21,13 @@ if TYPE_CHECKING:
 
 
 class BadRecords(Exception):
-    """Records that the target will never accept. `reasons` is keyed by their index in the batch.
+    """Raised by a sink's `put` for records that the target will never accept.
 
-    Raise it before writing any record of the batch. If `errors.tolerance` allows, the worker skips them or sends them
-    to the dead letter queue, and passes the rest to `put` again.
+    Raise it before you write any record of the batch. If `errors.tolerance` allows, the worker skips these records or
+    sends them to the dead letter queue, and calls `put` again with the rest.
+
+    Attributes:
+        reasons: The reason for each rejected record, by its index in the batch.
     """
 
     def __init__(self, reasons: Mapping[int, str]) -> None:
@@ -33,38 +36,60 @@ class BadRecords(Exception):
 
 
 class Connector:
-    """The common base of sources and sinks.
+    """The common base class of `SourceConnector` and `SinkConnector`.
 
-    Initialize in `start`, not `__init__`: a connector is also instantiated just to validate its settings.
+    Declare settings as class attributes with `Setting`. Open connections in `start`, not in `__init__`, because a
+    connector is also instantiated only to validate its settings. All methods must be synchronous. If one raises an
+    exception, the worker reports it, waits, and starts a new instance from the stored offsets.
+
+    Args:
+        name: The name of the connector.
+        settings: The connector's own settings as text, by name. Each must be declared with a `Setting`.
+
+    Attributes:
+        version: The version of the connector class, which the REST API shows.
+        counts: Counters that are exported as metrics, as in `self.counts["unparsed_lines"] += 1`.
+        once: Whether the worker exits at the end of the input. A source then also returns what it would hold back.
+        previewing: Whether `moldau connect preview` runs the connector. It must then create and change nothing.
+
+    Raises:
+        BadSettings: A setting is unknown, missing or not valid, or a method is async.
     """
 
     version: ClassVar[str] = "1"
-    once = False  # the worker exits at the end of the input, so emit anything that is held back
-    previewing = False  # `moldau connect preview` runs it: read a few records, and create or change nothing
+    once = False
+    previewing = False
 
     def __init__(self, name: str, settings: Mapping[str, str]) -> None:
         """Raises BadSettings."""
         _require_plain_methods(type(self))
         self.name = name
         self.settings: Mapping[str, Any] = parse_settings(declared(type(self)), settings, type(self).__name__)
-        self.counts: Counter[str] = Counter()  # exported as metrics: self.counts["unparsed_lines"] += 1
+        self.counts: Counter[str] = Counter()
         self.check()
 
     @cached_property
     def gauges(self) -> dict[str, float]:
-        """Metrics that also fall: `self.gauges["slot_lag_bytes"] = lag`."""
+        """The connector's metrics that can also fall, as in `self.gauges["lag_bytes"] = lag`."""
         return {}
 
     def check(self) -> None:
-        """Raise BadSettings for an invalid combination of settings. Do not open anything or block here."""
+        """Check the combination of settings, after each has been parsed.
+
+        It is also called to validate a configuration, so do not open anything or block here.
+
+        Raises:
+            BadSettings: The settings conflict with each other.
+        """
 
     def stop(self) -> None:
-        """Release all resources. Called once, even if `start` failed."""
+        """Release all resources. The worker calls it once, even if `start` failed."""
 
     def interrupt(self) -> None:
-        """Cancel the call that is blocked, so that it raises. The only method that is called from another thread.
+        """Cancel a call that is blocked, so that it raises an exception.
 
-        Called repeatedly while a task does not end after it was asked to stop.
+        The worker calls it repeatedly while a task does not end after it was asked to stop. It is the only method that
+        is called from another thread.
         """
 
 
@@ -96,119 +121,270 @@ class TaskResource(ABC):
 
 
 class SourceConnector(Connector, ABC):
-    """Reads records from an external system."""
+    """The base class of connectors that read records from an external system into topics.
+
+    Implement `start` and `poll`. The worker converts the records, and commits each batch together with its position.
+    See `Connector` for the members that sinks have too. Attributes that are not listed are internal.
+
+    Args:
+        name: The name of the connector.
+        settings: The connector's own settings as text, by name. Each must be declared with a `Setting`.
+
+    Attributes:
+        prefers_bulk: Set it to have the worker encode whole record batches itself, which takes less CPU. After any
+            error, such as a leader change, the worker then restarts the source from the stored positions. It has no
+            effect with tracing, or without exactly-once delivery.
+        divide_interval_s: Set it to have `divide` called again at this interval in seconds.
+        share: This task's element of the list that `divide` returned. The worker sets it.
+
+    Example:
+        >>> class Numbers(SourceConnector):
+        ...     limit = Setting("limit", int, doc="The number at which to stop.")
+        ...
+        ...     def start(self, positions):
+        ...         position = positions.get({"sequence": "numbers"})
+        ...         self.number = position["next"] if position else 0
+        ...
+        ...     def poll(self, wait_s):
+        ...         if self.number >= self.limit:
+        ...             return None  # a real source first waits up to wait_s seconds
+        ...         record = SourceRecord("numbers", self.number)
+        ...         self.number += 1
+        ...         return SourceBatch([record], {"sequence": "numbers"}, {"next": self.number})
+        >>> topics = MemoryTopics()
+        >>> topics.run(Numbers("demo", {"limit": "2"}))
+        2
+        >>> topics.run(Numbers("demo", {"limit": "3"}))  # it resumes at the stored position
+        1
+        >>> [record.value for record in topics.records]
+        [0, 1, 2]
+    """
 
     gives_same_keys = False  # all batches are `SameKeyRecords`; this implies `prefers_bulk`
-    prefers_bulk = False  # use the bulk producer, which is faster but restarts the source after any error
+    prefers_bulk = False
     loss_events: ClassVar[Mapping[str, str]] = {}  # the counters of input that is not stored, each with its cause
     gives_log_keys = False  # a key names only a file or sender, so sinks must not use it as the record's id
     fixed_schemas = False  # set by the worker: a registry checks schemas, so they must not depend on the values
     record_bytes: int | None = None  # set by the worker: room for a key and a value in `split_topic`, if it is small
     later_removed: Collection[str] = ()  # set by the worker: the fields that transforms drop or mask by name
     node: str | None = None  # set by the worker: the setting `node`, for sources that add it to their records
-    share: Mapping[str, str] = {}  # set by the worker: this task's element of what `divide` returned
-    divide_interval_s: float | None = None  # how often the worker calls `divide` again; None: never
+    share: Mapping[str, str] = {}
+    divide_interval_s: float | None = None
     # Set by the worker if no transform needs decoded records: the key and value converters. A source that can write
     # their bytes faster by itself returns `EncodedRecords`, or `EncodedSameKeyRecords` if it `gives_same_keys`.
     converters: tuple[Converter, Converter] | None = None
     resource: TaskResource | None = None  # set by the worker: what `open_resource` returned for this task
 
     def open_resource(self) -> TaskResource | None:
-        """Open what must outlive the task's restarts. Called once per task, on an instance that is not started."""
+        """Return what must stay open across the task's restarts, such as a listening socket, or None.
+
+        The worker calls it once for each task, on an instance that is not started.
+
+        For internal use.
+        """
         return None
 
     @property
     def wants_commit(self) -> bool:
-        """Whether to commit now instead of at the end of the interval, for example because a sender waits."""
+        """Whether to commit now instead of at the end of the interval, for example because a sender is waiting.
+
+        For internal use.
+        """
         return False
 
     def divide(self, tasks_max: int) -> Sequence[Mapping[str, str]]:
-        """Divide the work into 1 to `tasks_max` shares, one per task. No source partition may be in two of them.
+        """Divide the work among tasks. By default, there is one task.
 
-        Called between `__init__` and `stop` of an instance that is not started, and may query the source. When the
-        result changes, the worker fences all tasks and starts new ones.
+        The worker calls it on an instance that is not started, and later calls that instance's `stop`. It may query the
+        source. When the result changes, the worker fences all tasks and starts new ones.
+
+        Args:
+            tasks_max: The maximum number of tasks, from the setting `tasks.max`.
+
+        Returns:
+            One mapping of strings for each task, which finds it in `self.share`. There must be from 1 to `tasks_max` of
+            them, and no source partition may belong to two.
         """
         del tasks_max
         return [{}]
 
     @property
     def split_topic(self) -> str | None:
-        """The topic of a source that keeps its records within `record_bytes`; None if it cannot."""
+        """The topic of a source that keeps its records within `record_bytes`, or None if it cannot do that.
+
+        For internal use.
+        """
         return None
 
     @abstractmethod
     def start(self, positions: Positions) -> None:
-        """Open the source and resume from `positions`, which is empty at the first start."""
+        """Open the source, and prepare to resume after the committed positions. The worker calls it once.
+
+        Args:
+            positions: The committed position of each source partition. It is empty at the first start.
+        """
 
     @abstractmethod
     def poll(self, wait_s: float) -> SourceBatch | None:
-        """Return the next batch as soon as there is one, or None after `wait_s` seconds.
+        """Read the next records. The worker calls it repeatedly.
 
         The next call may come before the batch is committed. If the commit fails, a new instance reads it again.
+
+        Args:
+            wait_s: The maximum number of seconds to wait for records.
+
+        Returns:
+            The next batch as soon as there is one, or None if there is none after `wait_s` seconds.
         """
 
     def committed(self, positions: Positions) -> None:
-        """Everything before `positions` is committed. For sources that delete or acknowledge what was read."""
+        """Acknowledge or delete what has been committed, if the source needs that. By default, it does nothing.
+
+        Args:
+            positions: The positions up to which all records are committed.
+        """
         del positions
 
 
 class SinkConnector(Connector, ABC):
-    """Writes records to an external system."""
+    """The base class of connectors that write the records of topics to an external system.
+
+    Implement `start` and `put`. Records are delivered at least once, or exactly once if the sink stores offsets
+    together with its data; see `open`. A sink that buffers records extends `BatchingSink`. See `Connector` for the
+    members that sources have too. Attributes that are not listed are internal.
+
+    Args:
+        name: The name of the connector.
+        settings: The connector's own settings as text, by name. Each must be declared with a `Setting`.
+
+    Attributes:
+        stores_offsets: Set it if `put` stores offsets together with the data, so that a restart repeats no record.
+        exact_numbers: Set it to get a JSON number as a `Decimal` if a float would change its digits.
+        topic_ids: The id of each topic by name, which the worker sets before `open`. Store it with your offsets,
+            because they are valid only for the same id.
+
+    Example:
+        >>> class Printer(SinkConnector):
+        ...     def start(self):
+        ...         print("connected")
+        ...
+        ...     def put(self, records):
+        ...         empty = {index: "no value" for index, record in enumerate(records) if record.value is None}
+        ...         if empty:
+        ...             raise BadRecords(empty)
+        ...         print([record.value for record in records])
+        >>> group = MemoryGroup([SinkRecord("words", 0, 0, None, "hello"), SinkRecord("words", 0, 1, None, None)])
+        >>> group.run(Printer("demo", {}))
+        connected
+        ['hello']
+        >>> group.committed, len(group.refused)
+        ({TopicPartition(topic='words', partition=0): 2}, 1)
+    """
 
     takes_rows = False  # prefers RowRecords, which the worker passes when it can
-    exact_numbers = False  # whether a JSON number comes as a Decimal if a float would change its digits
+    exact_numbers = False
     reads_log_keys = False  # whether a log line must stay recognizable after this sink's transforms
-    stores_offsets = False  # whether `put` stores offsets with the data, so that a restart repeats no record
+    stores_offsets = False
 
     # Set by the worker.
     skips_bad_records = True  # False: the first bad record fails the task, so BadRecords need not name the others
     has_dead_letter_topic = False  # whether the records that it skips are kept
     reads_one_topic = False  # whether a partition and an offset identify a record
-    topic_ids: Mapping[str, str] = {}  # by name, before `open`: a stored offset is valid only for the same id
+    topic_ids: Mapping[str, str] = {}
 
     @abstractmethod
     def start(self) -> None:
-        """Open the target."""
+        """Connect to the target, before any partition is assigned.
+
+        Raises:
+            TargetUnavailable: The target cannot be used now. The worker repeats the call later.
+        """
 
     def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
-        """These partitions were assigned.
+        """Prepare for partitions that were assigned to this task.
 
-        A sink that stores offsets with its data returns them, and gets each record exactly once. Other partitions
-        resume at the consumer group's offsets, so some records are redelivered after a failure.
+        Args:
+            partitions: The assigned partitions.
+
+        Returns:
+            The next offset of each partition for which the sink has stored one with its data. Such a sink gets each
+            record exactly once. Other partitions resume at the consumer group's offsets, so some records are delivered
+            again after a failure. By default, the result is empty.
+
+        Raises:
+            TargetUnavailable: The target cannot be used now. The worker repeats the call later.
         """
         del partitions
         return {}
 
     def change_offsets(self, offsets: Mapping[TopicPartition, int | None] | None) -> None:
-        """Alter the offsets of this stopped sink; None resets them.
+        """Change the offsets in the target, when a user alters or resets those of the stopped sink.
 
-        Implement it only if the sink stores offsets in the target system. Called between `start` and `stop`, before the
-        consumer group's offsets are changed.
+        Implement it only if the sink stores offsets in the target. The worker calls it between `start` and `stop`,
+        before it changes the consumer group's offsets.
+
+        Args:
+            offsets: The new offset of each partition to change, or None for a partition to reset. If the argument
+                itself is None, all partitions are reset.
         """
         del offsets
 
     @abstractmethod
     def put(self, records: Sequence[SinkRecord]) -> None:
-        """Write records, which are in order per partition. Raises BadRecords for those that can never be written."""
+        """Write a batch of records to the target.
+
+        Any other exception than those below fails the task, which restarts from the stored offsets.
+
+        Args:
+            records: The records, in offset order within each partition.
+
+        Raises:
+            BadRecords: The target will never accept some of the records. Raise it before you write any.
+            TargetUnavailable: The target cannot be used now. The worker repeats the call later.
+        """
 
     def begin_put(self, records: Sequence[SinkRecord]) -> Callable[[], None]:
-        """`put` in two steps, so that the target works while the worker fetches the next records.
+        """Start to write a batch, so that the target can work while the worker fetches the next records.
 
-        Send the records here, and wait for the response in the returned function. Both may raise what `put` raises. The
-        worker calls that function before any other method except `stop`.
+        The worker calls it instead of `put`. By default, it calls `put`.
+
+        Args:
+            records: The records, in offset order within each partition.
+
+        Returns:
+            A function that waits for the target's response, and may raise the same exceptions. The worker calls it
+            before any other method except `stop`.
+
+        Raises:
+            BadRecords: The target will never accept some of the records. Raise it before you write any.
+            TargetUnavailable: The target cannot be used now. The worker repeats the call later.
         """
         self.put(records)
         return _nothing_pending
 
     def flush(self, written: Offsets) -> Offsets:
-        """Flush pending writes and return the offsets that are safe to commit. `written` covers all records put.
+        """Flush pending writes, before the worker commits offsets. It is not called while all offsets are committed.
 
-        The default suits a `put` whose records are durable when it returns.
+        Args:
+            written: The offsets after all records that were passed to `put`.
+
+        Returns:
+            The offsets that are safe to commit. The default is `written`, which suits a `put` whose records are durable
+            when it returns.
+
+        Raises:
+            TargetUnavailable: The target cannot be used now. The worker repeats the call later.
         """
         return written
 
     def close(self, partitions: Sequence[TopicPartition]) -> None:
-        """These partitions were revoked. `flush` was called just before, unless they were already reassigned."""
+        """Release partitions that were revoked from this task.
+
+        `flush` was called just before, unless they were already assigned to another task.
+
+        Args:
+            partitions: The revoked partitions.
+        """
         del partitions
 
 

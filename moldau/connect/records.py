@@ -39,33 +39,65 @@ SchemaType = Literal[
 
 
 class Schema(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The type of a value, as Kafka Connect has it: `Schema("struct", fields={"id": Schema("int64")})`."""
+    """The Kafka Connect type of a key or a value.
+
+    Attributes:
+        type: One of "int8", "int16", "int32", "int64", "float", "double", "boolean", "string", "bytes", "decimal",
+            "date", "time", "timestamp", "array", "map" and "struct".
+        optional: Whether the value may be None.
+        name: The name of the schema, such as that of a struct.
+        fields: The fields of a struct, by name.
+        items: The type of an array's items, or of a map's values.
+        keys: The type of a map's keys.
+        scale: The number of digits after the point of a decimal, or None if each value has its own.
+        default: The value of a field that a record lacks.
+        parameters: Further properties, such as "connect.decimal.precision".
+        doc: A description of the schema.
+        version: The version of the schema.
+        micros: Whether a time or timestamp has microseconds. Those of Kafka Connect have milliseconds.
+
+    Example:
+        >>> user = Schema("struct", name="User", fields={"id": Schema("int64"), "email": Schema("string", True)})
+        >>> record = SourceRecord("users", {"id": 7, "email": None}, value_schema=user)
+    """
 
     type: SchemaType
     optional: bool = False
     name: str | None = None
-    fields: Mapping[str, Schema] = {}  # of a struct
-    items: Schema | None = None  # of an array, and the values of a map
-    keys: Schema | None = None  # of a map
-    scale: int | None = 0  # of a decimal: digits after the point; None if each value has its own
-    default: Any = None  # the value of a field that a record lacks
-    parameters: Mapping[str, str] = {}  # such as "connect.decimal.precision"
+    fields: Mapping[str, Schema] = {}
+    items: Schema | None = None
+    keys: Schema | None = None
+    scale: int | None = 0
+    default: Any = None
+    parameters: Mapping[str, str] = {}
     doc: str | None = None
     version: int | None = None
-    micros: bool = False  # of a time or timestamp: whether it has microseconds; Kafka Connect's have milliseconds
+    micros: bool = False
 
 
 class SourceRecord(msgspec.Struct, frozen=True, gc=False):
-    """A record for a topic. Without a schema, the converter infers one if needed."""
+    """A record that a source wants to write to a topic.
+
+    Attributes:
+        topic: The name of the topic.
+        value: A string, number, boolean, list, dict with string keys, bytes, `Decimal`, `date`, `time`, or `datetime`
+            with a time zone. None is a tombstone. Pass JSON that is already encoded as `msgspec.Raw`.
+        key: The key, of the same types.
+        timestamp: The time in epoch milliseconds. The default is the time of writing.
+        headers: The headers, as pairs of name and value.
+        value_schema: The type of the value. Without it, a converter that needs one infers it.
+        key_schema: The type of the key.
+        partition: The topic's partition. By default, it is chosen by the key, as Kafka's Java producer does.
+    """
 
     topic: str
     value: Any
     key: Any = None
-    timestamp: int | None = None  # milliseconds since 1970; None: now
+    timestamp: int | None = None
     headers: Sequence[tuple[str, bytes | None]] = ()
     value_schema: Schema | None = None
     key_schema: Schema | None = None
-    partition: int | None = None  # None: by the key, as Java's clients choose it
+    partition: int | None = None
 
 
 class Texts(Sequence[str]):
@@ -125,10 +157,15 @@ class EncodedRecords(list[SourceRecord]):
 
 
 class SourceBatch(msgspec.Struct, frozen=True):
-    """Records, and the position after them in their source partition.
+    """The result of `SourceConnector.poll`: records of one source partition, and the position after them.
 
-    Both are stored atomically. A batch without records only moves the position. A position of None deletes the
-    partition's offset, for example for a deleted file.
+    The records and the position are stored atomically.
+
+    Attributes:
+        records: The records. A batch without records only moves the position.
+        partition: The source partition that they came from, such as `{"filename": "app.log"}`.
+        position: The source offset after them, such as `{"position": 4096}`. None deletes the partition's stored
+            position, for example because its file was deleted.
     """
 
     records: Sequence[SourceRecord]
@@ -137,27 +174,45 @@ class SourceBatch(msgspec.Struct, frozen=True):
 
 
 class SinkRecord(msgspec.Struct, frozen=True, gc=False):
-    """A record of a topic. The schemas are None unless the converter found some with the record."""
+    """A record that a sink receives, after the converters and transforms.
+
+    Attributes:
+        topic: The name of the topic, which a transform may have changed. Store offsets under `origin`.
+        partition: The partition that it was read from.
+        offset: Its offset in that partition.
+        key: The decoded key.
+        value: The decoded value, or None for a tombstone.
+        timestamp: The record timestamp in epoch milliseconds, or -1 if it has none.
+        headers: The headers, as pairs of name and value.
+        value_schema: The type of the value, or None if the converter found no schema.
+        key_schema: The type of the key, or None if the converter found no schema.
+        original_topic: The topic that it was read from, if a transform changed `topic`.
+    """
 
     topic: str
     partition: int
     offset: int
     key: Any
-    value: Any  # None: a tombstone, which deletes the key
+    value: Any
     timestamp: int = -1
     headers: Sequence[tuple[str, bytes | None]] = ()
     value_schema: Schema | None = None
     key_schema: Schema | None = None
-    original_topic: str | None = None  # the topic that it was read from, if a transform changed `topic`
+    original_topic: str | None = None
 
     @property
     def origin(self) -> TopicPartition:
-        """The partition that it was read from. Offsets belong to it, wherever a transform routed the record."""
+        """The partition that the record was read from. Its offset belongs there, whatever a transform changed."""
         return TopicPartition(self.original_topic or self.topic, self.partition)
 
 
 class TopicPartition(NamedTuple):
-    """A partition of a topic."""
+    """A partition of a topic.
+
+    Attributes:
+        topic: The name of the topic.
+        partition: The number of the partition.
+    """
 
     topic: str
     partition: int
@@ -167,7 +222,12 @@ Offsets = Mapping[TopicPartition, int]  # the next offset to read
 
 
 class Rows(NamedTuple):
-    """Objects with the same fields, as tuples in the order of `fields`."""
+    """Objects that have the same fields, stored as tuples.
+
+    Attributes:
+        fields: The names of the fields.
+        values: One tuple for each object, in the order of `fields`.
+    """
 
     fields: tuple[str, ...]
     values: Sequence[tuple[Any, ...]]
@@ -199,7 +259,18 @@ class RowRecords(Sequence[SinkRecord]):
 
 
 class Positions:
-    """The stored positions of a source, by partition."""
+    """The stored position of each partition of a source, which Kafka Connect calls source offsets.
+
+    Iterating over it gives pairs of partition and position.
+
+    Args:
+        pairs: The initial pairs of partition and position.
+
+    Example:
+        >>> positions = Positions([({"filename": "app.log"}, {"position": 4096})])
+        >>> positions.get({"filename": "app.log"}), positions.get({"filename": "new.log"})
+        ({'position': 4096}, None)
+    """
 
     def __init__(self, pairs: Iterable[tuple[Partition, Position | None]] = ()) -> None:
         self._pairs: dict[frozenset[tuple[str, Scalar]], tuple[Partition, Position]] = {}
@@ -207,12 +278,21 @@ class Positions:
             self.set(partition, position)
 
     def get(self, partition: Partition) -> Position | None:
-        """The position to resume from in `partition`, or None."""
+        """Return the position from which to resume a source partition, or None if none is stored.
+
+        Args:
+            partition: The source partition.
+        """
         found = self._pairs.get(frozenset(partition.items()))
         return None if found is None else found[1]
 
     def set(self, partition: Partition, position: Position | None) -> None:
-        """Set a position, or delete it with None."""
+        """Set or delete a position in this object. To commit a position, return it in a `SourceBatch`.
+
+        Args:
+            partition: The source partition.
+            position: Its new position, or None to delete it.
+        """
         key = frozenset(partition.items())
         if position is None:
             self._pairs.pop(key, None)

@@ -23,7 +23,11 @@ T = TypeVar("T")
 
 
 class BadSettings(ConfigError):
-    """Invalid settings. `problems` maps each one's name to the reason."""
+    """The settings of a connector, converter or transform are not valid.
+
+    Attributes:
+        problems: The reason for each invalid setting, by its name.
+    """
 
     def __init__(self, problems: Mapping[str, str]) -> None:
         super().__init__("; ".join(f"{name}: {why}" for name, why in problems.items()))
@@ -32,7 +36,13 @@ class BadSettings(ConfigError):
 
 @dataclass(frozen=True)
 class Secret:
-    """A password, which logs and REST responses never show."""
+    """A password or another setting that logs and REST responses never show.
+
+    Use the class as the type of a `Setting`.
+
+    Attributes:
+        value: The secret text. `str` and `repr` hide it.
+    """
 
     value: str = field(repr=False)
 
@@ -59,10 +69,33 @@ TYPE_NAMES: dict[Any, str] = {
 
 
 class Setting(Generic[T]):
-    """A declared setting. Without a default it is required; a default of None makes it optional.
+    """Declares a setting of a connector or transform, as a class attribute.
 
-    `type` is str, int, float, bool, list[str] (comma-separated) or Secret. `allowed` lists the valid values; `least`
-    and `most` bound a number.
+    On an instance, the attribute holds the parsed value and cannot be assigned.
+
+    Args:
+        name: The name of the setting in a configuration, such as "batch.size".
+        type: `str`, `int`, `float`, `bool`, `list[str]` for comma-separated text, or `Secret`.
+        default: The value if the setting is not given. Without a default the setting is required, and with None it is
+            optional.
+        doc: One sentence that explains the setting to users.
+        allowed: The valid values, which are matched without regard to case. By default, any value is valid.
+        least: The minimum of a number. It is ignored with `allowed`.
+        most: The maximum of a number. It is ignored with `allowed`.
+
+    Raises:
+        TypeError: The type is not supported.
+
+    Example:
+        >>> class Sized(Connector):
+        ...     batch_size = Setting("batch.size", int, 100, least=1, doc="The maximum number of records in a batch.")
+        >>> Sized("demo", {}).batch_size, Sized("demo", {"batch.size": "5"}).batch_size
+        (100, 5)
+        >>> try:
+        ...     Sized("demo", {"batch.size": "0"})
+        ... except BadSettings as error:
+        ...     print(list(error.problems))
+        ['batch.size']
     """
 
     @overload
@@ -114,6 +147,7 @@ class Setting(Generic[T]):
 
     @property
     def required(self) -> bool:
+        """Whether the setting must be given, because it has no default."""
         return self.default is REQUIRED
 
     @overload
@@ -129,7 +163,14 @@ class Setting(Generic[T]):
         raise AttributeError(f"{self.name} is a setting and cannot be assigned")
 
     def parse(self, text: str) -> Any:
-        """Parse and check `text`. Raises ValueError."""
+        """Return the value that a text stands for.
+
+        Args:
+            text: The setting as it is written in a configuration.
+
+        Raises:
+            ValueError: The text does not have the setting's type, is out of range, or is not an allowed value.
+        """
         is_list = self.type == list[str]
         try:
             value: Any = parse_value(text, tuple if is_list else self.type, TYPE_NAMES[self.type])

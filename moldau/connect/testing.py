@@ -1,23 +1,5 @@
 """For connector authors: in-memory runners, and contract tests that every source and sink must pass.
 
-    class TestLines(SourceContract):
-        connector = Lines
-
-        @pytest.fixture(autouse=True)
-        def _file(self, tmp_path: Path) -> None:
-            self.path = tmp_path / "lines"
-            self.path.touch()
-
-        def settings(self) -> dict[str, str]:
-            return {"file": str(self.path), "topic": "lines"}
-
-        def grow(self, numbers: range) -> None:
-            with self.path.open("a") as file:
-                file.writelines(f"{number}\\n" for number in numbers)
-
-        def number(self, record: SourceRecord) -> int:
-            return int(record.value)
-
 Nothing here needs a cluster, or pytest itself.
 """
 
@@ -36,16 +18,30 @@ from moldau.connect.settings import BadSettings, declared
 
 
 class MemoryTopics:
-    """Runs sources and keeps their `records`, and the `positions` from which the next run resumes."""
+    """Runs sources in a test, and keeps their records and positions in memory instead of topics.
+
+    See `SourceConnector` for an example.
+
+    Attributes:
+        records: The records that all runs have stored, without conversion.
+        positions: The positions from which the next run resumes.
+    """
 
     def __init__(self) -> None:
         self.records: list[SourceRecord] = []
         self.positions = Positions()
 
     def run(self, source: SourceConnector, *, batches: int | None = None, wait_s: float = 0.0) -> int:
-        """Run `source` until it is idle or `batches` are stored, and return the number stored.
+        """Start a source, poll it until it returns None, and stop it.
 
-        Reaching `batches` simulates a crash: the source has read one more batch, which is not stored.
+        Args:
+            source: A new instance of the source.
+            batches: The number of batches after which to simulate a crash: the source reads one more batch, which is
+                not stored. By default, there is no crash.
+            wait_s: The argument of the source's `poll`.
+
+        Returns:
+            The number of batches that were stored.
         """
         stored = 0
         try:
@@ -63,7 +59,15 @@ class MemoryTopics:
 
 
 class MemoryGroup:
-    """Runs sinks over `records`, and keeps the offsets that they commit."""
+    """Runs sinks in a test, and keeps their committed offsets in memory instead of a consumer group.
+
+    See `SinkConnector` for an example.
+
+    Attributes:
+        records: The records to deliver, in offset order within each partition. You can add more between runs.
+        committed: The offsets from which the next run resumes, unless the sink's `open` returns others.
+        refused: The records that a sink has rejected.
+    """
 
     def __init__(self, records: Iterable[SinkRecord] = ()) -> None:
         self.records = list(records)
@@ -71,7 +75,17 @@ class MemoryGroup:
         self.refused: list[SinkRecord] = []
 
     def run(self, sink: SinkConnector, *, batch: int = 10, batches: int | None = None) -> None:
-        """Run `sink` to the end of the records. Reaching `batches` simulates a crash before `flush`."""
+        """Start a sink, pass it the records that are not committed, flush it, and stop it.
+
+        Args:
+            sink: A new instance of the sink.
+            batch: The maximum number of records in a call of `put`.
+            batches: The number of batches after which to simulate a crash, if records are left: the sink is stopped
+                without `flush` and `close`. By default, there is no crash.
+
+        Raises:
+            AssertionError: `flush` returned an offset after the records that the sink has received.
+        """
         partitions = sorted({TopicPartition(each.topic, each.partition) for each in self.records})
         try:
             sink.start()
@@ -113,7 +127,7 @@ class MemoryGroup:
 class _Contract(ABC):
     @abstractmethod
     def settings(self) -> Mapping[str, str]:
-        """Valid settings. Called repeatedly, and must always name the same source or target."""
+        """Return valid settings for the connector. All calls in a test must name the same source or target."""
 
     def _refused(self, connector: type[Connector], settings: Mapping[str, str]) -> Mapping[str, str]:
         try:
@@ -131,18 +145,57 @@ class _Contract(ABC):
 
 
 class SourceContract(_Contract):
-    """Subclass it as a test class. The source is empty when a test begins."""
+    """The tests that every source must pass, as a base class for your test class.
+
+    Set `connector`, and implement `settings`, `grow` and `number`. The source must be empty when a test begins.
+
+    Attributes:
+        connector: The class of the source.
+        wait_s: The number of seconds that the source may need to notice new data.
+
+    Example:
+        For a source `Lines` that reads the lines of a file:
+
+        ```python
+        class TestLines(SourceContract):
+            connector = Lines
+
+            @pytest.fixture(autouse=True)
+            def _file(self, tmp_path):
+                self.path = tmp_path / "lines"
+                self.path.touch()
+
+            def settings(self):
+                return {"file": str(self.path), "topic": "lines"}
+
+            def grow(self, numbers):
+                with self.path.open("a") as file:
+                    for number in numbers:
+                        print(number, file=file)
+
+            def number(self, record):
+                return int(record.value)
+        ```
+    """
 
     connector: type[SourceConnector]
-    wait_s = 0.0  # how long the source may need to notice something new
+    wait_s = 0.0
 
     @abstractmethod
     def grow(self, numbers: range) -> None:
-        """Add something to the source for each number, which becomes one record."""
+        """Add data to the external system, from which the source reads one record for each number.
+
+        Args:
+            numbers: The numbers, in the order in which they must be read.
+        """
 
     @abstractmethod
     def number(self, record: SourceRecord) -> int:
-        """The number from which `record` came."""
+        """Return the number that `grow` put into a record.
+
+        Args:
+            record: A record that the source has read.
+        """
 
     def _make(self) -> SourceConnector:
         return self.connector("contract", self.settings())
@@ -151,15 +204,18 @@ class SourceContract(_Contract):
         return [self.number(record) for record in topics.records]
 
     def test_settings_are_declared_and_checked(self) -> None:
+        """Check that each setting has a `doc`, and that unknown and missing settings are rejected."""
         self._check_settings(self.connector)
 
     def test_everything_is_read_once(self) -> None:
+        """Check that the source reads existing data once and in order."""
         self.grow(range(100))
         topics = MemoryTopics()
         topics.run(self._make(), wait_s=self.wait_s)
         assert self._numbers(topics) == list(range(100))
 
     def test_a_new_start_goes_on_where_the_last_one_ended(self) -> None:
+        """Check that a new instance resumes at the stored position."""
         topics = MemoryTopics()
         for start in range(0, 50, 10):
             self.grow(range(start, start + 10))
@@ -168,6 +224,7 @@ class SourceContract(_Contract):
         assert topics.run(self._make(), wait_s=self.wait_s) == 0 or self._numbers(topics) == list(range(50))
 
     def test_what_was_read_but_not_stored_is_read_again(self) -> None:
+        """Check that a crash before a commit neither loses nor repeats records."""
         topics = MemoryTopics()
         for start in range(0, 50, 10):
             self.grow(range(start, start + 10))
@@ -176,6 +233,7 @@ class SourceContract(_Contract):
         assert self._numbers(topics) == list(range(50))
 
     def test_it_reads_on_while_it_runs(self) -> None:
+        """Check that a running source reads data that is added later."""
         source = self._make()
         numbers: list[int] = []
         try:
@@ -189,21 +247,35 @@ class SourceContract(_Contract):
         assert numbers == list(range(30))
 
     def test_stopping_what_was_never_started(self) -> None:
+        """Check that `stop` works without `start`."""
         self._make().stop()
 
 
 class SinkContract(_Contract):
-    """Subclass it as a test class. The target is empty when a test begins."""
+    """The tests that every sink must pass, as a base class for your test class.
+
+    Set `connector`, and implement `settings` and `stored`. The target must be empty when a test begins.
+
+    Attributes:
+        connector: The class of the sink.
+        exactly_once: Set it for a sink that stores offsets with its data. A crash must then cause no duplicates.
+    """
 
     connector: type[SinkConnector]
-    exactly_once = False  # True for a sink that keeps its offsets with its data
+    exactly_once = False
 
     @abstractmethod
     def stored(self) -> Collection[int]:
-        """The numbers of the records in the target, including duplicates."""
+        """Return the numbers of the records that are in the target, including duplicates."""
 
     def record(self, number: int) -> SinkRecord:
-        """A record with `number` in it, which is its offset too."""
+        """Return the test record for a number. Override it if the sink needs other keys or values.
+
+        By default, the value is a dict with the fields `id` and `name`.
+
+        Args:
+            number: The number that `stored` must report for the record. It is also the record's offset.
+        """
         return SinkRecord(
             "contract", 0, number, str(number), {"id": number, "name": f"name {number}"}, timestamp=number
         )
@@ -215,13 +287,16 @@ class SinkContract(_Contract):
         return MemoryGroup(map(self.record, range(number)))
 
     def test_settings_are_declared_and_checked(self) -> None:
+        """Check that each setting has a `doc`, and that unknown and missing settings are rejected."""
         self._check_settings(self.connector)
 
     def test_everything_is_written_once(self) -> None:
+        """Check that a run without failures writes each record once."""
         self._group(100).run(self._make())
         assert sorted(self.stored()) == list(range(100))
 
     def test_a_new_start_goes_on_where_the_last_one_ended(self) -> None:
+        """Check that a new instance neither skips nor repeats records after a clean stop."""
         group = self._group(0)
         for start in range(0, 50, 10):
             group.records += map(self.record, range(start, start + 10))
@@ -229,6 +304,7 @@ class SinkContract(_Contract):
         assert sorted(self.stored()) == list(range(50))
 
     def test_nothing_is_lost_when_it_is_killed(self) -> None:
+        """Check that a crash before `flush` loses no record, and with `exactly_once` repeats none."""
         group = self._group(50)
         for batches in (1, 2, 0):
             group.run(self._make(), batches=batches)
@@ -238,6 +314,7 @@ class SinkContract(_Contract):
         assert not self.exactly_once or set(found.values()) == {1}
 
     def test_an_empty_batch_changes_nothing(self) -> None:
+        """Check that `put` accepts an empty batch, and writes nothing for it."""
         sink = self._make()
         try:
             sink.start()
@@ -249,6 +326,7 @@ class SinkContract(_Contract):
         assert not self.stored()
 
     def test_stopping_what_was_never_started(self) -> None:
+        """Check that `stop` works without `start`."""
         self._make().stop()
 
 

@@ -1,6 +1,23 @@
 """Event sourcing on a Kafka topic: versioned event streams, aggregate state, and SQL views.
 
-The public API is `__all__`; see `docs/eventstore.md`.
+Start with `Store`, or with `SyncStore` in synchronous code. See also `docs/eventstore.md`.
+
+Example:
+    The examples of this package assume that its names are imported, and use these definitions:
+
+    >>> import asyncio
+    >>> import msgspec
+    >>> class Deposit(msgspec.Struct):  # a command
+    ...     amount: int
+    >>> class Deposited(msgspec.Struct, frozen=True, tag="deposited"):  # an event
+    ...     amount: int
+    >>> def decide(command, balance):
+    ...     if balance + command.amount < 0:
+    ...         raise ValueError("insufficient funds")
+    ...     return [Deposited(command.amount)]
+    >>> def evolve(balance, event):
+    ...     return balance + event.amount
+    >>> accounts = Decider(lambda: 0, decide, evolve)
 """
 
 from __future__ import annotations

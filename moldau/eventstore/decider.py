@@ -15,10 +15,30 @@ C = TypeVar("C")  # a command
 
 @dataclass(frozen=True)  # no slots: Python 3.11 could not instantiate Decider[Command, State](...)
 class Decider(Generic[C, S]):
-    """`initial()` returns the state of an empty stream.
+    """The pure functions that define one kind of entity: its first state, its rules, and its state changes.
 
-    `decide(command, state)` returns zero or more events, or raises an error for the caller of `Store.handle`.
-    `evolve(state, event)` returns the state after an event. `snapshots` makes loads of long streams faster.
+    The functions must be synchronous, and may be called again for the same command. Prefer a small immutable state,
+    which a store can cache. `Decider[C, S]` takes commands of type `C`, and has states of type `S`.
+
+    Attributes:
+        initial: `initial()` returns the state of a stream without events.
+        decide: `decide(command, state)` returns a list of new events, which may be empty. To reject the command, it
+            raises an exception, which reaches the caller of `Store.handle`.
+        evolve: `evolve(state, event)` returns the state after an event.
+        snapshots: The settings for snapshots, which make long streams faster to load. By default, there are none.
+
+    Raises:
+        TypeError: A function is async, or `snapshots` is not a `Snapshots`.
+
+    Example:
+        >>> def decide(command, balance):
+        ...     return [Deposited(command.amount)] if command.amount else []
+        >>> accounts = Decider(lambda: 0, decide, lambda balance, event: balance + event.amount)
+        >>> with SyncStore("accounts", events=[Deposited], log=MemoryLog()) as store:
+        ...     print(store.handle(accounts, "acc-1", Deposit(10)).version)
+        ...     print(store.handle(accounts, "acc-1", Deposit(0)).version)
+        1
+        1
     """
 
     initial: Callable[[], S]

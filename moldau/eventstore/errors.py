@@ -6,11 +6,17 @@ from moldau.core.base.errors import MoldauError
 
 
 class StoreError(MoldauError):
-    """The topic cannot be used as an event store, or an event is unusable."""
+    """The base class of the event store's errors. It is also raised if the topic cannot be used as a store."""
 
 
 class Conflict(StoreError):
-    """The stream is not at the expected version, because another writer appended first. Nothing was appended."""
+    """A stream is not at the expected version, usually because another writer appended first. Nothing was appended.
+
+    Attributes:
+        stream: The name of the stream.
+        expected: The version that the writer expected.
+        actual: The version that the stream has.
+    """
 
     def __init__(self, stream: str, expected: int, actual: int) -> None:
         super().__init__(f"stream {stream!r} is at version {actual}, not {expected}")
@@ -28,11 +34,11 @@ class StreamCorrupt(StoreError):
 
 
 class InvalidEvent(StoreError):
-    """An event that could not be read back as it is. Nothing was appended."""
+    """An event would not read back as it is, or its metadata is not JSON. Nothing was appended."""
 
 
 class UnknownEvent(StoreError):
-    """An event that matches neither `events` nor `upcast`. The message gives its location."""
+    """A stored event matches neither the store's `events` nor its `upcast`. The message gives its location."""
 
 
 class KeyMissing(StoreError):
@@ -52,8 +58,8 @@ class ForeignPosition(StoreError, ValueError):
 
 
 class Superseded(StoreError):
-    """Another version of the view is live, so this version must not write."""
+    """Another version of a projection has replaced this one, so this version must not write."""
 
 
 class ViewTimeout(StoreError, TimeoutError):
-    """A view did not reach a position in time. The write itself is stored."""
+    """A projection did not reach a position in time. The write that was waited for is still stored."""

@@ -14,9 +14,18 @@ class _Offsets(NamedTuple):
 
 
 class Position(_Offsets):
-    """The next offset of each partition. `str` serializes it and `parse` reads it back.
+    """A place in a store's events, as the next offset to read in each partition.
 
-    `topic_id` is empty if unknown. It is not a field of the tuple, so positions unpack, compare and sort by offsets.
+    Store it as `str(position)`, and restore it with `parse`. Positions compare and sort by their offsets alone.
+
+    Attributes:
+        offsets: The next offset of each partition, by partition number.
+        topic_id: The id of the topic. If it is empty, the position is not checked against the store's topic id.
+
+    Example:
+        >>> position = Position.parse("3,0,5")
+        >>> position.lag(Position((4, 2, 5))), position.has_reached(Position((1, 0, 5)))
+        (3, True)
     """
 
     topic_id: str = ""
@@ -32,19 +41,47 @@ class Position(_Offsets):
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Raises ValueError."""
+        """Return the position that `str(position)` has written.
+
+        Args:
+            text: The offsets separated by commas, optionally followed by "@" and the topic id.
+
+        Raises:
+            ValueError: The text is not a position.
+        """
         offsets, _, topic_id = text.strip().partition("@")
         return cls(tuple(int(part) for part in offsets.split(",")), topic_id)
 
     def behind(self, partition: int, next_offset: int) -> Position:
-        """The position with another offset for one partition."""
+        """Return a copy of the position with a different offset for one partition.
+
+        Args:
+            partition: The number of the partition.
+            next_offset: Its new offset.
+        """
         offsets = self.offsets
         return Position((*offsets[:partition], next_offset, *offsets[partition + 1 :]), self.topic_id)
 
     def has_reached(self, other: Position) -> bool:
-        """Whether no partition is before `other`. Comparing with `>=` would only sort."""
+        """Return whether this position is at or after another one in every partition.
+
+        Use it instead of `>=`, which compares the offsets only as a tuple.
+
+        Args:
+            other: A position of the same topic.
+
+        Raises:
+            ValueError: The positions have different numbers of partitions.
+        """
         return self.lag(other) == 0
 
     def lag(self, end: Position) -> int:
-        """The offsets that are left until `end`, in all partitions."""
+        """Return the number of offsets that are left until another position, summed over all partitions.
+
+        Args:
+            end: A position of the same topic. A partition in which it is earlier counts as 0.
+
+        Raises:
+            ValueError: The positions have different numbers of partitions.
+        """
         return sum(max(0, last - at) for at, last in zip(self.offsets, end.offsets, strict=True))

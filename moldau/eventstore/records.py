@@ -16,9 +16,11 @@ CAUSATION_ID = "causation_id"
 
 
 class Appended(NamedTuple):
-    """The result of an append: the stream's new version and the position after the events.
+    """The result of `Store.append` or `Store.handle`.
 
-    A reader of all events that has reached that position has seen them.
+    Attributes:
+        version: The stream's version after the write.
+        position: The position after the events. A reader of all events that has reached it has seen them.
     """
 
     version: int
@@ -26,9 +28,13 @@ class Appended(NamedTuple):
 
 
 class Committed(NamedTuple):
-    """The result of a transaction: the new version of each stream that it changed, and the position after its events.
+    """The result of `Store.atomically`.
 
-    `value` is what its function returned. If its id was known, it is `repeated` and has no value.
+    Attributes:
+        versions: The new version of each stream that the transaction changed.
+        position: The position after its events.
+        value: The result of the transaction's function, or None if `repeated` is true.
+        repeated: Whether a transaction with this id had been committed before.
     """
 
     versions: Mapping[str, int]
@@ -47,26 +53,41 @@ class _RecordedFields(NamedTuple):
 
 
 class Recorded(_RecordedFields):
-    """An event with its metadata. `metadata` is not a field of the tuple, so it unpacks into six values.
+    """A stored event, with its place in the store and its metadata.
 
-    `position` is the position after it. From `read_all` and `subscribe`, reading can resume there; from `read` it
-    covers only the stream's partition.
+    As a tuple, it unpacks into the six attributes below.
+
+    Attributes:
+        event: The decoded event.
+        stream: The name of its stream.
+        version: Its version in that stream, starting at 1.
+        time_ms: When it was appended, in epoch milliseconds by the writer's clock.
+        id: The id of the append, command or transaction that wrote it. It is generated if the caller gave none.
+        position: The position after the event. If it came from `read_all` or `subscribe`, reading can resume there. If
+            it came from `read`, it covers only the stream's partition.
     """
 
     stored_metadata: bytes = b""
 
     @property
     def time(self) -> datetime:
+        """When the event was appended, as a `datetime` in UTC."""
         return datetime.fromtimestamp(self.time_ms / 1000, UTC)
 
     @property
     def event_id(self) -> str:
-        """Identifies this event in its store. `id` is shared by the events of one append."""
+        """The text STREAM@VERSION, which identifies the event in its store. It suits as an idempotency key."""
         return f"{self.stream}@{self.version}"
 
     @property
     def metadata(self) -> dict[str, Any]:
-        """An event that no other event caused has the id of its append as correlation and causation id."""
+        """The event's metadata, including `correlation_id` and `causation_id`.
+
+        If no other event caused this one, both are the id of its append.
+
+        Raises:
+            UnknownEvent: Another producer stored metadata that is not a JSON object.
+        """
         own = self.id or self.event_id
         try:
             stored = msgspec.json.decode(self.stored_metadata or b"{}", type=dict[str, Any])
@@ -76,19 +97,22 @@ class Recorded(_RecordedFields):
 
     @property
     def correlation_id(self) -> str:
-        """Shared by all events that follow from the same first command."""
+        """The id that is shared by all events that follow from the same first command."""
         return str(self.metadata[CORRELATION_ID])
 
     @property
     def causation_id(self) -> str:
-        """The `event_id` of the event that caused this one, or the id of its command."""
+        """The `event_id` of the event that caused this one, or else the id of its own append or command."""
         return str(self.metadata[CAUSATION_ID])
 
 
 class Batch(NamedTuple):
-    """The events of one fetch and the position after them. The position can advance without events.
+    """The events of one fetch, as `Store.batches` yields them.
 
-    `traces`: the `traceparent` values of the appends, if they were traced.
+    Attributes:
+        events: The events. The list may be empty, because the position can advance without events.
+        position: The position after them, from which reading can resume.
+        traces: The `traceparent` values of the appends that were traced.
     """
 
     events: list[Recorded]

@@ -1,9 +1,4 @@
-"""The event store's API: event streams in one topic.
-
-async with Store("accounts", events=[Opened, Deposited], bootstrap_servers="localhost:9092") as store:
-    await store.append("acc-1", [Opened("Ann")], expected=0)
-    account, version = await store.load(accounts, "acc-1")
-"""
+"""The event store's API: event streams in one topic."""
 
 from __future__ import annotations
 
@@ -42,17 +37,52 @@ C = TypeVar("C")
 
 
 class Store:
-    """An event store. Use it as an async context manager, from one event loop.
+    """An event store, which keeps any number of versioned event streams in one topic.
 
-    `topic` is created if it does not exist, with `partitions`, which can never change, and `replication_factor`.
-    `events`: all event types, as tagged structs or by stored name. `upcast`: for each retired type, a function from its
-    fields to a current event. `keys`: the URL of the database with the keys of personal fields. `settings`: Kafka
-    client settings, including TLS and SASL. `index`: on Apache Kafka, a file that avoids reading the whole topic at the
-    next start. `conflict_timeout`: for how many seconds a call retries after conflicts. `cache_bytes`: memory for
-    snapshots, and for the events of mutable states. `log`: a `MemoryLog`, in tests. `keys_cache_size`: how many keys
-    are kept in memory. `keys_timeout`: how many seconds a call of the key database may take. `concurrent_commits`: how
-    many transactions across partitions commit at the same time. `command_receipts`: whether the id of a command
-    without events is stored, in a record that other consumers of the topic must skip.
+    A stream is the history of one entity. Its events have the versions 1, 2, 3 and so on, and only the next version is
+    accepted, so concurrent writers cannot overwrite each other.
+
+    Open the store with `async with`, and use it from one event loop. Its methods may be called concurrently. They raise
+    `RuntimeError` while it is not open.
+
+    Args:
+        topic: The topic with the events. It is created with unlimited retention if it does not exist.
+        events: All event types: a list of `msgspec.Struct` classes that have a `tag`, or a mapping from stored names to
+            structs, dataclasses or pydantic models.
+        bootstrap_servers: The brokers, as a comma-separated list of HOST:PORT. The default is `bootstrap.servers` from
+            `settings`, or else localhost:9092.
+        settings: Kafka client settings by their Kafka names, including those for TLS and SASL.
+        upcast: For the stored name of each retired event type, a function that takes the old event's fields as a dict
+            and returns a current event.
+        keys: The SQLAlchemy URL of the SQLite or PostgreSQL database with the encryption keys. `Personal` fields need
+            it.
+        keys_cache_size: The number of encryption keys that are cached in memory.
+        keys_timeout: The number of seconds that a call of the key database may take.
+        index: On Apache Kafka, a file that keeps the local copy of the streams, so that the next start does not read
+            the whole topic.
+        partitions: The number of partitions of a new topic. It can never be changed. Events of different streams are
+            ordered only with one partition.
+        replication_factor: The replication factor of a new topic, and of those that the store creates beside it. By
+            default, it is chosen automatically.
+        conflict_timeout: For how many seconds a call retries after conflicts, before it raises `Conflict`.
+        command_receipts: Whether a command with an id but without events writes a receipt record, so that it is not
+            decided again. Turn it off if other consumers of the topic cannot skip these records.
+        concurrent_commits: The number of transactions across partitions that may commit at the same time.
+        cache_bytes: The memory for cached events of mutable states. Snapshots get the same amount again.
+        log: A `MemoryLog` to use instead of a broker, in tests.
+
+    Raises:
+        ValueError: A number is out of range, `events` is empty, or its stored names are not valid and unique.
+        TypeError: A class in `events` cannot be stored as an event.
+
+    Example:
+        >>> async def main():
+        ...     async with Store("accounts", events=[Deposited], log=MemoryLog()) as store:
+        ...         await store.handle(accounts, "acc-1", Deposit(10))
+        ...         await store.handle(accounts, "acc-1", Deposit(5))
+        ...         return await store.load(accounts, "acc-1")
+        >>> asyncio.run(main())
+        (15, 2)
     """
 
     def __init__(
@@ -119,7 +149,7 @@ class Store:
 
     @property
     def tracer(self) -> Tracer | None:
-        """Set on opening, if the program has configured OpenTelemetry."""
+        """The tracer for the store's spans, or None. It is set on opening if OpenTelemetry is configured."""
         return self.parts.tracer
 
     @tracer.setter
@@ -128,11 +158,20 @@ class Store:
 
     @property
     def identity(self) -> str:
-        """The topic id. It changes when the topic is recreated, which invalidates positions."""
+        """The id of the open store's topic. It changes when the topic is recreated, which invalidates positions."""
         return self.parts.log.identity
 
     def connect(self, connection: Connection) -> None:
-        """Replace the connection. Call it before opening the store."""
+        """Replace the brokers and client settings that the store was created with.
+
+        For internal use.
+
+        Args:
+            connection: The brokers and settings to use.
+
+        Raises:
+            RuntimeError: The store is already open.
+        """
         if self.parts.is_open:
             raise RuntimeError("the store is already open")
         self.parts.log = self._topic_log(connection)
@@ -176,11 +215,37 @@ class Store:
         id: str | UUID | None = None,
         metadata: Mapping[str, Any] | None = None,
     ) -> Appended:
-        """Append events to a stream atomically.
+        """Append events to a stream, all or nothing.
 
-        `expected`: the version the stream must be at, 0 for an empty stream, None for any. `id` (up to 36 bytes) makes
-        the append idempotent: repeating it changes nothing and returns the first result. Raises Conflict, InvalidEvent.
-        After Unreachable the outcome is unknown: retry with the same id.
+        Args:
+            stream: The name of the stream. Names that start with `moldau.receipt.` or `moldau.forgotten.` are reserved.
+            events: One or more events of the store's types. Together they must fit into one record batch.
+            expected: The version that the stream must have: 0 for a new stream, or None for any version.
+            id: An id of up to 36 bytes that makes the call idempotent. Another append to this stream with the same id
+                changes nothing, and returns the first result.
+            metadata: Values that are stored as JSON with each event, in addition to those of `event_context`. They are
+                never encrypted.
+
+        Returns:
+            The stream's new version, and the position after the events.
+
+        Raises:
+            Conflict: The stream's version is not `expected`. Nothing was appended.
+            InvalidEvent: An event would not read back as it is, or the metadata is not JSON. Nothing was appended.
+            Unreachable: The broker did not respond, so the outcome is unknown. Repeat the call with the same `id`.
+            ValueError: There are no events, or the stream name, `expected` or `id` is not valid.
+            TypeError: An event is not of one of the store's types.
+
+        Example:
+            >>> async def main():
+            ...     async with Store("accounts", events=[Deposited], log=MemoryLog()) as store:
+            ...         await store.append("acc-1", [Deposited(10)], expected=0)
+            ...         try:
+            ...             await store.append("acc-1", [Deposited(5)], expected=0)
+            ...         except Conflict as conflict:
+            ...             print(conflict)
+            >>> asyncio.run(main())
+            stream 'acc-1' is at version 1, not 0
         """
         stream, id = writable_stream(stream), checked_id(id)
         self._require_writable()
@@ -197,10 +262,37 @@ class Store:
         id: str | UUID | None = None,
         metadata: Mapping[str, Any] | None = None,
     ) -> Appended:
-        """Decide a command on the stream's state and append the resulting events. Retries on a conflict.
+        """Load a stream's state, decide a command on it, and append the resulting events.
 
-        With `id`, a command that was already handled returns its first result. Raises InvalidEvent, and whatever
-        `decide` or `evolve` raises; then nothing is appended.
+        If another writer appends first, the command is decided again on the new state. An exception from the decider's
+        `decide` or `evolve` reaches the caller, and nothing is appended.
+
+        Args:
+            decider: The functions that build the state and decide the command.
+            stream: The name of the stream.
+            command: The command, which is passed to `decide`.
+            id: An id of up to 36 bytes that makes the call idempotent. Another command for this stream with the same id
+                is not decided, and returns the first result. A command that raised an exception is not remembered.
+            metadata: Values that are stored as JSON with each event, in addition to those of `event_context`. They are
+                never encrypted.
+
+        Returns:
+            The stream's version and the position after the command, also if it led to no events.
+
+        Raises:
+            Conflict: Other writers kept changing the stream for `conflict_timeout` seconds.
+            InvalidEvent: An event would not read back as it is, or the metadata is not JSON. Nothing was appended.
+            UnknownEvent: A stored event matches neither `events` nor `upcast`.
+            Unreachable: The broker did not respond, so the outcome is unknown. Repeat the call with the same `id`.
+
+        Example:
+            >>> async def main():
+            ...     async with Store("accounts", events=[Deposited], log=MemoryLog()) as store:
+            ...         for _ in range(2):
+            ...             await store.handle(accounts, "acc-1", Deposit(10), id="command-1")
+            ...         return await store.load(accounts, "acc-1")
+            >>> asyncio.run(main())
+            (10, 1)
         """
         stream, id = writable_stream(stream), checked_id(id)
         self._require_writable()
@@ -209,19 +301,55 @@ class Store:
     async def atomically(
         self, function: TransactionFunction, *, id: str | UUID | None = None, metadata: Mapping[str, Any] | None = None
     ) -> Committed:
-        """Call `function(transaction)` and append its events, all or nothing.
+        """Call a function that reads and writes several streams, and commit its events all or nothing.
 
-        If a stream that it read or wrote has changed meanwhile, it is called again, so it must have no other effects.
-        With `id`, a transaction that was already committed returns its first versions. Raises like `handle`.
+        If a stream that the function read or wrote has changed meanwhile, it is called again, so it must have no other
+        effects. An exception from it reaches the caller, and nothing is appended. Committed transactions are
+        serializable.
+
+        Args:
+            function: An `async def` that takes a `Transaction`.
+            id: An id of up to 36 bytes, with which the transaction commits at most once in this store.
+            metadata: Values that are stored as JSON with each event, in addition to those of `event_context`. They are
+                never encrypted.
+
+        Returns:
+            The new versions of the changed streams, the position after their events, and the function's result. If the
+            id was committed before, the result has the versions of that time, and `repeated` is true.
+
+        Raises:
+            Conflict: Other writers kept changing the streams for `conflict_timeout` seconds. Nothing was appended.
+            Unreachable: The broker did not respond, so the outcome is unknown. Repeat the call with the same `id`.
+            RuntimeError: The function wrote through the store instead of through its transaction.
+
+        Example:
+            >>> async def transfer(transaction):
+            ...     await transaction.handle(accounts, "acc-1", Deposit(-4))
+            ...     await transaction.handle(accounts, "acc-2", Deposit(4))
+            >>> async def main():
+            ...     async with Store("accounts", events=[Deposited], log=MemoryLog()) as store:
+            ...         await store.handle(accounts, "acc-1", Deposit(10))
+            ...         return await store.atomically(transfer, id="transfer-1")
+            >>> sorted(asyncio.run(main()).versions.items())
+            [('acc-1', 2), ('acc-2', 1)]
         """
         self._require_writable()
         run = TransactionRun(self.parts, self._loader, self._transactions, function, checked_id(id), metadata)
         return await run.run(self._queues, self._conflict_timeout_s)
 
     async def forget(self, subject: str | UUID) -> None:
-        """Destroy the key of a subject, by default a stream, so that its personal fields read as their masks.
+        """Destroy a subject's encryption key, so that its personal fields read as their masks.
 
-        It cannot be undone. After an error, call it again.
+        This cannot be undone. It also appends a `Forgotten` event, and other processes see the masks within five
+        seconds. If the call fails or is interrupted, repeat it. See `Personal` for an example.
+
+        Args:
+            subject: Whose data to forget: the name of a stream, or the value of the field that `Personal.subject`
+                names.
+
+        Raises:
+            KeysUnavailable: The key database failed or did not respond.
+            StoreError: The store has no `keys`.
         """
         subject = text_of(subject, "subject")
         self._require_writable()
@@ -238,9 +366,23 @@ class Store:
     async def load(
         self, decider: Decider[Any, S], stream: str | UUID, *, as_of: int | datetime | None = None
     ) -> tuple[S, int]:
-        """The stream's state and version: now, or `as_of` a version or a time.
+        """Build the state of a stream from its events.
 
-        Raises UnknownEvent, and StoreError if the stream's first events were deleted.
+        It includes every event that was acknowledged before the call, from any writer.
+
+        Args:
+            decider: The functions that build the state.
+            stream: The name of the stream.
+            as_of: A version, or a `datetime` with a time zone, for the state at that point. The default is the current
+                state.
+
+        Returns:
+            The state and the stream's version. A stream without events has the initial state and version 0.
+
+        Raises:
+            UnknownEvent: A stored event matches neither `events` nor `upcast`.
+            StoreError: The stream's first events were deleted, or it has not reached the version `as_of`.
+            ValueError: `as_of` is negative, or has no time zone.
         """
         stream = text_of(stream, "stream")
         self.parts.require_open()
@@ -264,9 +406,31 @@ class Store:
         backwards: bool = False,
         limit: int | None = None,
     ) -> AsyncIterator[Recorded]:
-        """Up to `limit` events with versions between `after` and `before`, oldest or newest first.
+        """Iterate over the events of one stream.
 
-        Raises UnknownEvent.
+        Args:
+            stream: The name of the stream.
+            after: Only events with a higher version are read.
+            before: Only events with a lower version are read. By default, there is no such bound.
+            backwards: Whether to start with the newest event instead of the oldest.
+            limit: The maximum number of events.
+
+        Yields:
+            Each event with its version and metadata. A stream that does not exist has none.
+
+        Raises:
+            UnknownEvent: A stored event matches neither `events` nor `upcast`.
+            ValueError: The limit is negative.
+
+        Example:
+            >>> async def main():
+            ...     async with Store("accounts", events=[Deposited], log=MemoryLog()) as store:
+            ...         await store.append("acc-1", [Deposited(10), Deposited(5)])
+            ...         async for recorded in store.read("acc-1", backwards=True):
+            ...             print(recorded.version, recorded.event)
+            >>> asyncio.run(main())
+            2 Deposited(amount=5)
+            1 Deposited(amount=10)
         """
         stream, parts = text_of(stream, "stream"), self.parts
         parts.require_open()
@@ -290,14 +454,39 @@ class Store:
             upto = page.version if upto is None else min(upto, page.version)
 
     def read_all(self, *, after: Position | None = None) -> AsyncIterator[Recorded]:
-        """The events of all streams, up to the current end.
+        """Iterate over the events of all streams, up to the current end of the topic.
 
-        Each stream's events are in order. Order across streams is guaranteed only with one partition.
+        Each stream's events are in order. Events of different streams are in order only with one partition.
+
+        Args:
+            after: The position after which to start, such as `Recorded.position` from an earlier call. By default,
+                reading starts at the oldest event.
+
+        Yields:
+            Each event with its stream, version and position.
+
+        Raises:
+            UnknownEvent: A stored event matches neither `events` nor `upcast`.
+            ForeignPosition: The position belongs to another topic, or the topic was recreated.
         """
         return self._never_outdated(self._feed.read_all, after)
 
     def subscribe(self, *, after: Position | None = None) -> AsyncIterator[Recorded]:
-        """Like `read_all`, but keeps waiting for new events."""
+        """Iterate over the events of all streams, and then wait for new ones without end.
+
+        The order is that of `read_all`. For stored offsets, retries and several processes, use a `Subscription`.
+
+        Args:
+            after: The position after which to start, such as `Recorded.position` from an earlier call. By default,
+                reading starts at the oldest event.
+
+        Yields:
+            Each event with its stream, version and position.
+
+        Raises:
+            UnknownEvent: A stored event matches neither `events` nor `upcast`.
+            ForeignPosition: The position belongs to another topic, or the topic was recreated.
+        """
         return self._never_outdated(self._follow, after)
 
     async def _follow(self, after: Position | None) -> AsyncGenerator[Recorded]:
@@ -325,13 +514,25 @@ class Store:
     def batches(
         self, *, after: Position | None = None, needed: Collection[type] | None = None, skip_deleted: bool = True
     ) -> AsyncGenerator[Batch]:
-        """Like `subscribe`, but yields the events of each fetch together.
+        """Iterate over the events of all streams without end, like `subscribe`, but a fetch at a time.
 
-        With `needed`, an event that does not decode is skipped unless it could be of one of these types. Without
-        `skip_deleted`, raises EventsDeleted if the next events of a partition were deleted after reading it began.
+        Args:
+            after: The position after which to start, such as `Batch.position` from an earlier call. By default, reading
+                starts at the oldest event.
+            needed: The event types that you need. If it is given, an event that cannot be decoded is skipped, unless it
+                could be of one of these types.
+            skip_deleted: Whether to log a warning and continue if the next events of a partition were deleted.
+
+        Yields:
+            The events of each fetch, with the position after them.
+
+        Raises:
+            EventsDeleted: The next events of a partition that is being read were deleted, and `skip_deleted` is false.
+            UnknownEvent: A stored event matches neither `events` nor `upcast`.
+            ForeignPosition: The position belongs to another topic, or the topic was recreated.
         """
         return self._feed.batches(after, needed, skip_deleted=skip_deleted)
 
     async def end(self) -> Position:
-        """The position after the latest events."""
+        """Return the position after the newest events of all partitions."""
         return await self._feed.end()

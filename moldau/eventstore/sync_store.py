@@ -1,8 +1,4 @@
-"""The event store for synchronous code, such as Flask and Django. The methods are documented in `Store`.
-
-store = SyncStore("accounts", events=[Opened, Deposited])
-store.handle(accounts, "acc-1", Deposit(10), id="command-1")
-"""
+"""The event store for synchronous code, such as Flask and Django."""
 
 from __future__ import annotations
 
@@ -57,9 +53,47 @@ class _Recipe:
 
 
 class SyncStore:
-    """A `Store` with blocking methods. Any thread may use it, also after a fork.
+    """An event store like `Store`, whose methods block instead of being awaited.
 
-    It connects at the first call, or on entering `with`. It is closed by `close`, at the end of `with` or at exit.
+    Create one for the whole program: any thread may use it, also after a fork. It connects at the first call, or on
+    entering `with`. It is closed by `close`, at the end of `with`, or when the program exits. Deciders and upcasters
+    run in the store's own thread, so they must not block or call the store.
+
+    Args:
+        topic: The topic with the events. It is created with unlimited retention if it does not exist.
+        events: All event types: a list of `msgspec.Struct` classes that have a `tag`, or a mapping from stored names to
+            structs, dataclasses or pydantic models.
+        bootstrap_servers: The brokers, as a comma-separated list of HOST:PORT. The default is `bootstrap.servers` from
+            `settings`, or else localhost:9092.
+        settings: Kafka client settings by their Kafka names, including those for TLS and SASL.
+        upcast: For the stored name of each retired event type, a function that takes the old event's fields as a dict
+            and returns a current event.
+        keys: The SQLAlchemy URL of the SQLite or PostgreSQL database with the encryption keys. `Personal` fields need
+            it.
+        keys_cache_size: The number of encryption keys that are cached in memory.
+        keys_timeout: The number of seconds that a call of the key database may take.
+        index: On Apache Kafka, a file that keeps the local copy of the streams, so that the next start does not read
+            the whole topic.
+        partitions: The number of partitions of a new topic. It can never be changed. Events of different streams are
+            ordered only with one partition.
+        replication_factor: The replication factor of a new topic, and of those that the store creates beside it. By
+            default, it is chosen automatically.
+        conflict_timeout: For how many seconds a call retries after conflicts, before it raises `Conflict`.
+        command_receipts: Whether a command with an id but without events writes a receipt record, so that it is not
+            decided again. Turn it off if other consumers of the topic cannot skip these records.
+        concurrent_commits: The number of transactions across partitions that may commit at the same time.
+        cache_bytes: The memory for cached events of mutable states. Snapshots get the same amount again.
+        log: A `MemoryLog` to use instead of a broker, in tests.
+
+    Raises:
+        ValueError: A number is out of range, `events` is empty, or its stored names are not valid and unique.
+        TypeError: A class in `events` cannot be stored as an event.
+
+    Example:
+        >>> with SyncStore("accounts", events=[Deposited], log=MemoryLog()) as store:
+        ...     appended = store.handle(accounts, "acc-1", Deposit(10), id="command-1")
+        ...     print(appended.version, [recorded.event for recorded in store.read("acc-1")])
+        1 [Deposited(amount=10)]
     """
 
     def __init__(
@@ -110,6 +144,7 @@ class SyncStore:
 
     @property
     def tracer(self) -> Tracer | None:
+        """The tracer for the store's spans, or None. It is set on opening if OpenTelemetry is configured."""
         return self._get(lambda store: store.tracer) if self._lifecycle.is_running else self._recipe.tracer
 
     @tracer.setter
@@ -120,9 +155,20 @@ class SyncStore:
 
     @property
     def identity(self) -> str:
+        """The id of the store's topic. It changes when the topic is recreated, which invalidates positions."""
         return self._get(lambda store: store.identity)
 
     def connect(self, connection: Connection) -> None:
+        """Replace the brokers and client settings that the store was created with.
+
+        For internal use.
+
+        Args:
+            connection: The brokers and settings to use.
+
+        Raises:
+            RuntimeError: The store is already open.
+        """
         if self._lifecycle.is_running:
             raise RuntimeError("the store is already open")
         self._recipe.connection = connection
@@ -140,20 +186,46 @@ class SyncStore:
         self.close()
 
     def close(self) -> None:
-        """Background jobs, `subscribe` and `batches` end. Other calls, running or later, raise RuntimeError."""
+        """Close the store's connections and stop its thread.
+
+        Background jobs and the iterators of `subscribe` and `batches` end. Other calls, whether running or later, raise
+        `RuntimeError`.
+        """
         self._lifecycle.close()
 
     # -- any asynchronous code
 
     def run(self, function: Callable[Concatenate[Store, P], Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        """Await `function(store, ...)` with the asynchronous store, such as `run(view.run, url, once=True)`."""
+        """Run an async function on the store's event loop, and wait for it.
+
+        Args:
+            function: An async function that takes the underlying `Store` as its first argument, such as
+                `Projection.run` or `Subscription.run` of an instance.
+            *args: Further positional arguments for the function.
+            **kwargs: Keyword arguments for the function.
+
+        Returns:
+            The function's result. If it raises an exception, so does this call.
+        """
         result: T = self._lifecycle.submit(lambda store, _: function(store, *args, **kwargs)).result()
         return result
 
     def start(
         self, function: Callable[Concatenate[Store, P], Awaitable[Any]], /, *args: P.args, **kwargs: P.kwargs
     ) -> Background:
-        """Like `run`, but returns at once. The job runs until it ends, is stopped or the store is closed."""
+        """Start an async function on the store's event loop, and return at once.
+
+        The job runs until it ends, is stopped, or the store is closed. A job that fails is logged, and not restarted.
+
+        Args:
+            function: An async function that takes the underlying `Store` as its first argument, such as
+                `Projection.run` or `Subscription.run` of an instance.
+            *args: Further positional arguments for the function.
+            **kwargs: Keyword arguments for the function.
+
+        Returns:
+            The job, which you can wait for or stop.
+        """
         name = getattr(function, "__qualname__", "a background job")
         return Background(self, self._lifecycle, lambda store, _: function(store, *args, **kwargs), name)
 
@@ -174,6 +246,27 @@ class SyncStore:
         id: str | UUID | None = None,
         metadata: Mapping[str, Any] | None = None,
     ) -> Appended:
+        """Append events to a stream, all or nothing.
+
+        Args:
+            stream: The name of the stream. Names that start with `moldau.receipt.` or `moldau.forgotten.` are reserved.
+            events: One or more events of the store's types. Together they must fit into one record batch.
+            expected: The version that the stream must have: 0 for a new stream, or None for any version.
+            id: An id of up to 36 bytes that makes the call idempotent. Another append to this stream with the same id
+                changes nothing, and returns the first result.
+            metadata: Values that are stored as JSON with each event, in addition to those of `event_context`. They are
+                never encrypted.
+
+        Returns:
+            The stream's new version, and the position after the events.
+
+        Raises:
+            Conflict: The stream's version is not `expected`. Nothing was appended.
+            InvalidEvent: An event would not read back as it is, or the metadata is not JSON. Nothing was appended.
+            Unreachable: The broker did not respond, so the outcome is unknown. Repeat the call with the same `id`.
+            ValueError: There are no events, or the stream name, `expected` or `id` is not valid.
+            TypeError: An event is not of one of the store's types.
+        """
         events = list(events)  # a lazy sequence, such as a query, belongs to this thread
         return self.run(Store.append, stream, events, expected=expected, id=id, metadata=metadata)
 
@@ -186,6 +279,29 @@ class SyncStore:
         id: str | UUID | None = None,
         metadata: Mapping[str, Any] | None = None,
     ) -> Appended:
+        """Load a stream's state, decide a command on it, and append the resulting events.
+
+        If another writer appends first, the command is decided again on the new state. An exception from the decider's
+        `decide` or `evolve` reaches the caller, and nothing is appended.
+
+        Args:
+            decider: The functions that build the state and decide the command.
+            stream: The name of the stream.
+            command: The command, which is passed to `decide`.
+            id: An id of up to 36 bytes that makes the call idempotent. Another command for this stream with the same id
+                is not decided, and returns the first result. A command that raised an exception is not remembered.
+            metadata: Values that are stored as JSON with each event, in addition to those of `event_context`. They are
+                never encrypted.
+
+        Returns:
+            The stream's version and the position after the command, also if it led to no events.
+
+        Raises:
+            Conflict: Other writers kept changing the stream for `conflict_timeout` seconds.
+            InvalidEvent: An event would not read back as it is, or the metadata is not JSON. Nothing was appended.
+            UnknownEvent: A stored event matches neither `events` nor `upcast`.
+            Unreachable: The broker did not respond, so the outcome is unknown. Repeat the call with the same `id`.
+        """
         return self.run(lambda store: store.handle(decider, stream, command, id=id, metadata=metadata))
 
     def atomically(
@@ -195,7 +311,39 @@ class SyncStore:
         id: str | UUID | None = None,
         metadata: Mapping[str, Any] | None = None,
     ) -> Committed:
-        """`function` is a plain function, and runs in the caller's thread."""
+        """Call a function that reads and writes several streams, and commit its events all or nothing.
+
+        If a stream that the function read or wrote has changed meanwhile, it is called again, so it must have no other
+        effects. An exception from it reaches the caller, and nothing is appended. Committed transactions are
+        serializable.
+
+        Args:
+            function: A synchronous function that takes a `SyncTransaction`. It runs in the caller's thread.
+            id: An id of up to 36 bytes, with which the transaction commits at most once in this store.
+            metadata: Values that are stored as JSON with each event, in addition to those of `event_context`. They are
+                never encrypted.
+
+        Returns:
+            The new versions of the changed streams, the position after their events, and the function's result. If the
+            id was committed before, the result has the versions of that time, and `repeated` is true.
+
+        Raises:
+            Conflict: Other writers kept changing the streams for `conflict_timeout` seconds. Nothing was appended.
+            Unreachable: The broker did not respond, so the outcome is unknown. Repeat the call with the same `id`.
+            RuntimeError: The function wrote through the store instead of through its transaction.
+            TypeError: The function is async.
+
+        Example:
+            >>> def transfer(transaction):
+            ...     transaction.handle(accounts, "acc-2", Deposit(4))
+            ...     transaction.handle(accounts, "acc-1", Deposit(-4))
+            >>> with SyncStore("accounts", events=[Deposited], log=MemoryLog()) as store:
+            ...     try:
+            ...         store.atomically(transfer)
+            ...     except ValueError as error:
+            ...         print(error, store.load(accounts, "acc-2"))
+            insufficient funds (0, 0)
+        """
         role = "the function of SyncStore.atomically"
         require_sync(function, role)
 
@@ -211,6 +359,19 @@ class SyncStore:
         return committed
 
     def forget(self, subject: str | UUID) -> None:
+        """Destroy a subject's encryption key, so that its personal fields read as their masks.
+
+        This cannot be undone. It also appends a `Forgotten` event, and other processes see the masks within five
+        seconds. If the call fails or is interrupted, repeat it. See `Personal` for an example.
+
+        Args:
+            subject: Whose data to forget: the name of a stream, or the value of the field that `Personal.subject`
+                names.
+
+        Raises:
+            KeysUnavailable: The key database failed or did not respond.
+            StoreError: The store has no `keys`.
+        """
         self.run(Store.forget, subject)
 
     # -- reading
@@ -218,6 +379,24 @@ class SyncStore:
     def load(
         self, decider: Decider[Any, S], stream: str | UUID, *, as_of: int | datetime | None = None
     ) -> tuple[S, int]:
+        """Build the state of a stream from its events.
+
+        It includes every event that was acknowledged before the call, from any writer.
+
+        Args:
+            decider: The functions that build the state.
+            stream: The name of the stream.
+            as_of: A version, or a `datetime` with a time zone, for the state at that point. The default is the current
+                state.
+
+        Returns:
+            The state and the stream's version. A stream without events has the initial state and version 0.
+
+        Raises:
+            UnknownEvent: A stored event matches neither `events` nor `upcast`.
+            StoreError: The stream's first events were deleted, or it has not reached the version `as_of`.
+            ValueError: `as_of` is negative, or has no time zone.
+        """
         return self.run(lambda store: store.load(decider, stream, as_of=as_of))
 
     def read(
@@ -229,14 +408,60 @@ class SyncStore:
         backwards: bool = False,
         limit: int | None = None,
     ) -> Generator[Recorded]:
+        """Iterate over the events of one stream.
+
+        Args:
+            stream: The name of the stream.
+            after: Only events with a higher version are read.
+            before: Only events with a lower version are read. By default, there is no such bound.
+            backwards: Whether to start with the newest event instead of the oldest.
+            limit: The maximum number of events.
+
+        Yields:
+            Each event with its version and metadata. A stream that does not exist has none.
+
+        Raises:
+            UnknownEvent: A stored event matches neither `events` nor `upcast`.
+            ValueError: The limit is negative.
+        """
         return self._iterate(
             lambda store: store.read(stream, after=after, before=before, backwards=backwards, limit=limit), self._chunk
         )
 
     def read_all(self, *, after: Position | None = None) -> Generator[Recorded]:
+        """Iterate over the events of all streams, up to the current end of the topic.
+
+        Each stream's events are in order. Events of different streams are in order only with one partition.
+
+        Args:
+            after: The position after which to start, such as `Recorded.position` from an earlier call. By default,
+                reading starts at the oldest event.
+
+        Yields:
+            Each event with its stream, version and position.
+
+        Raises:
+            UnknownEvent: A stored event matches neither `events` nor `upcast`.
+            ForeignPosition: The position belongs to another topic, or the topic was recreated.
+        """
         return self._iterate(lambda store: store.read_all(after=after), self._chunk)
 
     def subscribe(self, *, after: Position | None = None) -> Generator[Recorded]:
+        """Iterate over the events of all streams, and then wait for new ones until the store is closed.
+
+        The order is that of `read_all`. For stored offsets, retries and several processes, use a `Subscription`.
+
+        Args:
+            after: The position after which to start, such as `Recorded.position` from an earlier call. By default,
+                reading starts at the oldest event.
+
+        Yields:
+            Each event with its stream, version and position.
+
+        Raises:
+            UnknownEvent: A stored event matches neither `events` nor `upcast`.
+            ForeignPosition: The position belongs to another topic, or the topic was recreated.
+        """
         if self._chunk == 1:
             yield from self._follow(lambda store: store.subscribe(after=after))
             return
@@ -247,9 +472,27 @@ class SyncStore:
     def batches(
         self, *, after: Position | None = None, needed: Collection[type] | None = None, skip_deleted: bool = True
     ) -> Generator[Batch]:
+        """Iterate over the events of all streams, like `subscribe`, but a fetch at a time.
+
+        Args:
+            after: The position after which to start, such as `Batch.position` from an earlier call. By default, reading
+                starts at the oldest event.
+            needed: The event types that you need. If it is given, an event that cannot be decoded is skipped, unless it
+                could be of one of these types.
+            skip_deleted: Whether to log a warning and continue if the next events of a partition were deleted.
+
+        Yields:
+            The events of each fetch, with the position after them.
+
+        Raises:
+            EventsDeleted: The next events of a partition that is being read were deleted, and `skip_deleted` is false.
+            UnknownEvent: A stored event matches neither `events` nor `upcast`.
+            ForeignPosition: The position belongs to another topic, or the topic was recreated.
+        """
         return self._follow(lambda store: store.batches(after=after, needed=needed, skip_deleted=skip_deleted))
 
     def end(self) -> Position:
+        """Return the position after the newest events of all partitions."""
         return self.run(Store.end)
 
     def _follow(self, source: Callable[[Store], AsyncIterator[T]]) -> Generator[T]:
@@ -281,7 +524,10 @@ class SyncStore:
 
 
 class SyncTransaction:
-    """A `Transaction` with blocking methods."""
+    """A `Transaction` whose methods block, as the function of `SyncStore.atomically` receives it.
+
+    Do not create it directly.
+    """
 
     def __init__(self, store: SyncStore, transaction: Transaction) -> None:
         self._store = store
@@ -289,11 +535,36 @@ class SyncTransaction:
         self._pid = os.getpid()
 
     def load(self, decider: Decider[Any, S], stream: str | UUID) -> tuple[S, int]:
+        """Return a stream's state and version, including the events that this transaction has added.
+
+        Args:
+            decider: The functions that build the state.
+            stream: The name of the stream.
+
+        Raises:
+            UnknownEvent: A stored event matches neither `events` nor `upcast`.
+        """
         return self._run(lambda: self._transaction.load(decider, stream))
 
     def handle(
         self, decider: Decider[C, S], stream: str | UUID, command: C, *, metadata: Mapping[str, Any] | None = None
     ) -> int:
+        """Decide a command on a stream's state, and add the resulting events to the transaction.
+
+        An exception from the decider's `decide` or `evolve` reaches the caller, and no event is added.
+
+        Args:
+            decider: The functions that build the state and decide the command.
+            stream: The name of the stream.
+            command: The command, which is passed to `decide`.
+            metadata: Values that are stored as JSON with these events, in addition to the transaction's.
+
+        Returns:
+            The stream's version including the new events.
+
+        Raises:
+            InvalidEvent: An event would not read back as it is, or the metadata is not JSON.
+        """
         return self._run(lambda: self._transaction.handle(decider, stream, command, metadata=metadata))
 
     def append(
@@ -304,6 +575,21 @@ class SyncTransaction:
         expected: int | None = None,
         metadata: Mapping[str, Any] | None = None,
     ) -> int:
+        """Add events for a stream to the transaction.
+
+        Args:
+            stream: The name of the stream.
+            events: One or more events of the store's types.
+            expected: The version that the stream must have, including this transaction's events, or None for any.
+            metadata: Values that are stored as JSON with these events, in addition to the transaction's.
+
+        Returns:
+            The stream's version including the new events.
+
+        Raises:
+            InvalidEvent: An event would not read back as it is, or the metadata is not JSON.
+            Conflict: The stream's version is not `expected`.
+        """
         events = list(events)
         return self._run(lambda: self._transaction.append(stream, events, expected=expected, metadata=metadata))
 

@@ -26,7 +26,7 @@ Keep = Callable[[Close], None]
 
 
 class MissingClient(MoldauError):
-    """The library is not installed; says how to install it."""
+    """A client library is not installed. The message says how to install it."""
 
 
 class ClientFactory:
@@ -54,10 +54,17 @@ class ClientFactory:
 
 
 class ProducerFactory(ClientFactory):
-    """Producers. Records not yet sent are flushed at the end of the test, for five seconds at most."""
+    """Creates producers that are connected to the test's broker, and closes them when the test ends.
+
+    Do not create it directly: use the fixture `moldau_producer`.
+    """
 
     def __call__(self, config: Mapping[str, Any] | None = None) -> confluent_kafka.Producer:
-        """A confluent_kafka.Producer; `config` as librdkafka names it."""
+        """Return a `confluent_kafka.Producer`. At the end of the test, it is flushed for up to five seconds.
+
+        Args:
+            config: Settings by their librdkafka names. They override the defaults.
+        """
         module = library("confluent_kafka")
         producer: confluent_kafka.Producer = module.Producer(self._confluent(config))
 
@@ -75,23 +82,46 @@ class ProducerFactory(ClientFactory):
         return producer
 
     async def aiokafka(self, **settings: Any) -> Any:
-        """A started aiokafka.AIOKafkaProducer."""
+        """Return an `aiokafka.AIOKafkaProducer` that is started.
+
+        Args:
+            **settings: Keyword arguments for the client's constructor, except for `bootstrap_servers`.
+
+        Raises:
+            MissingClient: The library is not installed.
+        """
         module = library("aiokafka")
         return await self._started(module.AIOKafkaProducer(bootstrap_servers=self.bootstrap_servers, **settings))
 
     def kafka_python(self, **settings: Any) -> Any:
-        """A kafka.KafkaProducer."""
+        """Return a `kafka.KafkaProducer` of kafka-python.
+
+        Args:
+            **settings: Keyword arguments for the client's constructor, except for `bootstrap_servers`.
+
+        Raises:
+            MissingClient: The library is not installed.
+        """
         module = library("kafka")
         return self._closed_at_end(module.KafkaProducer(bootstrap_servers=self.bootstrap_servers, **settings))
 
 
 class ConsumerFactory(ClientFactory):
-    """Consumers that read from the beginning, each in a group of its own unless one is named."""
+    """Creates consumers that read the test's broker from the earliest offset, and closes them when the test ends.
+
+    Do not create it directly: use the fixture `moldau_consumer`.
+    """
 
     def __call__(
         self, *topics: str, group: str | None = None, config: Mapping[str, Any] | None = None
     ) -> confluent_kafka.Consumer:
-        """A confluent_kafka.Consumer, subscribed to `topics` if there are any; `config` as librdkafka names it."""
+        """Return a `confluent_kafka.Consumer`.
+
+        Args:
+            *topics: The topics to subscribe to, if any.
+            group: The consumer group. The default is a new one.
+            config: Settings by their librdkafka names. They override the defaults.
+        """
         module = library("confluent_kafka")
         settings = self._confluent(config, group_id=group or fresh_group(), auto_offset_reset="earliest")
         consumer: confluent_kafka.Consumer = self._closed_at_end(module.Consumer(settings))
@@ -100,7 +130,16 @@ class ConsumerFactory(ClientFactory):
         return consumer
 
     async def aiokafka(self, *topics: str, group: str | None = None, **settings: Any) -> Any:
-        """A started aiokafka.AIOKafkaConsumer."""
+        """Return an `aiokafka.AIOKafkaConsumer` that is started.
+
+        Args:
+            *topics: The topics to subscribe to, if any.
+            group: The consumer group. The default is a new one.
+            **settings: Keyword arguments for the client's constructor, except for `bootstrap_servers`.
+
+        Raises:
+            MissingClient: The library is not installed.
+        """
         module = library("aiokafka")
         defaults = {"group_id": group or fresh_group(), "auto_offset_reset": "earliest"}
         consumer = module.AIOKafkaConsumer(
@@ -109,7 +148,16 @@ class ConsumerFactory(ClientFactory):
         return await self._started(consumer)
 
     def kafka_python(self, *topics: str, group: str | None = None, **settings: Any) -> Any:
-        """A kafka.KafkaConsumer."""
+        """Return a `kafka.KafkaConsumer` of kafka-python.
+
+        Args:
+            *topics: The topics to subscribe to, if any.
+            group: The consumer group. The default is a new one.
+            **settings: Keyword arguments for the client's constructor, except for `bootstrap_servers`.
+
+        Raises:
+            MissingClient: The library is not installed.
+        """
         module = library("kafka")
         defaults = {"group_id": group or fresh_group(), "auto_offset_reset": "earliest"}
         return self._closed_at_end(
@@ -118,22 +166,43 @@ class ConsumerFactory(ClientFactory):
 
 
 class AdminFactory(ClientFactory):
-    """Admin clients."""
+    """Creates admin clients that are connected to the test's broker, and releases them when the test ends.
+
+    Do not create it directly: use the fixture `moldau_admin`.
+    """
 
     def __call__(self, config: Mapping[str, Any] | None = None) -> AdminClient:
-        """A confluent_kafka.admin.AdminClient."""
+        """Return a `confluent_kafka.admin.AdminClient`.
+
+        Args:
+            config: Settings by their librdkafka names. They override the defaults.
+        """
         admin: AdminClient = library("confluent_kafka.admin").AdminClient(self._confluent(config))
         self._alive.append(admin)
         return admin
 
     async def aiokafka(self, **settings: Any) -> Any:
-        """A started aiokafka.admin.AIOKafkaAdminClient."""
+        """Return an `aiokafka.admin.AIOKafkaAdminClient` that is started.
+
+        Args:
+            **settings: Keyword arguments for the client's constructor, except for `bootstrap_servers`.
+
+        Raises:
+            MissingClient: The library is not installed.
+        """
         module = library("aiokafka.admin")
         client = module.AIOKafkaAdminClient(bootstrap_servers=self.bootstrap_servers, **settings)
         return await self._started(client, "close")
 
     def kafka_python(self, **settings: Any) -> Any:
-        """A kafka.KafkaAdminClient."""
+        """Return a `kafka.KafkaAdminClient` of kafka-python.
+
+        Args:
+            **settings: Keyword arguments for the client's constructor, except for `bootstrap_servers`.
+
+        Raises:
+            MissingClient: The library is not installed.
+        """
         module = library("kafka")
         return self._closed_at_end(module.KafkaAdminClient(bootstrap_servers=self.bootstrap_servers, **settings))
 

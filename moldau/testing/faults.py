@@ -53,20 +53,36 @@ class InterceptedRequest(NamedTuple):
 
 
 class Fault:
-    """What happens to the next requests of one API. As a context manager it ends with the block."""
+    """An injected fault that affects the next requests of one API.
+
+    Do not create it directly: use `Faults.fail`, `Faults.delay` or `Faults.disconnect`. As a context manager, it is
+    cancelled at the end of the block.
+
+    Attributes:
+        hits: The number of requests that it has affected so far.
+        left: The number of requests that it may still affect, or None for no limit.
+    """
 
     def __init__(self, api: ApiSpec, times: int | None, client_id: str | None) -> None:
         if times is not None and times < 1:
             raise ValueError(f"times={times} would affect no request: use 1 or more, or None for all")
         self.api = api
         self.left = times
-        self.hits = 0  # requests affected so far
+        self.hits = 0
         self._client_id = client_id
         self._met = threading.Condition()
         self._end: Callable[[Fault], None] = _ended
 
     def wait(self, hits: int = 1, timeout_s: float = 10.0) -> None:
-        """Block until it has affected `hits` requests. Raises TimeoutError. Do not call it on the broker's loop."""
+        """Block until the fault has affected a number of requests. Do not call it on the broker's event loop.
+
+        Args:
+            hits: The number of requests to wait for, including those that it has already affected.
+            timeout_s: The maximum number of seconds to wait.
+
+        Raises:
+            TimeoutError: Too few requests arrived in time.
+        """
         with self._met:
             if not self._met.wait_for(lambda: self.hits >= hits, timeout_s):
                 raise TimeoutError(f"{self.hits} of {hits} {self.api.name} requests came in {timeout_s} s")
@@ -84,11 +100,20 @@ class Fault:
         self.cancel()
 
     def meets(self, asked: InterceptedRequest) -> bool:
-        """Whether this fault applies to the request."""
+        """Return whether this fault applies to a request.
+
+        For internal use.
+
+        Args:
+            asked: The request, with the API's own handler.
+        """
         return self.left != 0 and (self._client_id is None or self._client_id == asked.ctx.client_id)
 
     def hit(self) -> None:
-        """Count an affected request."""
+        """Count an affected request.
+
+        For internal use.
+        """
         if self.left is not None:
             self.left -= 1
         with self._met:
@@ -96,7 +121,13 @@ class Fault:
             self._met.notify_all()
 
     def serve(self, asked: InterceptedRequest) -> Any:
-        """Handle an affected request."""
+        """Return the response to an affected request.
+
+        For internal use.
+
+        Args:
+            asked: The request, with the API's own handler.
+        """
         return asked.served()
 
 
@@ -150,7 +181,10 @@ class DisconnectFault(Fault):
 
 
 class Frozen:
-    """A partition whose appends are not acknowledged. As a context manager it thaws at the end of the block."""
+    """A partition whose new records are appended, but are neither acknowledged nor readable.
+
+    Do not create it directly: use `Faults.freeze`. As a context manager, it thaws at the end of the block.
+    """
 
     def __init__(self, partition: Partition, run: RunOnLoop) -> None:
         self._partition = partition
@@ -158,26 +192,46 @@ class Frozen:
         self._frozen = False
 
     def thaw(self) -> None:
-        """Acknowledge what was appended meanwhile and make it readable. Idempotent."""
+        """Acknowledge the records that were appended meanwhile, and make them readable. A second call does nothing."""
         self._run(self.thaw_on_loop)
 
     def freeze(self) -> None:
-        """Call it on the broker's loop."""
+        """Freeze the partition. It must be called on the broker's event loop.
+
+        For internal use.
+        """
         self._partition.log.listener = self
         self._frozen = True
 
     # The log's listener interface, in place of the partition.
 
     def on_written(self) -> None:
-        """Deferred until the partition thaws."""
+        """Hold back the log's notice that records were written, until the partition thaws.
+
+        For internal use.
+        """
 
     def on_synced(self) -> None:
-        """Deferred until the partition thaws."""
+        """Hold back the log's notice that records were synced, until the partition thaws.
+
+        For internal use.
+        """
 
     def on_start_moved(self) -> None:
+        """Tell the partition that its log start offset has moved.
+
+        For internal use.
+        """
         self._partition.on_start_moved()
 
     def on_failed(self, error: ErrorCode) -> None:
+        """Tell the partition that its log has failed.
+
+        For internal use.
+
+        Args:
+            error: The error code of the failure.
+        """
         self._partition.on_failed(error)
 
     def __enter__(self) -> Self:
@@ -189,7 +243,10 @@ class Frozen:
         self.thaw()
 
     def thaw_on_loop(self) -> None:
-        """`thaw` for callers on the broker's loop."""
+        """Thaw the partition, for a caller that is on the broker's event loop.
+
+        For internal use.
+        """
         if self._frozen and not self._partition.closed:
             self._partition.log.listener = self._partition
             self._partition.on_written()
@@ -198,12 +255,28 @@ class Frozen:
 
 
 class Faults:
-    """The faults of one broker. `times` is the number of requests to affect; None means all, until cancelled.
+    """Injects faults into one broker, so that a test can see how unchanged clients handle them.
 
-    `api` is Kafka's name for it ("Produce", "JoinGroup") or its key; `client_id` limits a fault to one client. If
-    several faults apply to a request, the oldest wins.
+    You usually get it from `ThreadedBroker.faults` or the fixture `moldau_faults`. If several faults apply to a
+    request, the oldest one takes effect.
 
-    `run` executes calls on the broker's loop. Without it they must come from that loop, and cannot use `Fault.wait`.
+    Args:
+        broker: The running broker.
+        run: A function that runs a call on the broker's event loop and returns its result. Without it, you must call
+            the methods from that loop, and cannot use `Fault.wait`.
+
+    Example:
+        >>> from confluent_kafka import Producer
+        >>> with ThreadedBroker() as broker:
+        ...     fault = broker.faults.fail("Produce", "TOPIC_AUTHORIZATION_FAILED")
+        ...     producer = Producer({"bootstrap.servers": broker.bootstrap_servers, "log_level": 0})
+        ...     topic = broker.create_topic("orders")
+        ...     producer.produce(topic, b"one", on_delivery=lambda error, record: print(error.name()))
+        ...     left = producer.flush(30.0)
+        ...     del producer
+        TOPIC_AUTHORIZATION_FAILED
+        >>> fault.hits
+        1
     """
 
     def __init__(self, broker: Broker, run: RunOnLoop | None = None) -> None:
@@ -215,10 +288,23 @@ class Faults:
     def fail(
         self, api: str | int, error: ErrorCode | str, *, times: int | None = 1, client_id: str | None = None
     ) -> Fault:
-        """Fail requests with `error` (Kafka's name: "NOT_LEADER_OR_FOLLOWER") without handling them.
+        """Respond to requests with an error, without handling them.
 
-        The response lists everything that was requested. If the API version has no error field, and for acks=0, the
-        connection closes, as a broker's would.
+        The response has the error for everything that was requested, except that Metadata still lists the broker. If
+        the version of the API has no field for an error, or a producer uses acks=0, the connection is closed.
+
+        Args:
+            api: The Kafka name of the API, such as "Produce" or "JoinGroup", or its numeric key.
+            error: The Kafka name of the error, such as "NOT_LEADER_OR_FOLLOWER", or an `ErrorCode`.
+            times: The number of requests to affect, or None for all until the fault is cancelled.
+            client_id: Affect only the requests of the client with this `client.id`. The default is all clients.
+
+        Returns:
+            The fault, which you can wait for or cancel.
+
+        Raises:
+            LookupError: The API or the error is unknown, or the broker does not support the API.
+            ValueError: The error is NONE, or `times` is less than 1.
         """
         fault = ErrorFault(_api(api), times, client_id)
         fault.code = error if isinstance(error, ErrorCode) else _code(error)
@@ -227,7 +313,21 @@ class Faults:
         return self._set(fault)
 
     def delay(self, api: str | int, seconds: float, *, times: int | None = 1, client_id: str | None = None) -> Fault:
-        """Delay responses by `seconds`. Later responses on the same connection wait too."""
+        """Handle requests at once, but delay their responses. Later responses on the same connection wait too.
+
+        Args:
+            api: The Kafka name of the API, such as "Produce" or "JoinGroup", or its numeric key.
+            seconds: The length of the delay.
+            times: The number of requests to affect, or None for all until the fault is cancelled.
+            client_id: Affect only the requests of the client with this `client.id`. The default is all clients.
+
+        Returns:
+            The fault, which you can wait for or cancel.
+
+        Raises:
+            LookupError: The API is unknown, or the broker does not support it.
+            ValueError: The delay is negative, or `times` is less than 1.
+        """
         if not seconds >= 0:
             raise ValueError(f"a response cannot be delayed by {seconds} seconds")
         fault = DelayFault(_api(api), times, client_id)
@@ -237,15 +337,37 @@ class Faults:
     def disconnect(
         self, api: str | int, *, times: int | None = 1, client_id: str | None = None, served: bool = False
     ) -> Fault:
-        """Close the connection instead of responding. With `served` the request takes effect first."""
+        """Close the connection instead of responding to requests.
+
+        Args:
+            api: The Kafka name of the API, such as "Produce" or "JoinGroup", or its numeric key.
+            times: The number of requests to affect, or None for all until the fault is cancelled.
+            client_id: Affect only the requests of the client with this `client.id`. The default is all clients.
+            served: Whether the request takes effect first, so that only its response is lost.
+
+        Returns:
+            The fault, which you can wait for or cancel.
+
+        Raises:
+            LookupError: The API is unknown, or the broker does not support it.
+            ValueError: `times` is less than 1.
+        """
         fault = DisconnectFault(_api(api), times, client_id)
         fault.served = served
         return self._set(fault)
 
     def freeze(self, topic: str, partition: int = 0) -> Frozen:
-        """Records are appended and neither acknowledged nor readable until it thaws.
+        """Stop a partition from acknowledging new records and making them readable. They are still appended.
 
-        Raises LookupError for a partition that does not exist.
+        Args:
+            topic: The name of the topic.
+            partition: The number of the partition.
+
+        Returns:
+            The frozen partition. Call its `thaw`, or use it in a `with` statement.
+
+        Raises:
+            LookupError: The partition does not exist.
         """
 
         def freeze() -> Frozen:
@@ -262,8 +384,15 @@ class Faults:
     def advance(self, seconds: float) -> None:
         """Move the broker's clocks forward, and run whatever becomes due.
 
-        Sessions and waiting requests expire; retention and offset expiry see older records. Clients' clocks do not
-        move, so a member whose session is shorter than the jump is removed even if it is alive.
+        Sessions and waiting requests expire, and records and offsets age for retention. The clocks of clients do not
+        move, so a group member whose session is shorter than the jump is removed even if it is alive.
+
+        Args:
+            seconds: How far to move the clocks.
+
+        Raises:
+            ValueError: The time is negative.
+            RuntimeError: The broker has no `MovedClock`. A `ThreadedBroker` always has one.
         """
 
         def advance() -> None:
@@ -276,20 +405,31 @@ class Faults:
         self._run(advance)
 
     def fill_disk(self) -> None:
-        """Fail all writes from now on: producers get KAFKA_STORAGE_ERROR, and reads still work."""
+        """Simulate a full disk until `free_disk`: producers get KAFKA_STORAGE_ERROR, and reads still work.
+
+        Raises:
+            RuntimeError: The broker has no `FullDisk`. A `ThreadedBroker` always has one.
+        """
         self._run(lambda: self._set_full(True))
 
     def free_disk(self) -> None:
-        """Undo `fill_disk`."""
+        """End the simulation of a full disk.
+
+        Raises:
+            RuntimeError: The broker has no `FullDisk`. A `ThreadedBroker` always has one.
+        """
         self._run(lambda: self._set_full(False))
 
     def clear(self) -> None:
-        """Remove all faults, thaw all partitions, free the disk and reset the wall clock."""
+        """Cancel all faults, thaw all partitions, free the disk, and reset the broker's wall clock."""
 
         self._run(self.clear_on_loop)
 
     def clear_on_loop(self) -> None:
-        """`clear` for callers on the broker's loop."""
+        """Do the same as `clear`, for a caller that is on the broker's event loop.
+
+        For internal use.
+        """
         for interceptor in self._interceptors.values():
             interceptor.clear()
         self._interceptors.clear()

@@ -36,7 +36,10 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.fixture(scope="session")
 def moldau_config(request: pytest.FixtureRequest) -> dict[str, Any]:
-    """Settings of `moldau_broker`, by Kafka's names; override it, or set `moldau_config` in pytest's ini file."""
+    """Provide the settings of `moldau_broker`, by their Kafka names.
+
+    Override this fixture with session scope, or set `moldau_config` in pytest's ini file with one KEY=VALUE a line.
+    """
     settings: dict[str, Any] = {}
     for line in request.config.getini("moldau_config"):
         key, equals, value = line.partition("=")
@@ -48,7 +51,7 @@ def moldau_config(request: pytest.FixtureRequest) -> dict[str, Any]:
 
 @pytest.fixture(scope="session")
 def moldau_broker(moldau_config: dict[str, Any]) -> Iterator[ThreadedBroker]:
-    """A broker for the whole run, in a thread; under pytest-xdist one for each worker, with its port and directory."""
+    """Provide one running `ThreadedBroker` for the whole test run, or with pytest-xdist one for each worker."""
     with _quick_imports():
         from moldau.testing.threaded import ThreadedBroker
 
@@ -60,7 +63,11 @@ def moldau_broker(moldau_config: dict[str, Any]) -> Iterator[ThreadedBroker]:
 
 @pytest.fixture
 def moldau_topic(request: pytest.FixtureRequest, moldau_broker: ThreadedBroker) -> Iterator[str]:
-    """The name of a topic of this test's own, deleted at its end. `@pytest.mark.moldau(partitions=3, config={...})`."""
+    """Provide the name of a new topic, which is deleted when the test ends.
+
+    Configure it with `@pytest.mark.moldau(partitions=3, config={"retention.ms": "60000"})`. The default number of
+    partitions is the ini option `moldau_partitions`, or else 1.
+    """
     from moldau.core.base.errors import KafkaError
 
     marker = request.node.get_closest_marker(MARKER)
@@ -80,14 +87,14 @@ def moldau_topic(request: pytest.FixtureRequest, moldau_broker: ThreadedBroker) 
 
 @pytest.fixture
 def moldau_faults(moldau_broker: ThreadedBroker) -> Iterator[Faults]:
-    """Fault injection for `moldau_broker`. All faults are cleared at the end of the test."""
+    """Provide the `Faults` of `moldau_broker`, which are cleared when the test ends."""
     yield moldau_broker.faults
     moldau_broker.faults.clear()
 
 
 @pytest.fixture
 def moldau_producer(request: pytest.FixtureRequest, moldau_broker: ThreadedBroker) -> ProducerFactory:
-    """Creates producers: `moldau_producer()` of confluent-kafka, `await moldau_producer.aiokafka()`."""
+    """Provide a `ProducerFactory`: call it for a confluent-kafka producer, or use its methods for other libraries."""
     from moldau.testing.clients import ProducerFactory
 
     return ProducerFactory(moldau_broker.bootstrap_servers, _keeper(request, moldau_broker))
@@ -95,7 +102,7 @@ def moldau_producer(request: pytest.FixtureRequest, moldau_broker: ThreadedBroke
 
 @pytest.fixture
 def moldau_consumer(request: pytest.FixtureRequest, moldau_broker: ThreadedBroker) -> ConsumerFactory:
-    """Creates consumers: `moldau_consumer(topic)` of confluent-kafka, `await moldau_consumer.aiokafka(topic)`."""
+    """Provide a `ConsumerFactory`: call it for a confluent-kafka consumer, or use its methods for other libraries."""
     from moldau.testing.clients import ConsumerFactory
 
     return ConsumerFactory(moldau_broker.bootstrap_servers, _keeper(request, moldau_broker))
@@ -103,7 +110,7 @@ def moldau_consumer(request: pytest.FixtureRequest, moldau_broker: ThreadedBroke
 
 @pytest.fixture
 def moldau_admin(request: pytest.FixtureRequest, moldau_broker: ThreadedBroker) -> AdminFactory:
-    """Creates admin clients: `moldau_admin()` of confluent-kafka, `await moldau_admin.aiokafka()`."""
+    """Provide an `AdminFactory`: call it for a confluent-kafka admin client, or use its methods for other libraries."""
     from moldau.testing.clients import AdminFactory
 
     return AdminFactory(moldau_broker.bootstrap_servers, _keeper(request, moldau_broker))

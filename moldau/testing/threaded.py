@@ -37,10 +37,26 @@ _numbers = itertools.count(1)
 
 
 class ThreadedBroker:
-    """One broker for tests: ephemeral unless `data_dir` is given, on a free port unless `port` is.
+    """A real broker for tests, which runs in a thread of the test's process.
 
-    `config` holds settings by Kafka's names. As a context manager it runs inside the block. It can be restarted, and
-    keeps its data if it has a `data_dir`. `faults` belong to the current run.
+    As a context manager, it runs for the duration of the block. It can be started again after a stop. Its methods may
+    be called from any thread except its own.
+
+    Args:
+        data_dir: The directory for its data, which then survives a restart. By default, it uses a temporary directory
+            that is deleted at the stop, and does not sync to disk.
+        port: The port to listen on. With 0, a free one is chosen.
+        config: Broker settings by their Kafka names, as strings, numbers or booleans.
+        loop: The event loop: "asyncio", "uvloop", or "auto" for uvloop if it is installed.
+
+    Example:
+        >>> from confluent_kafka import Producer
+        >>> with ThreadedBroker() as broker:
+        ...     producer = Producer({"bootstrap.servers": broker.bootstrap_servers})
+        ...     producer.produce(broker.create_topic("orders"), b"one")
+        ...     print(producer.flush(30.0), "records left")
+        ...     del producer
+        0 records left
     """
 
     def __init__(
@@ -65,23 +81,41 @@ class ThreadedBroker:
 
     @property
     def bootstrap_servers(self) -> str:
-        """host:port, for clients. Raises RuntimeError unless it runs."""
+        """The address for clients, as HOST:PORT.
+
+        Raises:
+            RuntimeError: The broker is not running.
+        """
         return self._embedded.bootstrap_servers
 
     @property
     def port(self) -> int:
-        """The port it listens on. Raises RuntimeError unless it runs."""
+        """The port that the broker listens on.
+
+        Raises:
+            RuntimeError: The broker is not running.
+        """
         return self._embedded.port
 
     @property
     def faults(self) -> Faults:
-        """Fault injection. Raises RuntimeError unless the broker is running."""
+        """The fault injection for this run of the broker. A restart clears all faults, and replaces this object.
+
+        Raises:
+            RuntimeError: The broker is not running.
+        """
         if self._faults is None:
             raise RuntimeError("the broker is not running")
         return self._faults
 
     def start(self) -> None:
-        """Start; returns once clients are served. Raises ConfigError or StorageError, as `moldau.Broker.start` does."""
+        """Start the broker, and wait until clients can connect.
+
+        Raises:
+            ConfigError: A setting is not valid.
+            StorageError: The port or the directory cannot be used, or the start took more than a minute.
+            RuntimeError: The broker is already running.
+        """
         if self._thread is not None:
             raise RuntimeError("the broker is running already")
         self._started.clear()
@@ -96,7 +130,11 @@ class ThreadedBroker:
             raise self._problem
 
     def stop(self) -> bool:
-        """Shut down; True if the shutdown was clean. Idempotent."""
+        """Stop the broker if it is running, and wait up to 30 seconds for that.
+
+        Returns:
+            Whether the shutdown was clean and has completed.
+        """
         thread, self._thread = self._thread, None
         if thread is None:
             return self._clean
@@ -108,7 +146,20 @@ class ThreadedBroker:
         return self._clean and not thread.is_alive()
 
     def create_topic(self, name: str, partitions: int = 1, config: Mapping[str, Value] | None = None) -> str:
-        """Create a topic, wait until it is available, and return its name. Raises KafkaError."""
+        """Create a topic, and wait until it is available.
+
+        Args:
+            name: The name of the topic.
+            partitions: The number of partitions.
+            config: Topic settings by their Kafka names, such as `{"retention.ms": 60000}`.
+
+        Returns:
+            The name of the topic.
+
+        Raises:
+            KafkaError: The broker rejected the topic, for example because it exists.
+            RuntimeError: The broker is not running.
+        """
         texts = [
             (key, str(value).lower() if isinstance(value, bool) else str(value))
             for key, value in (config or {}).items()
@@ -121,7 +172,15 @@ class ThreadedBroker:
         return name
 
     def delete_topic(self, name: str) -> None:
-        """Delete a topic. Raises KafkaError."""
+        """Delete a topic.
+
+        Args:
+            name: The name of the topic.
+
+        Raises:
+            KafkaError: The broker rejected the request, for example because the topic does not exist.
+            RuntimeError: The broker is not running.
+        """
         outcome = self._settle(lambda: self._embedded.server.controller.delete_topics([TopicToDelete(name)]))
         refusal = outcome if isinstance(outcome, Refusal) else outcome[0].refusal
         if refusal is not None:

@@ -34,7 +34,27 @@ _MODULES = {
 
 
 def create_converter(name: str, settings: Mapping[str, str], *, is_key: bool = False) -> Converter:
-    """The converter of that name, with or without its package. Raises BadSettings."""
+    """Create a converter by the name that it has in Kafka Connect.
+
+    Args:
+        name: The name of the class, with or without its package, such as "JsonConverter".
+        settings: The converter's settings, without a prefix such as `value.converter.`.
+        is_key: Whether it converts keys instead of values.
+
+    Returns:
+        The converter.
+
+    Raises:
+        BadSettings: The name is unknown, a setting is not valid, or a package that the converter needs is not
+            installed.
+
+    Example:
+        >>> converter = create_converter("JsonConverter", {"schemas.enable": "false"})
+        >>> converter.encode({"id": 7}, None)
+        b'{"id":7}'
+        >>> converter.decode(b'{"id":7}').value
+        {'id': 7}
+    """
     for full, module in _MODULES.items():
         if name in (full, short := full.rpartition(".")[2]):
             if module == "plain" and settings.get("schemas.enable", "").strip().lower() == "false":

@@ -11,7 +11,7 @@ from moldau.core.base.errors import ConfigError
 
 
 class ConversionFailed(ValueError):
-    """A value that the converter cannot write, or bytes that it cannot read."""
+    """A converter cannot write a value, or cannot read some bytes."""
 
 
 class UnsupportedSchema(ConfigError):
@@ -19,14 +19,22 @@ class UnsupportedSchema(ConfigError):
 
 
 class Converted(NamedTuple):
-    """What was read, and its schema if it came with one."""
+    """A key or a value that a converter has read.
+
+    Attributes:
+        value: The decoded key or value.
+        schema: Its type, or None if the bytes came without one.
+    """
 
     value: Any
     schema: Schema | None
 
 
 class Converter(Protocol):
-    """Methods raise ConversionFailed. None, a tombstone, stays None."""
+    """Converts the keys or the values of records to and from bytes.
+
+    Get one from `create_converter`. None, which is a tombstone, stays None in both directions.
+    """
 
     exact_numbers: bool = False  # whether a number without a schema is read as a Decimal if a float would change it
     is_key: bool = False
@@ -37,47 +45,106 @@ class Converter(Protocol):
     omitted_log_fields: int = 0  # the values that a named schema had no field for; the worker resets it
 
     def open(self, client_settings: Mapping[str, str]) -> None:
-        """Called before a task uses it, with the worker's Kafka settings."""
+        """Prepare the converter, before a task uses it.
+
+        Args:
+            client_settings: The worker's Kafka client settings.
+        """
         del client_settings
 
     def close(self) -> None:
-        """Release connections."""
+        """Release the converter's connections."""
         return
 
     def with_schema_id(self, content: bytes | None, headers: Sequence[tuple[str, bytes | None]]) -> bytes | None:
-        """The content with the schema id in front, if a header has it."""
+        """Return the bytes with their schema id in front if a header has the id, and otherwise unchanged.
+
+        Args:
+            content: The bytes of a key or a value, or None.
+            headers: The headers of the record.
+        """
         del headers
         return content
 
     def for_topic(self, topic: str) -> Converter:
-        """The converter that writes the records of `topic`."""
+        """Return the converter that writes the records of a topic, which by default is this one.
+
+        Args:
+            topic: The name of the topic.
+        """
         del topic
         return self
 
-    def encode(self, value: Any, schema: Schema | None) -> bytes | None: ...
+    def encode(self, value: Any, schema: Schema | None) -> bytes | None:
+        """Return the bytes of a key or a value.
+
+        Args:
+            value: The key or value.
+            schema: Its type, or None if it has no declared one.
+
+        Raises:
+            ConversionFailed: A value cannot be written in this format.
+        """
 
     def encode_all(self, values: Sequence[Any]) -> Sequence[bytes | None]:
-        """Many values without schemas."""
+        """Return the bytes of many keys or values that have no schemas.
+
+        Args:
+            values: The keys or values.
+
+        Raises:
+            ConversionFailed: A value cannot be written in this format.
+        """
         return [self.encode(value, None) for value in values]
 
-    def decode(self, content: bytes | None) -> Converted: ...
+    def decode(self, content: bytes | None) -> Converted:
+        """Return the key or value that some bytes hold, with its schema.
+
+        Args:
+            content: The bytes of a key or a value, or None.
+
+        Raises:
+            ConversionFailed: The bytes are not valid in this format.
+        """
 
     def decode_from(self, topic: str, content: bytes | None) -> Converted:
-        """Decode a record of `topic`. It replaces `decode` and `decode_all` if `reads_by_topic` is set.
+        """Return the key or value that some bytes of a certain topic hold, with its schema.
 
-        For a dead letter, the topics that it came from follow `topic`, separated by commas.
+        The worker calls it instead of `decode` and `decode_all` if the converter's `reads_by_topic` is true.
+
+        Args:
+            topic: The name of the topic. For a dead letter, the topics that it came from follow, separated by commas.
+            content: The bytes of a key or a value, or None.
+
+        Raises:
+            ConversionFailed: The bytes are not valid in this format.
         """
         del topic
         return self.decode(content)
 
     def decode_all(self, contents: Sequence[bytes | None]) -> tuple[Sequence[Any], Iterable[Schema | None]]:
-        """The values of many contents, and their schemas."""
+        """Return the keys or values of many records, and their schemas, in the same order.
+
+        The iterable of schemas may be longer than the values.
+
+        Args:
+            contents: The bytes of the keys or values, each of which may be None.
+
+        Raises:
+            ConversionFailed: The bytes are not valid in this format.
+        """
         if contents.count(None) == len(contents):
             return contents, repeat(None)
         found = [self.decode(content) for content in contents]
         return [value for value, _ in found], [schema for _, schema in found]
 
     def decode_rows(self, contents: Sequence[bytes | None]) -> Rows | None:
-        """The values as rows. None unless they are objects with the same fields and this is faster."""
+        """Return many values as rows if they are objects with the same fields and that is faster, or else None.
+
+        For internal use.
+
+        Args:
+            contents: The bytes of the keys or values, each of which may be None.
+        """
         del contents
         return None

@@ -15,7 +15,10 @@ logger = logging.getLogger("moldau.eventstore")
 
 
 class Background:
-    """Returned by `SyncStore.start`. As a context manager, it stops the job at the end of the block."""
+    """A job, such as a projection or a subscription, that runs in the thread of a `SyncStore`.
+
+    Do not create it directly: use `SyncStore.start`. As a context manager, it stops the job at the end of the block.
+    """
 
     def __init__(self, owner: object, lifecycle: Lifecycle, work: Work, name: str) -> None:
         self._owner = owner  # a store that is garbage collected closes
@@ -27,17 +30,34 @@ class Background:
 
     @property
     def running(self) -> bool:
-        """False in a forked child: the job runs only in the process that started it."""
+        """Whether the job is still running. It is false in a forked child, because the job stays in the parent."""
         return self._pid == os.getpid() and not self._ended.is_set()
 
     def wait(self, timeout: float | None = None) -> Any:
-        """The job's result, None if it was stopped. Raises its error, or TimeoutError if it is still running."""
+        """Wait for the job to end. If it has failed, its exception is raised.
+
+        Args:
+            timeout: The maximum number of seconds to wait. By default, there is no limit.
+
+        Returns:
+            The job's result, or None if it was stopped.
+
+        Raises:
+            TimeoutError: The job is still running after the timeout.
+        """
         if self.running and not self._ended.wait(timeout):
             raise TimeoutError(f"{self._name} is still running after {timeout:g} s")
         return self._outcome.unwrap()
 
     def stop(self, timeout: float | None = None) -> None:
-        """Cancel the job and wait for its end. Raises like `wait`."""
+        """Cancel the job, and wait for it to end. If it has failed, its exception is raised.
+
+        Args:
+            timeout: The maximum number of seconds to wait. By default, there is no limit.
+
+        Raises:
+            TimeoutError: The job is still running after the timeout.
+        """
         if not self._call.abandoned:  # a second cancellation would interrupt its cleanup
             self._call.abandon()
         self.wait(timeout)

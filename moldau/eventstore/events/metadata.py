@@ -19,7 +19,25 @@ _AMBIENT: ContextVar[Mapping[str, Any]] = ContextVar("moldau_event_metadata", de
 
 @contextmanager
 def event_context(cause: Recorded | None = None, /, **metadata: Any) -> Iterator[None]:
-    """Add `metadata` to the events that are appended inside the block, and record `cause` as their cause."""
+    """Add metadata to all events that are appended inside a `with` block.
+
+    Blocks may be nested. An inner block, and the `metadata` of a call, override values with the same name.
+
+    Args:
+        cause: The event that causes the new ones. They get its correlation id, and its `event_id` as their causation
+            id. The handlers of a `Subscription` already run in such a block.
+        **metadata: Values that are stored as JSON with each event. They are never encrypted.
+
+    Returns:
+        A context manager.
+
+    Example:
+        >>> with SyncStore("accounts", events=[Deposited], log=MemoryLog()) as store:
+        ...     with event_context(user="ann"):
+        ...         appended = store.append("acc-1", [Deposited(10)])
+        ...     print([recorded.metadata["user"] for recorded in store.read("acc-1")])
+        ['ann']
+    """
     caused = {} if cause is None else {CORRELATION_ID: cause.correlation_id, CAUSATION_ID: cause.event_id}
     token = _AMBIENT.set({**_AMBIENT.get(), **caused, **metadata})
     try:

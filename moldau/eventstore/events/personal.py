@@ -13,10 +13,24 @@ ENVELOPE = "moldau.personal"  # the member of an event's JSON that holds its enc
 
 @dataclass(frozen=True, eq=False)  # `typing` caches annotations by equality, and would confuse the masks 0 and False
 class Personal:
-    """Marks a value to be encrypted: `owner: Annotated[str, Personal(mask="(forgotten)")]`.
+    """Marks a field of an event as personal data, which is encrypted and can be erased with `Store.forget`.
 
-    Readers get `mask` once the subject is forgotten. `subject` names the field that identifies whose data it is, in the
-    same object or an enclosing one. By default the subject is the stream.
+    Use it with `typing.Annotated`. The store needs `keys`. A value of None is not encrypted.
+
+    Attributes:
+        mask: The value that readers get after the subject is forgotten. It must fit the field's type.
+        subject: The name of the field that says whose data this is, in the same object or an enclosing one. By default,
+            the subject is the name of the stream. Subjects are not encrypted.
+
+    Example:
+        >>> from typing import Annotated
+        >>> class Opened(msgspec.Struct, frozen=True, tag="opened"):
+        ...     owner: Annotated[str, Personal(mask="(forgotten)")]
+        >>> with SyncStore("accounts", events=[Opened], keys="sqlite://", log=MemoryLog()) as store:
+        ...     appended = store.append("acc-1", [Opened("Ann")])
+        ...     store.forget("acc-1")
+        ...     print([recorded.event for recorded in store.read("acc-1")])
+        [Opened(owner='(forgotten)')]
     """
 
     mask: Any
@@ -24,6 +38,13 @@ class Personal:
 
 
 class Forgotten(msgspec.Struct, frozen=True, tag=FORGOTTEN_TYPE):
-    """The subject's key was destroyed: delete the copies of its personal values. Every store can read this event."""
+    """The event that `Store.forget` appends after it has destroyed a subject's key.
+
+    Handle it in projections and subscriptions, to delete your own copies of the subject's personal values. Every store
+    can read it without listing it in `events`.
+
+    Attributes:
+        subject: The subject that was forgotten.
+    """
 
     subject: str

@@ -30,7 +30,23 @@ def _now_ms() -> int:
 
 
 class MemoryLog:
-    """Rejects the same appends as a broker. Stores can share it, also between threads."""
+    """A replacement for the broker in tests, which keeps the events in memory.
+
+    Pass it as the `log` of a `Store` or `SyncStore`. It rejects the same appends as a broker. Several stores can share
+    it, also from different threads. Its methods are for the store to call.
+
+    Args:
+        partitions: The number of partitions.
+        now_ms: A function that returns the timestamp for new events, in epoch milliseconds.
+
+    Example:
+        >>> log = MemoryLog()
+        >>> with SyncStore("accounts", events=[Deposited], log=log) as store:
+        ...     appended = store.handle(accounts, "acc-1", Deposit(10))
+        >>> with SyncStore("accounts", events=[Deposited], log=log) as restarted:
+        ...     restarted.load(accounts, "acc-1")
+        (10, 1)
+    """
 
     def __init__(self, partitions: int = 1, now_ms: Callable[[], int] = _now_ms) -> None:
         self.partitions = partitions
@@ -45,9 +61,29 @@ class MemoryLog:
         self._waiting: dict[asyncio.Event, asyncio.AbstractEventLoop] = {}
 
     async def open(self) -> None:
-        """Nothing to create."""
+        """Do nothing, because there is no topic to create.
+
+        For internal use.
+        """
 
     async def append(self, stream: str, events: Sequence[EncodedEvent], expected: int, id: str, trace: str = "") -> int:
+        """Append events to a stream, all or nothing.
+
+        For internal use.
+
+        Args:
+            stream: The name of the stream.
+            events: The encoded events.
+            expected: The version that the stream must have.
+            id: The id of the append. Repeating the stream's latest append changes nothing.
+            trace: The `traceparent` to store with the events, or "" for none.
+
+        Returns:
+            The offset of the first event.
+
+        Raises:
+            Conflict: The stream has another version.
+        """
         with self._lock:
             stored = self._streams.get(stream, [])
             if len(stored) != expected:
@@ -59,6 +95,22 @@ class MemoryLog:
     async def commit(
         self, writes: Sequence[StreamWrite], checks: Mapping[str, int], id: str, trace: str = ""
     ) -> Mapping[int, int]:
+        """Append events to several streams, all or nothing.
+
+        For internal use.
+
+        Args:
+            writes: The streams, each with its expected version and its events.
+            checks: The expected versions of the streams that were only read.
+            id: The id of the transaction.
+            trace: The `traceparent` to store with the events, or "" for none.
+
+        Returns:
+            The offset after the events, for each partition that was written.
+
+        Raises:
+            Conflict: A stream has another version.
+        """
         with self._lock:
             for stream, expected in [*((write.stream, write.expected) for write in writes), *checks.items()]:
                 actual = len(self._streams.get(stream, ()))
@@ -88,6 +140,13 @@ class MemoryLog:
         return first
 
     async def read_streams(self, queries: Sequence[StreamQuery]) -> Sequence[StreamPage]:
+        """Return a page of events for each query, all as of the same moment.
+
+        For internal use.
+
+        Args:
+            queries: The streams and the ranges of versions to read.
+        """
         with self._lock:
             pages = [self._answer(query) for query in queries]
         await asyncio.sleep(0)  # as with a broker, other writers can act before the caller does
@@ -100,6 +159,15 @@ class MemoryLog:
         return StreamPage(events, len(stored), 0, end, self._ids.get((query.stream, query.id)))
 
     async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> EventPage:
+        """Return the next page of a partition's events.
+
+        For internal use.
+
+        Args:
+            partition: The number of the partition.
+            offset: The offset of the first event.
+            wait_s: The number of seconds to wait if there is no such event yet.
+        """
         log = self._events[partition]
         if offset >= len(log) and wait_s > 0:
             with contextlib.suppress(TimeoutError):
@@ -123,13 +191,36 @@ class MemoryLog:
                     self._waiting.pop(more, None)
 
     async def end(self, partition: int) -> int:
+        """Return the offset after a partition's last event.
+
+        For internal use.
+
+        Args:
+            partition: The number of the partition.
+        """
         with self._lock:
             return len(self._events[partition])
 
     def fork(self) -> MemoryLog:
+        """Return a handle for fetches that wait, which is this log itself.
+
+        For internal use.
+        """
         return self
 
     def sibling(self, suffix: str, *, retention_ms: int = -1, create: bool = True) -> MemoryLog:  # noqa: ARG002
+        """Return the log that stands for the topic TOPIC-SUFFIX, such as the one for snapshots.
+
+        For internal use.
+
+        Args:
+            suffix: The last part of that topic's name.
+            retention_ms: Ignored, because nothing is deleted.
+            create: Whether to create the log if it does not exist.
+
+        Raises:
+            NotFound: The log does not exist, and `create` is false.
+        """
         if suffix not in self._siblings:
             if not create:
                 raise NotFound(f"There is no log {suffix} beside this one")
@@ -137,7 +228,17 @@ class MemoryLog:
         return self._siblings[suffix]
 
     def partition_of(self, stream: str) -> int:
+        """Return the partition that holds a stream.
+
+        For internal use.
+
+        Args:
+            stream: The name of the stream.
+        """
         return partition_of_stream(stream.encode(), self.partitions)
 
     async def close(self) -> None:
-        """Nothing to release: other stores may still use the log."""
+        """Do nothing, because other stores may still use the log.
+
+        For internal use.
+        """

@@ -8,7 +8,15 @@ from moldau.eventstore.positions import Position
 
 
 class Progress(NamedTuple):
-    """Offsets processed, offsets in total, and the estimated time left."""
+    """The progress of a projection, as the `progress` function of `Projection.run` receives it.
+
+    It counts offsets, which include the receipts and markers of transactions as well as events.
+
+    Attributes:
+        done: The number of offsets that have been processed, in all partitions.
+        total: The number of offsets up to the end of the topic.
+        seconds_left: The estimated time to reach the end, or None if there is no estimate yet.
+    """
 
     done: int
     total: int

@@ -1,16 +1,4 @@
-"""Projections: event handlers that maintain SQL tables from all events of a store.
-
-    balances = Projection("balances", tables=[accounts])
-
-    @balances.on(Deposited)
-    def deposited(database, recorded):
-        database.execute(accounts.update().where(accounts.c.id == recorded.stream).values(...))
-
-    await balances.run(store, "sqlite:///balances.db")
-
-Each event is applied exactly once, even after a crash: the handlers' changes and the checkpoint are committed in one
-transaction.
-"""
+"""Projections: event handlers that maintain SQL tables from all events of a store."""
 
 from __future__ import annotations
 
@@ -42,9 +30,32 @@ VERSION_MAX = 9_999_999  # shares a column with the topic's id
 
 
 class Projection:
-    """`name` identifies the view in its database. `tables` are created if they do not exist.
+    """Maintains SQL tables, called a view, from all events of a store.
 
-    Raise `version` when tables or handlers change: the view is then built anew beside the live one, and replaces it.
+    Each event is applied exactly once, even after a crash, because the handlers' changes and the checkpoint are
+    committed in one database transaction.
+
+    Args:
+        name: The name that identifies the view and its checkpoint in the database.
+        tables: The SQLAlchemy tables that the projection owns. They are created if they do not exist.
+        version: A number that you increase when the tables or handlers change. On PostgreSQL and SQLite, the new
+            version is then built beside the live one, and replaces it when it has caught up.
+
+    Raises:
+        ValueError: The version is not an integer from 1 to 9,999,999.
+
+    Example:
+        >>> from sqlalchemy import Column, Integer, MetaData, String, Table
+        >>> deposits = Table("deposits", MetaData(), Column("account", String(50)), Column("amount", Integer))
+        >>> view = Projection("deposits", tables=[deposits])
+        >>> @view.on(Deposited)
+        ... def deposited(database, recorded):
+        ...     database.execute(deposits.insert().values(account=recorded.stream, amount=recorded.event.amount))
+
+        A service calls `await view.run(store, "sqlite:///view.db")`. A test needs no store:
+
+        >>> given(view, stream("acc-1", Deposited(10))).rows(deposits)
+        [{'account': 'acc-1', 'amount': 10}]
     """
 
     def __init__(self, name: str, tables: Sequence[Table], *, version: int = 1) -> None:
@@ -56,14 +67,32 @@ class Projection:
         self._handlers = Handlers(name)
 
     def on(self, *events: type) -> Callable[[H], H]:
-        """Register the decorated function `(connection, recorded)` as the handler of these event types.
+        """Register the decorated function as the handler of some event types.
 
-        An `async def` awaits the connection's methods.
+        It is called as `handler(database, recorded)`, with SQLAlchemy's `Connection` and a `Recorded`. It must not
+        commit. An `async def` gets a connection whose methods it awaits; see `AsyncViewConnection`. Events without a
+        handler are skipped.
+
+        Args:
+            *events: The event types that the function handles. Each type can have only one handler.
+
+        Returns:
+            A decorator, which returns the function unchanged. It raises `ValueError` if a type already has a handler.
         """
         return self._decorator(events, takes_batch=False)
 
     def on_batch(self, *events: type) -> Callable[[H], H]:
-        """Like `on`, but the function gets a list: consecutive events, up to the next one that has another handler."""
+        """Register the decorated function as a handler that gets many events at once.
+
+        It is called as `handler(database, events)`, with a list of `Recorded`, and otherwise like a handler of `on`. To
+        keep the order, a list ends before the next event that has another handler, and with the transaction.
+
+        Args:
+            *events: The event types that the function handles. Each type can have only one handler.
+
+        Returns:
+            A decorator, which returns the function unchanged. It raises `ValueError` if a type already has a handler.
+        """
         return self._decorator(events, takes_batch=True)
 
     def _decorator(self, events: Sequence[type], *, takes_batch: bool) -> Callable[[H], H]:
@@ -74,7 +103,15 @@ class Projection:
         return register
 
     def apply(self, database: Connection, events: Sequence[Recorded]) -> None:
-        """Pass events to their handlers, in order. Events without a handler are skipped. Not for async handlers."""
+        """Pass events to their handlers in order, without a store or a checkpoint.
+
+        Args:
+            database: The connection that the handlers get. The caller creates the tables, and commits.
+            events: The events. Those without a handler are skipped.
+
+        Raises:
+            TypeError: One of the events has an async handler.
+        """
         self._handlers.apply(database, events)
 
     async def run(
@@ -89,17 +126,27 @@ class Projection:
         skip_deleted: bool = False,
         status: ProjectionStatus | None = None,
     ) -> None:
-        """Keep the view up to date until cancelled, or with `once` until it is live and has reached the current end.
+        """Apply the store's events to the view, until the task is cancelled.
 
-        `rebuild` empties the tables and starts from the first event. The next run (without `rebuild`) resumes an
-        interrupted rebuild. `progress` is called after each transaction. If two processes run the same view, each event
-        is still applied once. An error in a handler rolls back its transaction and is raised.
+        Several processes may run the same projection; each event is still applied once. An exception in a handler rolls
+        its transaction back, and ends the run with that exception. Once the projection has started, outages of the
+        database and the cluster are retried.
 
-        Raises Superseded once another version has replaced this one; `revert` builds it again and switches back.
+        Args:
+            store: An open `Store`. With a `SyncStore`, pass this method to its `run` or `start`.
+            database: The view's database, as an SQLAlchemy URL or engine.
+            once: Whether to return as soon as this version is live and has every write from before the call.
+            rebuild: Whether to recreate this version's tables and start from the first event. If a rebuild is
+                interrupted, the next run without `rebuild` resumes it.
+            revert: Whether to build this version again and switch back to it, after a newer one has replaced it.
+            progress: A synchronous function that is called with a `Progress` after each transaction.
+            skip_deleted: Whether to log a warning and continue if events after the checkpoint were deleted.
+            status: The status that `moldau eventstore project` serves over HTTP. Other callers omit it.
 
-        Once the view has started, database and cluster outages are retried. Raises EventsDeleted if the events after
-        the checkpoint were deleted from the topic; with `skip_deleted` it logs a warning and continues without them.
-        `status` is kept current for the HTTP listener of `moldau eventstore project`.
+        Raises:
+            Superseded: Another version has replaced this one.
+            EventsDeleted: Events after the checkpoint were deleted, and `skip_deleted` is false.
+            StoreError: The view does not fit the topic or the database, or SQLAlchemy is not installed.
         """
         _require_sqlalchemy()
         from moldau.eventstore.projections.bridges import bridge_for
@@ -141,9 +188,20 @@ class Projection:
         *,
         timeout: float = 10.0,
     ) -> None:
-        """Wait until the view's tables contain a write, whichever process and version maintains them.
+        """Wait until the view's tables contain a write, so that a client can read what it has written.
 
-        Raises ViewTimeout after `timeout` seconds, and ForeignPosition for a position of another topic.
+        It polls the checkpoint, so any process and any version may maintain the view. Read the view in a database
+        transaction that begins after the wait.
+
+        Args:
+            write: The result of `append`, `handle` or `atomically`, a `Position`, or the text of one.
+            database: The view's database. Prefer an engine, because a URL connects anew for each call.
+            timeout: The maximum number of seconds to wait.
+
+        Raises:
+            ViewTimeout: The view did not reach the write in time.
+            ForeignPosition: The position belongs to another topic.
+            ValueError: The text is not a position, or the timeout is negative.
         """
         _require_sqlalchemy()
         from moldau.eventstore.projections.waiting import ViewWaiter
@@ -153,14 +211,34 @@ class Projection:
     def wait_for_sync(
         self, write: Appended | Committed | Position | str, database: str | Engine, *, timeout: float = 10.0
     ) -> None:
-        """`wait_for` for programs without an event loop."""
+        """Block until the view's tables contain a write, like `wait_for` in code without an event loop.
+
+        Args:
+            write: The result of `append`, `handle` or `atomically`, a `Position`, or the text of one.
+            database: The view's database, with a blocking driver. Prefer an engine, because a URL connects anew for
+                each call.
+            timeout: The maximum number of seconds to wait.
+
+        Raises:
+            ViewTimeout: The view did not reach the write in time.
+            ForeignPosition: The position belongs to another topic.
+            ValueError: The text is not a position, or the timeout is negative.
+            TypeError: The database has an asyncio driver.
+        """
         _require_sqlalchemy()
         from moldau.eventstore.projections.waiting import ViewWaiter
 
         ViewWaiter(self.name, write, database, timeout).wait_blocking()
 
     async def discard_build(self, database: str | Engine | AsyncEngine) -> bool:
-        """Drop this version's unfinished build and stop its processes. Returns whether there was one."""
+        """Drop the tables of this version's unfinished build, and stop the processes that are building it.
+
+        Args:
+            database: The view's database, as an SQLAlchemy URL or engine.
+
+        Returns:
+            Whether there was such a build.
+        """
         _require_sqlalchemy()
         from moldau.eventstore.projections.bridges import bridge_for
         from moldau.eventstore.projections.view_database import ViewDatabase

@@ -14,7 +14,14 @@ T = TypeVar("T")
 
 
 class AsyncViewConnection:
-    """The statement methods of SQLAlchemy's `AsyncConnection`. Results are buffered. Valid in one handler call."""
+    """The database connection that an async handler of a `Projection` receives if the driver is a blocking one.
+
+    Do not create it directly. It has the statement methods of SQLAlchemy's `AsyncConnection`, and each must be awaited.
+    Results are buffered. After the handler has returned, the methods raise `RuntimeError`.
+
+    Attributes:
+        dialect: The SQLAlchemy dialect of the database.
+    """
 
     def __init__(self, connection: Connection, submit: Callable[[Callable[[], Any]], Awaitable[Any]]) -> None:
         self.dialect = connection.dialect
@@ -23,19 +30,64 @@ class AsyncViewConnection:
         self._is_open = True
 
     def execute(self, *arguments: Any, **options: Any) -> Coroutine[Any, Any, Result[Any]]:
+        """Execute a statement in the projection's transaction.
+
+        Args:
+            *arguments: The statement, and optionally its parameters, as for SQLAlchemy's `Connection.execute`.
+            **options: The keyword arguments of that method.
+
+        Returns:
+            A coroutine for SQLAlchemy's result.
+        """
         return self.run_sync(lambda connection: _buffered(connection.execute(*arguments, **options)))
 
     def exec_driver_sql(self, *arguments: Any, **options: Any) -> Coroutine[Any, Any, Result[Any]]:
+        """Execute SQL text as it is, with the driver's own style of parameters.
+
+        Args:
+            *arguments: The text, and optionally its parameters, as for SQLAlchemy's `Connection.exec_driver_sql`.
+            **options: The keyword arguments of that method.
+
+        Returns:
+            A coroutine for SQLAlchemy's result.
+        """
         return self.run_sync(lambda connection: _buffered(connection.exec_driver_sql(*arguments, **options)))
 
     def scalar(self, *arguments: Any, **options: Any) -> Coroutine[Any, Any, Any]:
+        """Execute a statement that selects a single value.
+
+        Args:
+            *arguments: The statement, and optionally its parameters, as for SQLAlchemy's `Connection.execute`.
+            **options: The keyword arguments of that method.
+
+        Returns:
+            A coroutine for the first column of the first row, or for None if there are no rows.
+        """
         return self.run_sync(lambda connection: connection.scalar(*arguments, **options))
 
     def scalars(self, *arguments: Any, **options: Any) -> Coroutine[Any, Any, ScalarResult[Any]]:
+        """Execute a statement that selects a single column.
+
+        Args:
+            *arguments: The statement, and optionally its parameters, as for SQLAlchemy's `Connection.execute`.
+            **options: The keyword arguments of that method.
+
+        Returns:
+            A coroutine for SQLAlchemy's `ScalarResult`, with the first column of each row.
+        """
         return self.run_sync(lambda connection: _buffered(connection.execute(*arguments, **options)).scalars())
 
     def run_sync(self, function: Callable[..., T], *arguments: Any, **options: Any) -> Coroutine[Any, Any, T]:
-        """Call `function(connection, ...)` with the blocking connection, for example to use a `Session`."""
+        """Call a function with the blocking connection, for example to use a `Session`.
+
+        Args:
+            function: A synchronous function that takes SQLAlchemy's `Connection` as its first argument.
+            *arguments: Further positional arguments for the function.
+            **options: Keyword arguments for the function.
+
+        Returns:
+            A coroutine for the function's result.
+        """
 
         async def call() -> Any:
             try:
@@ -50,7 +102,7 @@ class AsyncViewConnection:
 
     @asynccontextmanager
     async def begin_nested(self) -> AsyncIterator[None]:
-        """A savepoint, which an exception rolls back."""
+        """Return an async context manager for a savepoint, which an exception in its block rolls back."""
         savepoint = await self.run_sync(lambda connection: connection.begin_nested())
         try:
             yield

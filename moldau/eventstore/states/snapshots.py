@@ -10,10 +10,27 @@ from moldau.eventstore.states.state_codec import StateCodec
 
 @dataclass(frozen=True, eq=False)
 class Snapshots:
-    """Stores a decider's state, of type `state`, after `every` new events of a stream.
+    """The settings for storing a decider's states, so that a load reads only the events after the last snapshot.
 
-    `name` identifies the decider's `initial` and `evolve` among those of a store. Raise `version` when they, or an
-    upcaster, change what past events lead to. `timeout`: how many seconds a load waits for a snapshot.
+    Pass it to `Decider` as `snapshots`. Snapshots are written in the background to the topic TOPIC-snapshots. A failure
+    to read or write one is logged, and never fails a command.
+
+    Attributes:
+        name: A name for the decider's `initial` and `evolve`. Deciders that build different states need different
+            names.
+        state: The type of the state: a struct, a dataclass, a pydantic model, or a standard type such as
+            `dict[str, int]`.
+        every: The number of new events in a stream after which the next snapshot is written.
+        version: A number that you must increase when `initial`, `evolve` or an upcaster gives past events another
+            meaning. The store cannot detect that. Snapshots of other versions are ignored.
+        timeout: The number of seconds that a load waits for a snapshot, before it reads all events instead.
+
+    Raises:
+        ValueError: The name is empty, or `every` or `timeout` is not positive.
+        TypeError: The state's type cannot be stored as JSON.
+
+    Example:
+        >>> accounts = Decider(lambda: 0, decide, evolve, snapshots=Snapshots("balance", int, every=500))
     """
 
     name: str

@@ -47,9 +47,22 @@ class Owner(msgspec.Struct, frozen=True, tag="owner"):
 
 
 class Parked(msgspec.Struct, frozen=True, tag="parked", omit_defaults=True):
-    """An event whose handler kept failing. For a `timeout`, `stream` is the process id and `version` is its step.
+    """An event or a timeout that was set aside, because its handler kept failing or it could not be decoded.
 
-    `holds_stream`: the stream's later events wait for it. `requested`: what the subscription will do with it next.
+    `Subscription.parked` and `ProcessManager.parked` list them.
+
+    Attributes:
+        stream: The event's stream, or for a timeout the process id.
+        version: The event's version, or for a timeout the process's step.
+        partition: The partition in which it is parked.
+        offset: The event's offset, or -1 for a timeout.
+        type: The stored name of the event's type, or "timeout".
+        error: A description of the last failure. If the store has `keys`, it omits the exception's message.
+        attempts: The number of failed attempts.
+        time_ms: When it was parked, in epoch milliseconds.
+        holds_stream: Whether the later events of its stream wait for it.
+        timeout: The name of the timeout, or "" for an event.
+        requested: "replay" or "discard" if that was requested and is not yet done, or else "".
     """
 
     stream: str
@@ -66,6 +79,10 @@ class Parked(msgspec.Struct, frozen=True, tag="parked", omit_defaults=True):
 
     @property
     def key(self) -> str:
+        """The key of this entry in the parking topic.
+
+        For internal use.
+        """
         return f"{self.version}:{len(self.timeout)}:{self.timeout}:{self.stream}"
 
 

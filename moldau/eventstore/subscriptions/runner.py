@@ -57,7 +57,11 @@ class Subscriber(ABC):
         self.options = Options(**options)
 
     async def parked(self, store: Store) -> list[Parked]:
-        """The parked events, oldest first."""
+        """Return the events that were parked because their handler kept failing, oldest first.
+
+        Args:
+            store: The open store whose events are handled.
+        """
         store.parts.require_open()
         try:
             return await parking.read_parked(store.parts.log, self.name)
@@ -65,14 +69,39 @@ class Subscriber(ABC):
             return []
 
     async def replay(self, store: Store, stream: str | UUID | None = None, *, version: int | None = None) -> int:
-        """Request another delivery of the parked events, or of those of one stream, and return their number.
+        """Request that parked events are delivered again, followed by the events that waited for them.
 
-        The process that owns their partition delivers them, now or when it runs next.
+        The request is stored. The process that owns the events' partition carries it out, now or when it next runs.
+
+        Args:
+            store: The open store whose events are handled.
+            stream: The stream whose parked events are meant. The default is all streams.
+            version: The version of one event of that stream. The default is all its parked events.
+
+        Returns:
+            The number of parked events that the request applies to.
+
+        Raises:
+            ValueError: A version is given without a stream.
         """
         return await self._request(store, "replay", stream, version)
 
     async def discard(self, store: Store, stream: str | UUID | None = None, *, version: int | None = None) -> int:
-        """Like `replay`, but the parked events are skipped. Those that were held behind them are delivered."""
+        """Request that parked events are skipped, and that the events that waited for them are delivered.
+
+        The request is stored. The process that owns the events' partition carries it out, now or when it next runs.
+
+        Args:
+            store: The open store whose events are handled.
+            stream: The stream whose parked events are meant. The default is all streams.
+            version: The version of one event of that stream. The default is all its parked events.
+
+        Returns:
+            The number of parked events that the request applies to.
+
+        Raises:
+            ValueError: A version is given without a stream.
+        """
         return await self._request(store, "discard", stream, version)
 
     async def _request(self, store: Store, action: Request, stream: str | UUID | None, version: int | None) -> int:
@@ -91,7 +120,14 @@ class Subscriber(ABC):
                 raise ValueError(f"{self.kind} {self.name}: {each.__name__} already has a handler")
 
     def check_types(self, store: Store) -> None:
-        """Raises ValueError unless it has handlers, and all are for event types of the store."""
+        """Check that there are handlers, and that the store knows their event types. `run` does this too.
+
+        Args:
+            store: The store whose events are handled.
+
+        Raises:
+            ValueError: There is no event handler, or one is for a type that the store does not have.
+        """
         if not self._event_types():
             raise ValueError(f"{self.kind} {self.name} has no handler for any event")
         for each in self._event_types():

@@ -1,13 +1,4 @@
-"""Subscriptions: handlers for side effects, called at least once for each event, in order within a stream.
-
-emails = Subscription("emails")
-
-@emails.on(Opened)
-async def welcome(recorded):
-    await mailer.send(recorded.event.email, idempotency_key=recorded.event_id)
-
-await emails.run(store)
-"""
+"""Subscriptions: handlers for side effects, called at least once for each event, in order within a stream."""
 
 from __future__ import annotations
 
@@ -32,7 +23,36 @@ H = TypeVar("H", bound=Handler)
 
 
 class Subscription(Subscriber):
-    """Processes that run a subscription with the same `name` share the store's partitions."""
+    """Calls your handlers for their side effects, such as sending mail, at least once for each event.
+
+    The events of a stream are handled in order. A handler that raises an exception is retried. When the retries are
+    used up, the event is parked, and other streams continue. An event that cannot be decoded is parked at once.
+
+    Args:
+        name: The name of the subscription. It has 1 to 100 letters, digits, dots, dashes or underscores. Processes that
+            use the same name share the store's partitions, through a consumer group.
+        **options: `start` is "beginning" (the default), or "end" to handle only the events after the very first start.
+            `concurrency` (default 16) limits the handlers that run at once in a process, each for a different stream.
+            `retries` (default 10) is the number of further attempts before an event is parked. The pause between them
+            doubles from `backoff` (default 0.5) to `max_backoff` (default 30) seconds. `timeout` (default 30) limits
+            the seconds of one attempt. `stop_timeout` (default 5) is the seconds that running handlers get at a stop or
+            a rebalance. `hold_stream` (default True) makes a stream's later events wait for a parked one. `max_parked`
+            (default 1000) limits the parked events of a partition. `buffer` (default 2000) limits a partition's
+            unfinished events in memory.
+
+    Raises:
+        ValueError: The name or an option is not valid.
+
+    Example:
+        >>> receipts = Subscription("receipts")
+        >>> @receipts.on(Deposited)
+        ... async def send_receipt(recorded):
+        ...     print(recorded.event_id, recorded.event.amount)
+        >>> with SyncStore("accounts", events=[Deposited], log=MemoryLog()) as store:
+        ...     appended = store.append("acc-1", [Deposited(10)])
+        ...     store.run(receipts.run, once=True)
+        acc-1@1 10
+    """
 
     kind = "subscription"
 
@@ -41,7 +61,21 @@ class Subscription(Subscriber):
         self._handlers: dict[type, Handler] = {}
 
     def on(self, *events: type) -> Callable[[H], H]:
-        """Register the decorated function `(recorded)` for these event types. A plain function runs in a thread."""
+        """Register the decorated function as the handler of some event types.
+
+        It is called as `handler(recorded)` with a `Recorded`. A plain function runs in a thread, and an `async def` on
+        the event loop. Events that it appends record the handled event as their cause.
+
+        Args:
+            *events: The event types that the function handles.
+
+        Returns:
+            A decorator, which returns the function unchanged.
+
+        Raises:
+            ValueError: One of the types already has a handler.
+            TypeError: No type is given, or the function is a generator.
+        """
         self._check_new_types(events, self._handlers)
 
         def register(handler: H) -> H:
@@ -58,10 +92,22 @@ class Subscription(Subscriber):
     async def run(
         self, store: Store, *, once: bool = False, skip_deleted: bool = False, status: SubscriptionStatus | None = None
     ) -> None:
-        """Handle events until cancelled, or with `once` up to the current end. Outages are retried.
+        """Deliver the store's events to the handlers, until the task is cancelled.
 
-        An event whose handler keeps failing is parked. Raises EventsDeleted if unhandled events were deleted, and
-        StoreError if the topic was recreated; with `skip_deleted` it logs a warning and continues without them.
+        Outages of the cluster and the key database are retried.
+
+        Args:
+            store: An open `Store`. With a `SyncStore`, pass this method to its `run` or `start`.
+            once: Whether to return when the events up to the current end have been handled or parked.
+            skip_deleted: Whether to log a warning and continue if unhandled events were deleted, or if a topic was
+                recreated.
+            status: The status that `moldau eventstore subscribe` serves over HTTP. Other callers omit it.
+
+        Raises:
+            EventsDeleted: Unhandled or parked events were deleted, and `skip_deleted` is false.
+            StoreError: A topic was recreated and `skip_deleted` is false, or the committed offsets are after the
+                topic's end.
+            ValueError: There is no event handler, or one is for a type that the store does not have.
         """
         self.check_types(store)
         store.parts.require_open()

@@ -31,7 +31,27 @@ def given(subject: Projection, /, *events: Any) -> ProjectionScenario: ...
 @overload
 def given(subject: ProcessManager[S], /, *events: Any, now: datetime | None = None) -> ProcessScenario[S]: ...
 def given(subject: object, /, *events: Any, now: datetime | None = None) -> Any:
-    """Start a scenario with the events that have already happened. `now`: a process manager's clock."""
+    """Start a test scenario with the events that have already happened.
+
+    A scenario needs no broker and no event loop. Its `then` methods raise `AssertionError`, so it works with any test
+    runner.
+
+    Args:
+        subject: The `Decider`, `Projection` or `ProcessManager` to test.
+        *events: The past events, oldest first. Use `stream` to say which stream they belong to.
+        now: For a process manager, the time at which the scenario starts, with a time zone. The default is
+            2030-01-01T00:00Z.
+
+    Returns:
+        A `DeciderScenario`, `ProjectionScenario` or `ProcessScenario`, depending on the subject.
+
+    Raises:
+        TypeError: The subject is none of these, or `now` is given for one that is not a process manager.
+
+    Example:
+        >>> decision = given(accounts, Deposited(10)).when(Deposit(5)).then(Deposited(5)).then_state(15)
+        >>> decision = given(accounts).when(Deposit(-5)).then_raises(ValueError, match="insufficient")
+    """
     if isinstance(subject, ProcessManager):
         return ProcessScenario(subject, events, now)
     if now is not None:

@@ -20,7 +20,10 @@ C = TypeVar("C")
 
 
 class DeciderScenario(Generic[C, S]):
-    """It never changes, so several tests can share it."""
+    """A test scenario for a decider, with the events that have happened so far.
+
+    Do not create it directly: use `given`. It never changes, so several tests can share it.
+    """
 
     def __init__(self, decider: Decider[C, S], events: Sequence[Any]) -> None:
         self._decider = decider
@@ -28,19 +31,41 @@ class DeciderScenario(Generic[C, S]):
 
     @property
     def state(self) -> S:
-        """Built anew, from copies of the events, as a store would."""
+        """The state after the events. It is built anew from copies of them, as a store would build it."""
         return evolve(self._decider, initial_of(self._decider)(), copy.deepcopy(self._events))
 
     def when(self, command: C) -> Decision[C, S]:
+        """Decide a command on the scenario's state.
+
+        Args:
+            command: The command.
+
+        Returns:
+            The outcome, for assertions. An exception from `decide` is kept in it instead of being raised.
+        """
         return Decision(self._decider, self._events, command)
 
     def then_state(self, expected: S) -> Self:
+        """Assert the state after the given events.
+
+        Args:
+            expected: The expected state.
+
+        Returns:
+            This object, so that calls can be chained.
+
+        Raises:
+            AssertionError: The state differs.
+        """
         require_equal("state", [expected], [self.state], listed("given", self._events))
         return self
 
 
 class Decision(Generic[C, S]):
-    """The outcome of a command."""
+    """The outcome of a command in a test scenario: its events, or the exception that rejected it.
+
+    Do not create it directly: use `DeciderScenario.when`.
+    """
 
     def __init__(self, decider: Decider[C, S], past: Sequence[Any], command: C) -> None:
         self._story = f"{listed('given', past)}\n{listed('when', [command])}"
@@ -57,22 +82,58 @@ class Decision(Generic[C, S]):
 
     @property
     def events(self) -> list[Any]:
-        """For assertions of your own, such as on generated ids."""
+        """The events that the command led to, for assertions of your own, such as on generated ids.
+
+        Raises:
+            AssertionError: The command was rejected.
+        """
         self._require_accepted()
         return list(self._events)
 
     def then(self, *events: Any) -> Self:
-        """The command led to exactly these events; to none if none is given."""
+        """Assert that the command led to exactly these events.
+
+        Args:
+            *events: The expected events in order. Pass none to assert that there were none.
+
+        Returns:
+            This object, so that calls can be chained.
+
+        Raises:
+            AssertionError: The events differ, or the command was rejected.
+        """
         require_equal("events", [event for _, event in with_streams(events)], self.events, self._story)
         return self
 
     def then_state(self, expected: S) -> Self:
+        """Assert the state after the command's events.
+
+        Args:
+            expected: The expected state.
+
+        Returns:
+            This object, so that calls can be chained.
+
+        Raises:
+            AssertionError: The state differs, or the command was rejected.
+        """
         self._require_accepted()
         require_equal("state", [expected], [self._state], self._story)
         return self
 
     def then_raises(self, kind: type[Exception], match: str | None = None) -> Self:
-        """`decide` raised this error. `match` is a regular expression that is searched in its text."""
+        """Assert that `decide` rejected the command with an exception.
+
+        Args:
+            kind: The class of the exception, or one of its base classes.
+            match: A regular expression that must match some part of the exception's text.
+
+        Returns:
+            This object, so that calls can be chained.
+
+        Raises:
+            AssertionError: The command was accepted, or was rejected with another exception.
+        """
         error = self._error
         if not isinstance(error, kind) or not re.search(match or "", str(error)):
             wanted = kind.__name__ + ("" if match is None else f" matching {match!r}")
@@ -82,7 +143,17 @@ class Decision(Generic[C, S]):
         return self
 
     def when(self, command: C) -> Decision[C, S]:
-        """The next command. An error of this one must have been expected with `then_raises`."""
+        """Decide another command, on the state after this one.
+
+        Args:
+            command: The next command.
+
+        Returns:
+            Its outcome.
+
+        Raises:
+            AssertionError: This command was rejected, and `then_raises` has not asserted that.
+        """
         if not self._error_expected:
             self._require_accepted()
         return self._after.when(command)

@@ -25,9 +25,13 @@ S = TypeVar("S")
 
 
 class ProcessScenario(Generic[S]):
-    """Each `when` continues it. Commands are collected, not handled.
+    """A test scenario for a process manager, in which time passes only when the test says so.
 
-    `process` names a process; by default it is the one that ran last.
+    Do not create it directly: use `given`. Each `when` method changes the scenario, so tests cannot share it. Commands
+    are collected, but not handled.
+
+    Attributes:
+        now: The scenario's current time.
     """
 
     def __init__(self, manager: ProcessManager[S], events: Sequence[Any], now: datetime | None) -> None:
@@ -44,16 +48,35 @@ class ProcessScenario(Generic[S]):
 
     @property
     def commands(self) -> list[Sent]:
-        """What the last `when` sent, with deciders and targets."""
+        """The commands that were sent during the last `when` method, with their deciders, streams and targets."""
         return [sent for _, sent in self._sent[self._before :]]
 
     def when(self, *events: Any) -> Self:
+        """Deliver events to their processes.
+
+        Args:
+            *events: The events in order. Use `stream` to say which stream they belong to.
+
+        Returns:
+            This object, so that calls can be chained.
+        """
         self._begin(listed("when", events))
         self._deliver(events)
         return self
 
     def when_time_passes(self, duration: timedelta) -> Self:
-        """Fire the timeouts that become due, the earliest first."""
+        """Move the clock forward, and fire the timeouts that become due, the earliest first.
+
+        Args:
+            duration: How far to move the clock.
+
+        Returns:
+            This object, so that calls can be chained.
+
+        Raises:
+            ValueError: The duration is negative.
+            AssertionError: More than 100,000 timeouts fire.
+        """
         if duration < timedelta():
             raise ValueError("time cannot run backwards")
         self._begin(f"when {duration} passes")
@@ -69,7 +92,18 @@ class ProcessScenario(Generic[S]):
         raise AssertionError(f"more than {TIMEOUTS_MAX:,} timeouts fired within {duration}")
 
     def when_rejected(self, command: Any, error: Exception) -> Self:
-        """The decider rejects a command that was sent. Raises `error` if no `on_rejected` handler takes it."""
+        """Simulate that a decider rejects a command that a process has sent.
+
+        Args:
+            command: The command, optionally inside `stream`. If it was sent several times, the latest is meant.
+            error: The decider's exception. It is raised if no `on_rejected` handler takes it.
+
+        Returns:
+            This object, so that calls can be chained.
+
+        Raises:
+            AssertionError: The command was not sent.
+        """
         for process, sent in reversed(self._sent):
             if command in (sent.command, InStream(sent.stream, (sent.command,))):
                 self._begin(f"when {command!r} is rejected with {error!r}")
@@ -78,7 +112,17 @@ class ProcessScenario(Generic[S]):
         raise AssertionError("\n".join([f"{command!r} was not sent", *self._story]))
 
     def then(self, *commands: Any) -> Self:
-        """The last `when` sent exactly these commands. Wrap them in `stream` to compare their streams too."""
+        """Assert that exactly these commands were sent during the last `when` method.
+
+        Args:
+            *commands: The expected commands in order. Wrap them in `stream` to compare their streams too.
+
+        Returns:
+            This object, so that calls can be chained.
+
+        Raises:
+            AssertionError: The commands differ.
+        """
         expected = [InStream(name, (each,)) if name else each for name, each in with_streams(commands, "")]
         bare = {at for at, each in enumerate(expected) if not isinstance(each, InStream)}
         actual = [
@@ -88,13 +132,48 @@ class ProcessScenario(Generic[S]):
         return self._require("commands", expected, actual)
 
     def then_state(self, expected: S, *, process: str | UUID | None = None) -> Self:
+        """Assert the state of a process.
+
+        Args:
+            expected: The expected state.
+            process: The id of the process. The default is the one that ran last.
+
+        Returns:
+            This object, so that calls can be chained.
+
+        Raises:
+            AssertionError: The state differs, or the process has not started.
+        """
         return self._require("state", [expected], [self._process(process).state])
 
     def then_timeouts(self, *names: str, process: str | UUID | None = None) -> Self:
-        """Exactly these timeouts are set."""
+        """Assert that a process has exactly these pending timeouts.
+
+        Args:
+            *names: The names of the timeouts, in any order.
+            process: The id of the process. The default is the one that ran last.
+
+        Returns:
+            This object, so that calls can be chained.
+
+        Raises:
+            AssertionError: The timeouts differ, or the process has not started.
+        """
         return self._require("timeouts", sorted(names), sorted(self._process(process).timeouts))
 
     def then_finished(self, finished: bool = True, *, process: str | UUID | None = None) -> Self:
+        """Assert whether a process has finished.
+
+        Args:
+            finished: False to assert that it is still running.
+            process: The id of the process. The default is the one that ran last.
+
+        Returns:
+            This object, so that calls can be chained.
+
+        Raises:
+            AssertionError: The opposite is true, or the process has not started.
+        """
         return self._require("value of `finished`", [finished], [self._process(process).finished])
 
     def _begin(self, line: str) -> None:

@@ -24,23 +24,51 @@ __tracebackhide__ = True
 
 
 class ProjectionScenario:
-    """It never changes, so several tests can share it. `Forgotten(subject)` among the events forgets the subject."""
+    """A test scenario for a projection, which runs on a temporary SQLite database.
+
+    Do not create it directly: use `given`. It never changes, so several tests can share it. A `Forgotten` among the
+    events forgets its subject, after the view has applied the earlier events.
+    """
 
     def __init__(self, projection: Projection, events: Sequence[Any]) -> None:
         self._projection = projection
         self._events = events
 
     def when(self, *events: Any) -> ProjectionScenario:
+        """Return a new scenario with more events.
+
+        Args:
+            *events: The events in order. Use `stream` to say which stream they belong to.
+        """
         return ProjectionScenario(self._projection, [*self._events, *events])
 
     def rows(self, table: Table) -> list[dict[str, Any]]:
-        """For assertions of your own. Ordered by primary key."""
+        """Return the rows of a table after all events, as dicts in the order of the primary key.
+
+        Args:
+            table: One of the projection's tables.
+
+        Raises:
+            ValueError: The table does not belong to the projection.
+        """
         if table not in self._tables:
             raise ValueError(f"{table.name} is not a table of projection {self._projection.name}")
         return [dict(row) for row in self._tables[table]]
 
     def then_rows(self, table: Table, *rows: Mapping[str, Any]) -> Self:
-        """The table has exactly these rows, in any order. Only the columns that they name are compared."""
+        """Assert that a table has exactly these rows, in any order.
+
+        Args:
+            table: One of the projection's tables.
+            *rows: The expected rows. All must name the same columns, and only those columns are compared.
+
+        Returns:
+            This object, so that calls can be chained.
+
+        Raises:
+            AssertionError: The rows differ.
+            ValueError: The rows name different or unknown columns, or the table does not belong to the projection.
+        """
         columns = list(dict.fromkeys(name for row in rows for name in row))
         if unknown := set(columns) - set(table.columns.keys()):
             raise ValueError(f"{table.name} has no column {', '.join(sorted(unknown))}")

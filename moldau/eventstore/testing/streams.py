@@ -14,6 +14,11 @@ DEFAULT_STREAM = "stream-1"
 
 @dataclass(frozen=True, repr=False)
 class InStream:
+    """Events or commands of a scenario, together with the name of their stream.
+
+    Do not create it directly: use `stream`.
+    """
+
     name: str
     items: tuple[Any, ...]
 
@@ -22,7 +27,15 @@ class InStream:
 
 
 def stream(name: str | UUID, *items: Any) -> InStream:
-    """Events of this stream, or commands for it. Other events belong to `stream-1`."""
+    """Assign events or commands in a scenario to a stream. Other events belong to the stream "stream-1".
+
+    Args:
+        name: The name of the stream.
+        *items: Its events, or the commands that are expected for it.
+
+    Returns:
+        An argument for `given`, or for a scenario's `when` or `then`.
+    """
     return InStream(text_of(name, "stream"), items)
 
 

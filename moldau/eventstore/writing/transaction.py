@@ -33,7 +33,12 @@ class TouchedStream:
 
 
 class Transaction:
-    """Reads see the transaction's own events. Every stream that it touches is checked when it commits."""
+    """The reads and writes of one transaction, as the function of `Store.atomically` receives them.
+
+    Do not create it directly. Reads see the transaction's own events, and nothing is stored before it commits. Every
+    stream that it has read or written must be unchanged then. After the function has returned, the methods raise
+    `RuntimeError`.
+    """
 
     def __init__(
         self,
@@ -57,7 +62,15 @@ class Transaction:
         self._ended = False
 
     async def load(self, decider: Decider[Any, S], stream: str | UUID) -> tuple[S, int]:
-        """The stream's state and version."""
+        """Return a stream's state and version, including the events that this transaction has added.
+
+        Args:
+            decider: The functions that build the state.
+            stream: The name of the stream.
+
+        Raises:
+            UnknownEvent: A stored event matches neither `events` nor `upcast`.
+        """
         stream = text_of(stream, "stream")
         async with self._lock(stream):
             touched, state, _ = await self._state(decider, stream)
@@ -66,7 +79,22 @@ class Transaction:
     async def handle(
         self, decider: Decider[C, S], stream: str | UUID, command: C, *, metadata: Mapping[str, Any] | None = None
     ) -> int:
-        """Decide a command on the stream's state, and add its events. Returns the stream's version with them."""
+        """Decide a command on a stream's state, and add the resulting events to the transaction.
+
+        An exception from the decider's `decide` or `evolve` reaches the caller, and no event is added.
+
+        Args:
+            decider: The functions that build the state and decide the command.
+            stream: The name of the stream.
+            command: The command, which is passed to `decide`.
+            metadata: Values that are stored as JSON with these events, in addition to the transaction's.
+
+        Returns:
+            The stream's version including the new events.
+
+        Raises:
+            InvalidEvent: An event would not read back as it is, or the metadata is not JSON.
+        """
         stream, stored_metadata = writable_stream(stream), self._stored(metadata)
         async with self._lock(stream):
             touched, state, rebuild = await self._state(decider, stream)
@@ -83,7 +111,21 @@ class Transaction:
         expected: int | None = None,
         metadata: Mapping[str, Any] | None = None,
     ) -> int:
-        """Add events, and return the stream's version with them. Raises Conflict unless it is at `expected`."""
+        """Add events for a stream to the transaction.
+
+        Args:
+            stream: The name of the stream.
+            events: One or more events of the store's types.
+            expected: The version that the stream must have, including this transaction's events, or None for any.
+            metadata: Values that are stored as JSON with these events, in addition to the transaction's.
+
+        Returns:
+            The stream's version including the new events.
+
+        Raises:
+            InvalidEvent: An event would not read back as it is, or the metadata is not JSON.
+            Conflict: The stream's version is not `expected`.
+        """
         stream = writable_stream(stream)
         encoded, _ = await self._parts.encode(stream, events, self._stored(metadata))
         check_append(len(encoded), expected)

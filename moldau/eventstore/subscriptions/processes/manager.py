@@ -1,18 +1,4 @@
-"""Process managers: pure handlers that react to events and timeouts with commands, and keep a state per process.
-
-payments = ProcessManager("payments")
-
-@payments.on(OrderPlaced)
-def placed(process, recorded):
-    process.set_timeout("payment", timedelta(minutes=15))
-
-@payments.on_timeout("payment")
-def expired(process):
-    process.send(orders, process.id, CancelOrder())
-    process.finish()
-
-await payments.run(store)
-"""
+"""Process managers: pure handlers that react to events and timeouts with commands, and keep a state per process."""
 
 from __future__ import annotations
 
@@ -46,9 +32,37 @@ def _now() -> datetime:
 
 
 class ProcessManager(Subscriber, ProcessRules[S]):
-    """`state`: a struct, dataclass or pydantic model whose fields have defaults. The options are a subscription's.
+    """Reacts to events and timeouts with commands, and keeps a state for each process, such as an order.
 
-    Handlers may run again for the same step, so they must depend only on their arguments, and have no other effects.
+    Each event, timeout and command takes effect once. But a handler may run again for the same step, so it must depend
+    only on its arguments, and have no other effects. Retries and parking work as in a `Subscription`.
+
+    Args:
+        name: The name of the process manager. It has 1 to 100 letters, digits, dots, dashes or underscores. Processes
+            that use the same name share the store's partitions, through a consumer group.
+        state: The type of a process's state: `dict`, or a struct, dataclass or pydantic model whose fields all have
+            defaults.
+        **options: The options of `Subscription`.
+
+    Raises:
+        ValueError: The name or an option is not valid.
+        TypeError: The state cannot be created without arguments, or cannot be stored.
+
+    Example:
+        Pay a bonus 30 days after an account's latest deposit:
+
+        >>> from datetime import timedelta
+        >>> bonuses = ProcessManager("bonuses")
+        >>> @bonuses.on(Deposited)
+        ... def deposited(process, recorded):
+        ...     process.set_timeout("bonus", timedelta(days=30))
+        >>> @bonuses.on_timeout("bonus")
+        ... def pay_bonus(process):
+        ...     process.send(accounts, process.id, Deposit(1))
+        ...     process.finish()
+        >>> scenario = given(bonuses, stream("acc-1", Deposited(10))).when_time_passes(timedelta(days=30))
+        >>> [(sent.stream, sent.command) for sent in scenario.commands]
+        [('acc-1', Deposit(amount=1))]
     """
 
     kind = "process manager"
@@ -58,9 +72,22 @@ class ProcessManager(Subscriber, ProcessRules[S]):
         ProcessRules.__init__(self, state)
 
     def on(self, *events: type, correlate: Correlate | None = None) -> Callable[[H], H]:
-        """Register the decorated function `(process, recorded)` for these event types.
+        """Register the decorated function as the handler of some event types.
 
-        `correlate(recorded)` returns the id of the event's process, or None to skip it. The default is its stream.
+        It is called as `handler(process, recorded)`, must be synchronous, and returns nothing. The first event with a
+        process id starts that process.
+
+        Args:
+            *events: The event types that the function handles.
+            correlate: A function that takes the `Recorded` and returns the id of its process, or None to skip the
+                event. By default, the id is the name of the event's stream.
+
+        Returns:
+            A decorator, which returns the function unchanged.
+
+        Raises:
+            ValueError: One of the types already has a handler.
+            TypeError: No type is given, or a function is async.
         """
         self._check_new_types(events, self.event_rules)
         if correlate is not None:
@@ -68,7 +95,20 @@ class ProcessManager(Subscriber, ProcessRules[S]):
         return self._registering(lambda it: self.event_rules.update(dict.fromkeys(events, EventRule(it, correlate))))
 
     def on_timeout(self, name: str) -> Callable[[H], H]:
-        """Register the decorated function `(process)` for the timeout of this name."""
+        """Register the decorated function as the handler of a timeout.
+
+        It is called as `handler(process)`, must be synchronous, and returns nothing.
+
+        Args:
+            name: The name that handlers pass to `Process.set_timeout`.
+
+        Returns:
+            A decorator, which returns the function unchanged.
+
+        Raises:
+            ValueError: The timeout already has a handler.
+            TypeError: The name is empty, or the function is async.
+        """
         if not isinstance(name, str) or not name:
             raise TypeError(f'process manager {self.name}: name the timeout, as in @it.on_timeout("payment")')
         if name in self.timeout_rules:
@@ -76,7 +116,23 @@ class ProcessManager(Subscriber, ProcessRules[S]):
         return self._registering(lambda it: self.timeout_rules.update({name: it}))
 
     def on_rejected(self, *commands: type, errors: Errors = Exception) -> Callable[[H], H]:
-        """Register the decorated function `(process, rejection)` for commands whose `decide` raises one of `errors`."""
+        """Register the decorated function as the handler of commands that their decider rejects.
+
+        It is called as `handler(process, rejection)` with a `Rejection`, must be synchronous, and returns nothing. A
+        command that fails without such a handler is retried, and then its event is parked.
+
+        Args:
+            *commands: The command types that the function handles.
+            errors: The exception class, or a tuple of them, with which `decide` rejects a command for good. By default,
+                any exception does.
+
+        Returns:
+            A decorator, which returns the function unchanged.
+
+        Raises:
+            ValueError: One of the types already has a handler.
+            TypeError: No type is given, or the function is async.
+        """
         self._check_new_types(commands, self.rejection_rules)
         rules = self.rejection_rules
         return self._registering(lambda it: rules.update(dict.fromkeys(commands, RejectionRule(it, errors))))
@@ -102,9 +158,24 @@ class ProcessManager(Subscriber, ProcessRules[S]):
         status: SubscriptionStatus | None = None,
         clock: Callable[[], datetime] = _now,
     ) -> None:
-        """As `Subscription.run`. `once` also fires the timeouts that are due when it starts.
+        """Deliver the store's events and the due timeouts to the handlers, until the task is cancelled.
 
-        `targets`: the other open stores to which commands are sent. `clock`: the time, for tests of timeouts.
+        Outages of the cluster and the key database are retried.
+
+        Args:
+            store: An open `Store`. With a `SyncStore`, pass this method to its `run` or `start`.
+            targets: The other open stores to which handlers send commands.
+            once: Whether to return after the events up to the current end, and the timeouts that are due at the start.
+            skip_deleted: Whether to log a warning and continue if unhandled events were deleted, or if a topic was
+                recreated.
+            status: The status that `moldau eventstore subscribe` serves over HTTP. Other callers omit it.
+            clock: A function that returns the current time, for tests of timeouts.
+
+        Raises:
+            EventsDeleted: Unhandled or parked events were deleted, and `skip_deleted` is false.
+            StoreError: A topic was recreated and `skip_deleted` is false, or the committed offsets are after the
+                topic's end.
+            ValueError: There is no event handler, or one is for a type that the store does not have.
         """
         self.check_types(store)
         store.parts.require_open()
@@ -130,7 +201,12 @@ class ProcessManager(Subscriber, ProcessRules[S]):
             )
 
     async def load(self, store: Store, id: str | UUID) -> Process[S] | None:
-        """A process as it is stored; None if it has not started."""
+        """Return a process as it is stored, or None if it has not started.
+
+        Args:
+            store: The open store whose events are handled.
+            id: The id of the process.
+        """
         store.parts.require_open()
         try:
             async with opened_sibling(store.parts.log, PROCESSES_SUFFIX, create=False) as log:

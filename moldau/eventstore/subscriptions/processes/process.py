@@ -15,7 +15,14 @@ C = TypeVar("C")
 
 
 class Sent(NamedTuple):
-    """A command for a stream. `to` is the topic of another store, or None."""
+    """A command that the handler of a process has sent with `Process.send`.
+
+    Attributes:
+        decider: The decider that decides the command.
+        stream: The stream that the command is for.
+        command: The command.
+        to: The topic of the store that handles it, or None for the process manager's own store.
+    """
 
     decider: Decider[Any, Any]
     stream: str
@@ -24,9 +31,14 @@ class Sent(NamedTuple):
 
 
 class Rejection(NamedTuple):
-    """A command whose `decide` raised. `error` is the exception's class name.
+    """A command that its decider rejected, as a handler of `ProcessManager.on_rejected` receives it.
 
-    `message` is its text; empty if one of the stores has `keys`, because it is stored and may quote personal values.
+    Attributes:
+        command: The command.
+        stream: The stream that it was sent to.
+        error: The name of the class of the exception that `decide` raised.
+        message: The exception's text. It is empty if one of the stores has `keys`, because it is stored and might quote
+            personal values.
     """
 
     command: Any
@@ -37,7 +49,18 @@ class Rejection(NamedTuple):
 
 @dataclass
 class Process(Generic[S]):
-    """One process. A handler changes or replaces `state`. `now` stays the same if a step has to be repeated."""
+    """One process of a `ProcessManager`, as its handlers receive it.
+
+    The methods only record what the handler decides. That takes effect after the handler has returned.
+
+    Attributes:
+        id: The id of the process.
+        state: Its state, which a handler may change or replace.
+        now: The time of the current step. Use it instead of the clock: it stays the same if the step is repeated.
+        timeouts: The times of its pending timeouts, by name.
+        commands: The commands that were sent with `send`.
+        finished: Whether `finish` was called.
+    """
 
     id: str
     state: S
@@ -47,13 +70,32 @@ class Process(Generic[S]):
     finished: bool = False
 
     def send(self, decider: Decider[C, Any], stream: str | UUID, command: C, *, to: str | None = None) -> None:
-        """Have a command handled, after the earlier ones. `to`: the topic of one of the manager's `targets`."""
+        """Send a command, which is handled once, after the commands that were sent before it.
+
+        Args:
+            decider: The decider that decides the command.
+            stream: The stream that the command is for.
+            command: The command.
+            to: The topic of one of the `targets` of `ProcessManager.run`. The default is the manager's own store.
+
+        Raises:
+            TypeError: The first argument is not a `Decider`.
+            ValueError: The stream name is empty or reserved.
+        """
         if not isinstance(decider, Decider):
             raise TypeError(f"send takes a decider, a stream and a command; got {type(decider).__name__} first")
         self.commands.append(Sent(decider, writable_stream(stream), command, to))
 
     def set_timeout(self, name: str, when: timedelta | datetime) -> None:
-        """Have the `on_timeout(name)` handler called once, at or after `when`. Replaces a timeout of that name."""
+        """Schedule one call of the handler that `ProcessManager.on_timeout` has registered for a name.
+
+        Args:
+            name: The name of the timeout. It replaces a pending timeout with the same name.
+            when: The earliest time of the call: a duration from `now`, or a `datetime` with a time zone.
+
+        Raises:
+            TypeError: `when` is neither of these.
+        """
         if isinstance(when, timedelta):
             when = self.now + when
         if not isinstance(when, datetime) or when.utcoffset() is None:
@@ -61,10 +103,17 @@ class Process(Generic[S]):
         self.timeouts[name] = when
 
     def cancel_timeout(self, name: str) -> None:
-        """Does nothing if it is not set."""
+        """Cancel a timeout, if it is pending.
+
+        Args:
+            name: The name of the timeout.
+        """
         self.timeouts.pop(name, None)
 
     def finish(self) -> None:
-        """End the process once this step's commands are handled. Its timeouts and later events are dropped."""
+        """End the process, so that its timeouts are cancelled and its later events are ignored.
+
+        The commands of this step, and their rejections, are still handled.
+        """
         self.finished = True
         self.timeouts.clear()

@@ -48,18 +48,40 @@ class ProcessRules(Generic[S]):
         self.encode_state(initial)
 
     def start(self, id: str = "process", *, now: datetime | None = None) -> Process[S]:
-        """A new process. Tests pass it to `apply`, `expire` and `reject`, which return the commands that it sends."""
+        """Return a new process, which a test can pass to `apply`, `expire` and `reject` without a store.
+
+        Args:
+            id: The id of the process.
+            now: Its time. The default is the current time.
+        """
         return Process(id, self._state_type(), now or datetime.now(UTC))
 
     def apply(self, process: Process[S], event: Any, *, stream: str | None = None) -> list[Sent]:
-        """Handle a `Recorded`, or a bare event of `stream`, which is the process id by default."""
+        """Call the handler of an event for one process, unless it is finished or the event has no handler.
+
+        Args:
+            process: The process, which is changed in place.
+            event: A `Recorded`, or just the event.
+            stream: The stream of an event that is not a `Recorded`. The default is the process id.
+
+        Returns:
+            The commands that the handler sent.
+        """
         if not isinstance(event, Recorded):
             event = Recorded(event, stream or process.id, 1, int(process.now.timestamp() * 1000), "", Position((0,)))
         rule = self.event_rules.get(type(event.event))
         return [] if rule is None or process.finished else self._call(rule.handler, process, event)
 
     def expire(self, process: Process[S], name: str) -> list[Sent]:
-        """Fire a timeout, if it is set."""
+        """Fire a timeout of a process if it is pending, and move the process's time forward to it.
+
+        Args:
+            process: The process, which is changed in place.
+            name: The name of the timeout.
+
+        Returns:
+            The commands that the handler sent.
+        """
         due = process.timeouts.pop(name, None)
         if due is None:
             return []
@@ -67,23 +89,58 @@ class ProcessRules(Generic[S]):
         return self._call(self._timeout_rule(name), process)
 
     def reject(self, process: Process[S], sent: Sent, error: Exception) -> list[Sent]:
-        """Handle the rejection of a command. Raises `error` if no handler is registered for it."""
+        """Call the `on_rejected` handler of a command, as if its decider had raised an exception.
+
+        Args:
+            process: The process, which is changed in place.
+            sent: The command, as `apply` or `expire` returned it.
+            error: The exception. It is raised if no handler is registered for it.
+
+        Returns:
+            The commands that the handler sent.
+        """
         if not self.handles(sent, error):
             raise error
         return self.apply_rejection(process, Rejection(sent.command, sent.stream, type(error).__name__, str(error)))
 
     def apply_rejection(self, process: Process[S], rejection: Rejection) -> list[Sent]:
+        """Call the `on_rejected` handler for a stored rejection.
+
+        For internal use.
+
+        Args:
+            process: The process, which is changed in place.
+            rejection: The rejected command and its error.
+
+        Returns:
+            The commands that the handler sent.
+
+        Raises:
+            LookupError: The command's type has no such handler.
+        """
         rule = self.rejection_rules.get(type(rejection.command))
         if rule is None:
             raise LookupError(f"{type(rejection.command).__name__} was rejected, and has no on_rejected handler")
         return self._call(rule.handler, process, rejection)
 
     def handles(self, sent: Sent, error: Exception) -> bool:
+        """Return whether an `on_rejected` handler is registered for a command and an exception.
+
+        For internal use.
+
+        Args:
+            sent: The command.
+            error: The exception that its decider raised.
+        """
         rule = self.rejection_rules.get(type(sent.command))
         return rule is not None and isinstance(error, rule.errors)
 
     def process_id(self, recorded: Recorded) -> str | None:
-        """The process that an event belongs to, if any."""
+        """Return the id of the process that an event belongs to, or None if the event is skipped.
+
+        Args:
+            recorded: The event.
+        """
         rule = self.event_rules.get(type(recorded.event))
         if rule is None:
             return None
@@ -91,14 +148,33 @@ class ProcessRules(Generic[S]):
         return None if found is None else text_of(found, "a process id")
 
     def encode_state(self, state: S) -> bytes:
-        """Raises TypeError unless the state reads back as it is."""
+        """Return a process's state as the JSON that is stored.
+
+        For internal use.
+
+        Args:
+            state: The state.
+
+        Raises:
+            TypeError: The state would not read back as it is.
+        """
         try:
             return self._json.encode(state)
         except JsonMismatch as error:
             raise TypeError(f"a process's state cannot be stored as {self._state_type.__name__}: {error}") from None
 
     def decode_state(self, data: bytes) -> S:
-        """Raises JsonMismatch, also if the type has lost a field: a renamed one would get its default."""
+        """Return the state that `encode_state` has written.
+
+        For internal use.
+
+        Args:
+            data: The stored JSON.
+
+        Raises:
+            JsonMismatch: The JSON does not fit the type, or has a field that the type has lost. A renamed field would
+                otherwise get its default.
+        """
         state = self._json.decode(data)
         current = self._json.encode(state)
         if current != data and not _has_fields(msgspec.json.decode(data), msgspec.json.decode(current)):
