@@ -40,7 +40,7 @@ def test_a_partition_goes_on_and_the_node_comes_back(side: ClusterSide, row: Row
 
 
 @pytest.mark.peer
-def test_also_under_a_controller_of_apache_kafka(tmp_path: Path) -> None:
+def test_a_failover_run_replaces_one_process_under_a_kafka_controller(tmp_path: Path) -> None:
     with closing(KafkaControlledSide("moldau", tmp_path)) as side:
         side.start()
         assert side.cluster.active_controller() == NODES + 1

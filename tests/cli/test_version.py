@@ -10,7 +10,7 @@ from moldau import __version__
 from moldau.cli.main import run
 
 
-def test_text_and_json(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_version_is_printed_in_each_output_format(capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["version"]) == 0
     assert capsys.readouterr().out.startswith(f"moldau {__version__} (Kafka protocol 4.3")
     assert run(["version", "--output", "json"]) == 0

@@ -91,7 +91,7 @@ def test_clients_are_quiet_unless_asked_to_debug() -> None:
         ({**OAUTH, "sasl.oauthbearer.method": "default"}, {**OAUTH, "sasl.oauthbearer.method": "default"}),
     ],
 )
-def test_javas_names(java: dict[str, str], ours: dict[str, str]) -> None:
+def test_java_setting_names_are_translated_to_librdkafka(java: dict[str, str], ours: dict[str, str]) -> None:
     assert from_java(java) == ours
 
 
@@ -114,7 +114,7 @@ def test_stores_that_need_a_jvm_are_refused(key: str) -> None:
         ("30600", ("localhost", 30600)),
     ],
 )
-def test_addresses(text: str, address: tuple[str, int]) -> None:
+def test_an_address_is_split_into_host_and_port(text: str, address: tuple[str, int]) -> None:
     assert split_address(text) == address
 
 

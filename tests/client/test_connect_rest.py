@@ -47,7 +47,7 @@ def client() -> Iterator[ConnectClient]:
     listener.close()
 
 
-def test_status(client: ConnectClient) -> None:
+def test_the_status_has_the_tasks_and_config_of_a_connector(client: ConnectClient) -> None:
     (found,) = client.connectors()
     assert found == client.connector("a b/c")
     assert (found.kind, found.failed, found.config) == ("sink", 1, {"topics": "t"})

@@ -44,7 +44,7 @@ EMBEDDED = [
         *("consumer.override.ssl.key.pem", "consumer.override.sasl.oauthbearer.client.secret"),
     ],
 )
-def test_secret_names(name: str) -> None:
+def test_secret_settings_are_hidden_unless_they_are_references(name: str) -> None:
     assert hide_value(name, JAAS) == "[hidden]"
     assert [hide_value(name, each) for each in ("", "${env:A}", "x${env:A}")] == ["", "${env:A}", "[hidden]"]
 

@@ -21,7 +21,7 @@ def test_records_of_one_key_are_records() -> None:
     assert (len(records), list(records[1:])) == (3, list(records)[1:])
 
 
-def test_rows_are_records() -> None:
+def test_row_records_behave_as_a_sequence_of_records() -> None:
     made = [SinkRecord("t", 0, offset, None, {"n": offset}) for offset in range(3)]
     records = RowRecords("t", Rows(("n",), [(0,), (1,), (2,)]), {TopicPartition("t", 0): 3}, made.__getitem__)
     assert list(records) == made

@@ -117,7 +117,7 @@ def user(served: Served, chromium: Chromium, cookies: Path, request: pytest.Fixt
         yield Visitor(opened, request.param, served.url)
 
 
-def test_a_topics_life(served: Served, user: Visitor) -> None:
+def test_a_topic_is_created_changed_and_deleted_from_the_browser(served: Served, user: Visitor) -> None:
     name, page = f"made-{user.suffix}", user.page
     user.open("topics")
     user.act("Create a topic", "Create", "was created", name=name, partitions="2", retention="7 d")
@@ -249,7 +249,7 @@ def test_a_stream_pauses_while_hidden_and_ends_with_the_session(served: Served, 
         expect(said).to_contain_text("the session has ended")
 
 
-def test_dark_stays_dark(served: Served, tab: Tab) -> None:
+def test_the_dark_theme_persists_across_pages(served: Served, tab: Tab) -> None:
     tab.page.goto(f"{served.url}/topics")
     tab.page.get_by_role("button", name="Light or dark").click()
     tab.page.goto(f"{served.url}/topics")

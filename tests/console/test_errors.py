@@ -24,13 +24,13 @@ from moldau.core.base.errors import CorruptData, ErrorCode, InvariantBroken, Kaf
         (confluent_kafka.KafkaException(confluent_kafka.KafkaError(-195, "no")), 503),
     ],
 )
-def test_every_kind(error: Exception, status: int) -> None:
+def test_known_errors_map_to_http_statuses(error: Exception, status: int) -> None:
     known = describe_error(error)
     assert known is not None
     assert known[0] == status
     assert "no" in known[1]
 
 
-def test_bugs_are_none() -> None:
+def test_programming_errors_have_no_description() -> None:
     assert describe_error(InvariantBroken("x")) is None
     assert describe_error(KeyError("x")) is None

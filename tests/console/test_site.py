@@ -5,7 +5,7 @@ from __future__ import annotations
 from moldau.console.site import ConsoleOptions, Site, address
 
 
-def test_markup_stays_text() -> None:
+def test_markup_in_a_message_is_escaped() -> None:
     site = Site([], ConsoleOptions(root="/k"))
     page = site.render("error.html", status=400, message="<script>alert(1)</script>", target=None)
     assert "<script>alert" not in page

@@ -35,7 +35,9 @@ def bootstrap(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         yield f"127.0.0.1:{broker.port}"
 
 
-def test_apply_diff_export(bootstrap: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_diff_export_and_apply_agree_on_the_declared_state(
+    bootstrap: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     file = tmp_path / "cluster.toml"
     file.write_text("[topics.orders]\npartitions = 2\n")
     options = ["-f", str(file), "-b", bootstrap]

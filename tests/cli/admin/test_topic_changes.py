@@ -21,7 +21,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     return made
 
 
-def test_alter(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_alter_sets_and_resets_topic_configs(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["topic", "alter", "a", "-X", "retention.ms=5", "--reset", "segment.ms"]) == Exit.OK
     assert cluster.orders == [("alter", "a", {"retention.ms": "5"}, ("segment.ms",), False)]
     shown = capsys.readouterr().out.splitlines()[1].split()
@@ -34,7 +34,9 @@ def test_alter(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None
     assert run(["topic", "alter", "a"]) == Exit.USAGE
 
 
-def test_add_partitions(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_add_partitions_needs_confirmation_or_a_dry_run(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(["topic", "add-partitions", "a", "-p", "5", "--dry-run"]) == Exit.OK
     assert run(["topic", "add-partitions", "a", "-p", "5", "--yes"]) == Exit.OK
     assert cluster.orders == [("add", "a", 5, True), ("add", "a", 5, False)]
@@ -42,7 +44,9 @@ def test_add_partitions(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]
     assert run(["topic", "add-partitions", "a", "-p", "5"]) == Exit.USAGE, "nobody to ask"
 
 
-def test_trim(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_trim_deletes_records_before_an_offset_or_a_time(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(["topic", "trim", "a", "--before", "-2", "--yes"]) == Exit.OK
     assert cluster.orders == [("trim", {("a", 1): 10})]
     assert capsys.readouterr().out.splitlines()[1].split() == ["a", "1", "0", "10", "10"]
@@ -55,7 +59,9 @@ def test_trim(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
     assert [row["records"] for row in json.loads(capsys.readouterr().out)] == [12]
 
 
-def test_offsets(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_offsets_shows_the_start_the_end_and_the_offset_of_a_time(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(["topic", "offsets", "a"]) == Exit.OK
     assert capsys.readouterr().out.splitlines()[2].split() == ["a", "1", "0", "12"]
     assert run(["topic", "offsets", "a:1", "--at", "1000"]) == Exit.OK
@@ -72,7 +78,9 @@ def test_offsets(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> No
         (["offsets", "zz"], Exit.NOT_FOUND),
     ],
 )
-def test_what_cannot_be(cluster: FakeCluster, arguments: list[str], code: Exit) -> None:
+def test_invalid_arguments_fail_without_changing_the_topic(
+    cluster: FakeCluster, arguments: list[str], code: Exit
+) -> None:
     assert run(["topic", *arguments]) == code
     assert cluster.orders == []
 

@@ -19,7 +19,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     return made
 
 
-def test_list(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_list_hides_internal_topics_unless_asked(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["topic", "list"]) == Exit.OK
     assert capsys.readouterr().out == "NAME  PARTITIONS  REPLICATION FACTOR\na              2                   2\n"
     assert run(["topic", "list", "--internal", "--output", "name"]) == Exit.OK
@@ -34,7 +34,9 @@ def test_list(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
     }
 
 
-def test_create(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_create_passes_its_options_or_the_broker_defaults(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(["topic", "create", "b", "c", "-p", "3", "-r", "1", "-X", "retention.ms=5"]) == Exit.OK
     assert cluster.orders == [("create", name, 3, 1, {"retention.ms": "5"}, False) for name in ("b", "c")]
     assert "b              3" in capsys.readouterr().out
@@ -57,7 +59,9 @@ def test_dry_runs_change_nothing(cluster: FakeCluster, capsys: pytest.CaptureFix
     assert "would delete a" in capsys.readouterr().err
 
 
-def test_describe(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_describe_shows_partitions_and_overridden_configs(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(["topic", "describe", "a"]) == Exit.OK
     shown = capsys.readouterr().out
     assert "Topic a  id id-of-a  replication factor 2\n  retention.ms=1000\n" in shown
@@ -92,6 +96,6 @@ def test_what_is_not_there(command: str, cluster: FakeCluster, capsys: pytest.Ca
     assert capsys.readouterr().err.startswith("error: topic nope does not exist\nhint: ")
 
 
-def test_delete_if_exists(cluster: FakeCluster) -> None:
+def test_delete_if_exists_accepts_a_missing_topic(cluster: FakeCluster) -> None:
     assert run(["topic", "delete", "nope", "--if-exists"]) == Exit.OK
     assert cluster.orders == []

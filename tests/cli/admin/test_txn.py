@@ -17,6 +17,8 @@ from moldau.cli.main import run
         (["list", "--longer-than", "soon"], "is not a duration"),
     ],
 )
-def test_wrong_usage(arguments: list[str], words: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_arguments_are_usage_errors_with_a_reason(
+    arguments: list[str], words: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(["txn", *arguments]) == Exit.USAGE
     assert words in capsys.readouterr().err

@@ -12,7 +12,7 @@ from moldau.cli.main import run
 from tests.support.brokers.in_process import InProcessBroker
 
 
-def test_there_and_back(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_each_kind_of_backup_can_be_restored(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     data = ["--data-dir", f"{tmp_path}/data"]
     with InProcessBroker(tmp_path / "data"):
         pass

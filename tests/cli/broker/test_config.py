@@ -120,7 +120,7 @@ def test_migrate_writes_a_file_that_validates(server: str, tmp_path: Path, capsy
         assert "has no effect" not in capsys.readouterr().err
 
 
-def test_migrate_reports(server: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_migrate_reports_a_verdict_for_each_setting(server: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["config", "migrate", server, "--report", "--output", "json"]) == Exit.OK
     rows = {row["key"]: row["verdict"] for row in json.loads(capsys.readouterr().out)}
     assert rows["num.io.threads"] == "left out"

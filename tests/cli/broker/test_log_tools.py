@@ -78,7 +78,7 @@ def test_dump_of_the_small_files(partition: Path, capsys: pytest.CaptureFixture[
     assert run(["log", "dump", str(partition / "notes.txt")]) == Exit.ERROR
 
 
-def test_verify_and_repair(partition: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_verify_finds_a_torn_batch_and_repair_truncates_it(partition: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["log", "verify", str(partition.parent)]) == Exit.OK
     segment = partition / f"{0:020d}.log"
     whole = segment.read_bytes()

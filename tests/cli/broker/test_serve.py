@@ -46,7 +46,9 @@ def test_without_anything_it_has_a_place(started: list[Mapping[str, str]]) -> No
     assert started == [{"log.dirs": default_data_dir()}]
 
 
-def test_files_and_variables(started: list[Mapping[str, str]], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_flags_override_variables_and_variables_override_files(
+    started: list[Mapping[str, str]], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     file = tmp_path / "server.properties"
     file.write_text("log.dirs=/from-file\nnum.partitions=2\ncompression.type=zstd\nbackground.threads=3\n")
     monkeypatch.setenv("KAFKA_NUM_PARTITIONS", "3")

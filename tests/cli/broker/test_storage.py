@@ -13,7 +13,9 @@ from moldau.cli.main import run
 ID = "AQEBAQEBAQEBAQEBAQEBAQ"
 
 
-def test_format_and_info(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_format_creates_the_directories_that_info_then_reports(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     where = ["-X", f"log.dirs={tmp_path}/a,{tmp_path}/b", "-X", "node.id=3"]
     assert run(["storage", "info", *where]) == Exit.NOT_FOUND
     capsys.readouterr()
@@ -44,7 +46,7 @@ def test_directories_that_are_nobodys(tmp_path: Path, capsys: pytest.CaptureFixt
     assert json.loads(capsys.readouterr().out)[0]["state"] == "missing"
 
 
-def test_random_ids(capsys: pytest.CaptureFixture[str]) -> None:
+def test_random_uuid_prints_a_new_id_each_time(capsys: pytest.CaptureFixture[str]) -> None:
     for _ in range(2):
         assert run(["storage", "random-uuid"]) == Exit.OK
     first, second = capsys.readouterr().out.split()

@@ -40,7 +40,7 @@ def quorum_of(*silent_ms: int) -> QuorumInfo:
     return QuorumInfo(1, 5, 9, (*replicas, QuorumNodeInfo(9, "dir", "observer", 9, 0, 60_000)))
 
 
-def test_info_and_brokers(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_info_and_brokers_name_the_controller(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["cluster", "info"]) == Exit.OK
     assert capsys.readouterr().out.splitlines()[0] == "Cluster cluster  controller 1"
     assert run(["cluster", "brokers", "--output", "json"]) == Exit.OK
@@ -48,7 +48,9 @@ def test_info_and_brokers(cluster: FakeCluster, capsys: pytest.CaptureFixture[st
     assert (first["id"], first["controller"], second["rack"], second["controller"]) == (1, True, "r", False)
 
 
-def test_health(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_health_fails_for_offline_and_under_replicated_partitions(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(["cluster", "health"]) == Exit.OK
     assert capsys.readouterr().out == "healthy  brokers 2  controller 1  partitions 1\n"
     cluster.held["t"] = topic(PartitionInfo(0, -1, (1,), ()), PartitionInfo(1, 2, (1, 2), (2,)))
@@ -133,7 +135,9 @@ def test_a_watch_outlasts_the_restart_of_the_broker_that_it_asks(
     assert run(["cluster", "health", "--watch"]) == Exit.DENIED  # waiting does not help
 
 
-def test_config(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_config_lists_the_settings_of_all_brokers_or_one(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(["cluster", "config"]) == Exit.OK
     assert [line.split() for line in capsys.readouterr().out.splitlines()[1:]] == [
         ["1", "log.dirs", "/data/1", "STATIC_BROKER_CONFIG"],

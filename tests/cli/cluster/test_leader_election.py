@@ -11,7 +11,9 @@ from tests.support.brokers.in_process import InProcessBroker
 from tests.support.cli.commands import Commands
 
 
-def test_selecting_partitions(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_elect_rejects_an_incomplete_or_unknown_partition_selection(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     with InProcessBroker(tmp_path) as broker:
         moldau = Commands(f"127.0.0.1:{broker.port}", capsys)
         moldau("topic create t -p 1")

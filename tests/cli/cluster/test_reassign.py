@@ -60,7 +60,7 @@ def test_a_broken_plan_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[st
     assert "plan.json: it names no partitions" in capsys.readouterr().err
 
 
-def test_nothing_begins_unasked(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_apply_needs_confirmation(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     plan = tmp_path / "plan.json"
     plan.write_text('{"partitions": [{"topic": "t", "partition": 0, "replicas": [1]}]}')
     assert run(["reassign", "apply", str(plan)]) == Exit.USAGE

@@ -20,7 +20,7 @@ from tests.support.cli.commands import Commands
 @pytest.mark.parametrize(
     ("text", "rate"), [("1", 1), ("50MB", 50_000_000), ("1.5k", 1500), ("2 MiB/s", 2 << 20), ("1G", 10**9)]
 )
-def test_rates(text: str, rate: int) -> None:
+def test_rates_are_parsed_with_decimal_and_binary_units(text: str, rate: int) -> None:
     assert RATE.convert(text, None, None) == rate
 
 

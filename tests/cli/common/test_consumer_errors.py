@@ -17,5 +17,5 @@ from moldau.cli.common.consumer_errors import affects_groupless_consumer
         (KafkaError._PARTITION_EOF, True),
     ],
 )
-def test_table(code: int, matters: bool) -> None:
+def test_group_errors_do_not_affect_a_consumer_without_a_group(code: int, matters: bool) -> None:
     assert affects_groupless_consumer(KafkaError(code)) is matters

@@ -38,7 +38,7 @@ from moldau.core.base.errors import KafkaError as Refused
         (KafkaError.TOPIC_ALREADY_EXISTS, Exit.ERROR),
     ],
 )
-def test_kafkas_codes(code: int, expected: Exit) -> None:
+def test_kafka_error_codes_map_to_exit_codes(code: int, expected: Exit) -> None:
     shown = describe_error(KafkaException(KafkaError(code, "the cause")))
     assert shown is not None
     assert (shown.code, shown.message) == (expected, "the cause")

@@ -59,13 +59,13 @@ def test_a_broken_file_is_a_usage_error(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("text", "pair"), [("a=b", ("a", "b")), ("a=b=c", ("a", "b=c")), (" a =", ("a", ""))])
-def test_key_value(text: str, pair: tuple[str, str]) -> None:
+def test_a_key_value_pair_is_split_at_the_first_equals_sign(text: str, pair: tuple[str, str]) -> None:
     assert KEY_VALUE.convert(text, None, None) == pair
     assert KEY_VALUE.convert(pair, None, None) == pair
 
 
 @pytest.mark.parametrize("text", ["", "a", "=b"])
-def test_no_key_value(text: Any) -> None:
+def test_a_pair_without_a_key_or_an_equals_sign_is_rejected(text: Any) -> None:
     with pytest.raises(click.BadParameter):
         KEY_VALUE.convert(text, None, None)
 
@@ -83,7 +83,7 @@ def test_a_files_name_may_be_any_bytes(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("seconds", ["0", "nan", "inf", "3601", "1e30"])
-def test_waiting_has_bounds(seconds: str) -> None:
+def test_a_timeout_out_of_range_is_rejected(seconds: str) -> None:
     assert "Invalid value for '--timeout'" in said("--timeout", seconds)
 
 

@@ -51,7 +51,7 @@ def test_an_object_in_a_table_is_json() -> None:
         ("table", "NAME       SIZE\na             1\nlong-name     -\n"),
     ],
 )
-def test_rows(form: str, expected: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_rows_are_printed_in_each_output_format(form: str, expected: str, capsys: pytest.CaptureFixture[str]) -> None:
     emit_rows(form, ("name", "size"), ROWS)
     assert capsys.readouterr().out == expected
 
@@ -60,7 +60,9 @@ def test_rows(form: str, expected: str, capsys: pytest.CaptureFixture[str]) -> N
     ("form", "expected"),
     [("json", '{\n  "name": "a"\n}\n'), ("ndjson", '{"name": "a"}\n'), ("name", "a\n"), ("table", "one\ntwo\n")],
 )
-def test_object(form: str, expected: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_object_is_printed_in_each_output_format(
+    form: str, expected: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     emit_object(form, {"name": "a"}, lambda: ["one", "two"])
     assert capsys.readouterr().out == expected
 

@@ -33,7 +33,7 @@ texts = st.text(st.characters(exclude_categories=("Cs",)), max_size=20)
 
 
 @given(name=texts, bootstrap=texts, settings=st.dictionaries(texts, texts, max_size=3))
-def test_any_text_survives(
+def test_any_text_in_a_profile_is_read_back_unchanged(
     name: str, bootstrap: str, settings: dict[str, str], tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     held = Profiles(name, {name: Profile(bootstrap, "", settings)})
@@ -68,7 +68,7 @@ def test_the_project_wins_and_is_looked_for_up_to_the_git_root(home: Path) -> No
         profile_files.active_profile(inner, "none")
 
 
-def test_nothing_anywhere(home: Path) -> None:
+def test_the_profile_is_empty_without_any_configuration(home: Path) -> None:
     assert profile_files.active_profile(home, None) == Profile()
 
 

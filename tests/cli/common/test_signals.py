@@ -28,7 +28,7 @@ def test_they_interrupt_inside_and_not_outside(number: signal.Signals) -> None:
         signal.signal(number, before)
 
 
-def test_nohup_holds() -> None:
+def test_an_ignored_sighup_stays_ignored() -> None:
     before = signal.signal(signal.SIGHUP, signal.SIG_IGN)
     try:
         with interrupted_by_signals():

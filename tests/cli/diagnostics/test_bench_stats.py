@@ -20,7 +20,7 @@ def test_quantiles_are_within_a_twentieth(values: list[float], share: float) -> 
     assert latencies.largest_us == max(values)
 
 
-def test_beyond_the_classes() -> None:
+def test_quantiles_handle_latencies_outside_the_buckets() -> None:
     latencies = LatencyHistogram()
     assert latencies.quantile_us(0.5) == 0
     latencies.add(1e12)
@@ -29,7 +29,7 @@ def test_beyond_the_classes() -> None:
     assert latencies.quantile_us(0.5) == 10
 
 
-def test_a_row() -> None:
+def test_a_result_row_has_rates_and_latencies() -> None:
     measured = BenchResult(records=1000, bytes=2_000_000, seconds=2.0)
     assert measured.row() == {
         "records": 1000,
@@ -48,5 +48,5 @@ def test_a_row() -> None:
     ("now", "rate", "done", "owed"),
     [(10.0, None, 0, 50), (11.0, 20.0, 0, 20), (11.0, 20.0, 15, 5), (11.0, 20.0, 30, 0), (99.0, 20.0, 0, 50)],
 )
-def test_what_is_due(now: float, rate: float | None, done: int, owed: int) -> None:
+def test_the_records_due_follow_the_rate_up_to_a_limit(now: float, rate: float | None, done: int, owed: int) -> None:
     assert records_due(10.0, now, rate, done, 50) == owed

@@ -63,12 +63,16 @@ def test_a_broker_that_is_not(answering: Callable[[bytes], str], capsys: pytest.
 
 
 @pytest.mark.parametrize("said", [b"", b"SSH-2.0\r\n", b"HTTP/1.1 200 OK\r\nContent-Type: text/html\r\n\r\n<html>"])
-def test_something_else(said: bytes, answering: Callable[[bytes], str], capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_server_that_is_not_a_broker_fails_the_check(
+    said: bytes, answering: Callable[[bytes], str], capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(["check", answering(said)]) == Exit.TIMEOUT
     assert "no broker answers" in capsys.readouterr().err
 
 
-def test_nobody(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_missing_listener_fails_the_check_with_a_hint(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     monkeypatch.setenv("MOLDAU_METRICS_LISTENER", f"0.0.0.0:{free_port()}")
     assert run(["check"]) == Exit.TIMEOUT
     assert "moldau.metrics.listener" in capsys.readouterr().err

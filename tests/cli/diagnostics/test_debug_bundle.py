@@ -38,7 +38,9 @@ def test_a_part_that_fails_leaves_the_others(monkeypatch: pytest.MonkeyPatch) ->
     assert json.loads(found["parts.json"])["c"].startswith("too long: only the end is included")
 
 
-def test_ends_of_logs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_tail_of_a_log_has_its_last_lines_with_bad_bytes_replaced(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(debug_bundle, "LOG_LINES", 2)
     (tmp_path / "log").write_bytes(b"one\ntwo\n\xff\n")
     assert tail(str(tmp_path / "log")) == "two\n\ufffd\n"

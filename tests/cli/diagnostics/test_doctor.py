@@ -26,7 +26,7 @@ def _looks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(doctor_cluster, "cluster", cluster)
 
 
-def test_both_by_default(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+def test_the_machine_and_the_cluster_are_checked_by_default(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     assert run(["doctor", "--data-dir", str(tmp_path)]) == Exit.OK
     assert capsys.readouterr().out.splitlines() == [
         f"warn     machine  {tmp_path}",
@@ -45,7 +45,7 @@ def test_one_of_them_and_how_strict() -> None:
     assert run(["doctor", "--cluster-only", "--machine-only"]) == Exit.USAGE
 
 
-def test_for_programs(capsys: pytest.CaptureFixture[str]) -> None:
+def test_json_output_has_the_status_of_each_check(capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["doctor", "--output", "json", "--write"]) == Exit.CHECK_FAILED
     rows = json.loads(capsys.readouterr().out)
     assert [(row["check"], row["status"]) for row in rows] == [("machine", "warn"), ("cluster", "fail")]

@@ -39,7 +39,7 @@ def connection(port: int) -> Connection:
     return Connection.build(f"127.0.0.1:{port}", "", timeout_s=1.0)
 
 
-def test_nobody_listens() -> None:
+def test_a_closed_port_fails_the_bootstrap_check() -> None:
     with refusing_port() as port:
         (found,) = cluster(connection(port), write=False)
     assert (found.check, found.status) == ("bootstrap", CheckStatus.FAIL)
@@ -52,7 +52,7 @@ def test_something_listens_that_is_no_kafka() -> None:
     assert (metadata.check, metadata.status) == ("metadata", CheckStatus.FAIL)
 
 
-def test_what_it_speaks(tmp_path: Path) -> None:
+def test_the_protocol_check_reports_features_or_is_skipped(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as broker:
         found = protocol(connection(broker.port))
         assert found.status is CheckStatus.OK
@@ -77,7 +77,7 @@ def dialled(host: str, port: int, timeout_s: float) -> str:
         ("::1", "localhost:9092,other:9092", CheckStatus.WARN),
     ],
 )
-def test_advertised_addresses(host: str, bootstrap: str, status: CheckStatus) -> None:
+def test_an_unusable_advertised_address_gets_a_hint(host: str, bootstrap: str, status: CheckStatus) -> None:
     (found,) = addresses([AdvertisedAddress(1, host, 9092)], bootstrap, 1.0, dialled)
     assert (found.status, bool(found.hint)) == (status, status is not CheckStatus.OK)
     assert found.found.startswith(f"broker 1 at {host}:9092")
@@ -120,7 +120,7 @@ def test_a_disk_that_is_full(tmp_path: Path) -> None:
     assert log_dirs(connection(broker.port)).status is CheckStatus.SKIPPED
 
 
-def test_what_is_local() -> None:
+def test_only_loopback_hosts_are_local() -> None:
     assert [is_local(host) for host in ("LocalHost", "127.1.2.3", "::1", "10.0.0.1", "kafka")] == [True] * 3 + [
         False
     ] * 2
@@ -159,7 +159,7 @@ def test_compaction_that_waits_for_a_replica() -> None:
     assert list(doctor_cluster.compaction(lagging, set())) == []
 
 
-def test_partitions() -> None:
+def test_leaderless_and_under_replicated_partitions_are_reported() -> None:
     (fine,) = partitions({"t": topic((1, [1], [1]))}, 1)
     assert (fine.status, fine.found) == (CheckStatus.OK, "1, all with a leader and in sync")
     leaderless, behind = partitions({"t": topic((-1, [1], [1]), (2, [1, 2], [2]))}, 2)
@@ -182,7 +182,9 @@ def test_long_lists_are_cut() -> None:
         (-90_000, 10, CheckStatus.FAIL, "90.0 s behind"),
     ],
 )
-def test_the_brokers_clock(after_ms: float, took_ms: float, status: CheckStatus, words: str) -> None:
+def test_the_clock_check_grades_the_skew_of_the_broker(
+    after_ms: float, took_ms: float, status: CheckStatus, words: str
+) -> None:
     found = skew(after_ms, took_ms)
     assert found.status is status
     assert found.found.startswith(words)

@@ -26,7 +26,7 @@ def test_what_they_come_to(findings: list[CheckResult], strict: bool, code: Exit
     assert exit_code(findings, strict=strict) == code
 
 
-def test_for_people() -> None:
+def test_text_output_shows_hints_and_a_summary() -> None:
     assert list(lines([FINE, POOR])) == [
         "ok       disk         large",
         "warn     descriptors  few",

@@ -60,11 +60,11 @@ def test_libraries_that_are_missing_or_slow(monkeypatch: pytest.MonkeyPatch) -> 
         (1024, resource.RLIM_INFINITY, CheckStatus.OK),
     ],
 )
-def test_descriptors(soft: int, hard: int, status: CheckStatus) -> None:
+def test_a_low_descriptor_limit_is_a_warning(soft: int, hard: int, status: CheckStatus) -> None:
     assert machine.descriptors(soft, hard).status is status
 
 
-def test_memory(tmp_path: Path) -> None:
+def test_little_available_memory_is_a_warning(tmp_path: Path) -> None:
     table = tmp_path / "meminfo"
     assert machine.memory(table).status is CheckStatus.SKIPPED
     table.write_text("MemTotal: 1000000 kB\nMemAvailable:     100000 kB\n")
@@ -83,11 +83,11 @@ def test_memory(tmp_path: Path) -> None:
         (1, CheckStatus.OK),
     ],
 )
-def test_the_clock(state: int | None, status: CheckStatus) -> None:
+def test_an_unsynchronized_clock_is_a_warning(state: int | None, status: CheckStatus) -> None:
     assert machine.clock(state).status is status
 
 
-def test_room_and_speed() -> None:
+def test_free_space_and_sync_time_are_graded() -> None:
     place = Path("/data")
     assert [machine.disk_space(place, free).status for free in (100 * GIB, 5 * GIB, GIB // 2)] == [
         CheckStatus.OK,
@@ -128,7 +128,7 @@ def test_a_slow_disk_is_not_measured_for_long(tmp_path: Path) -> None:
     ("kind", "status"),
     [("ext4", CheckStatus.OK), ("tmpfs", CheckStatus.WARN), ("nfs4", CheckStatus.WARN), ("", CheckStatus.SKIPPED)],
 )
-def test_file_systems(kind: str, status: CheckStatus) -> None:
+def test_tmpfs_and_nfs_are_warnings(kind: str, status: CheckStatus) -> None:
     assert machine.file_system(Path("/data"), kind).status is status
 
 
@@ -140,5 +140,5 @@ def test_the_sync_method_and_its_reason() -> None:
 
 
 @pytest.mark.parametrize(("count", "text"), [(0, "0 B"), (1023, "1023 B"), (1536, "1.5 KiB"), (50 * GIB, "50 GiB")])
-def test_sizes(count: int, text: str) -> None:
+def test_sizes_are_shown_in_binary_units(count: int, text: str) -> None:
     assert machine.size(count) == text

@@ -120,7 +120,7 @@ def test_a_line_without_a_time_counts_when_it_arrived(line: bytes) -> None:
         (b"\xff\xfe bytes", PLAIN),
     ],
 )
-def test_severities(line: bytes, expected: str) -> None:
+def test_the_severity_of_a_line_is_detected(line: bytes, expected: str) -> None:
     assert severity_of(line) == expected
 
 

@@ -31,7 +31,7 @@ def message(value: bytes | None = b"value", key: bytes | None = b"key", headers:
         ("plain \u00fc", "plain \u00fc".encode()),
     ],
 )
-def test_language(form: str, shown: bytes) -> None:
+def test_format_placeholders_expand_to_the_parts_of_a_record(form: str, shown: bytes) -> None:
     assert compile_format(form)(message(headers=[("a", b"1"), ("b", None)])) == shown
 
 
@@ -56,7 +56,7 @@ def test_any_text_is_a_format_or_a_value_error(form: str) -> None:
         pass
 
 
-def test_json() -> None:
+def test_json_uses_base64_for_bytes_that_are_not_text() -> None:
     odd = message(value=b"\xff", headers=[("a", b"1"), ("b", b"\xfe"), ("c", None)])
     assert as_json(odd) == {
         "topic": "topic",
@@ -70,7 +70,7 @@ def test_json() -> None:
     assert json.dumps(as_json(message(key=None)))
 
 
-def test_sink_format() -> None:
+def test_the_format_sink_writes_each_record_in_its_format() -> None:
     out = io.BytesIO()
     sink = FormatSink(out, r"%v,")
     sink.write([FakeMessage(value=b"a"), FakeMessage(value=b"b")])
@@ -82,7 +82,7 @@ def test_sink_format() -> None:
 
 
 @pytest.mark.parametrize("batches", [[], [1], [2, 3]])
-def test_sink_json_array(batches: list[int]) -> None:
+def test_the_json_sink_writes_one_array_for_any_batching(batches: list[int]) -> None:
     out = io.BytesIO()
     sink = JsonSink(out, as_list=True)
     for size in batches:

@@ -65,7 +65,7 @@ def test_what_fits_is_json_and_the_rest_stays(client: RegistryClient, capsys: py
     assert capsys.readouterr().err.count("not decoded") == 1
 
 
-def test_produce_and_consume(
+def test_lines_are_produced_with_a_schema_and_decoded_by_consume(
     registry: Api,
     held: FakeConnection,
     tmp_path: Path,

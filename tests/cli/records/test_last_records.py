@@ -45,7 +45,7 @@ def found(held: FakeTopic, count: int) -> list[int]:
         ("---------", 4, 0),
     ],
 )
-def test_table(offsets: str, count: int, start: int) -> None:
+def test_the_start_offset_counts_only_records(offsets: str, count: int, start: int) -> None:
     assert found(log(offsets), count) == [start]
 
 

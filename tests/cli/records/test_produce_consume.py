@@ -44,7 +44,9 @@ def type_in(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[bytes], None]
         yield give
 
 
-def test_produce(held: FakeConnection, type_in: Callable[[bytes], None], capsys: pytest.CaptureFixture[str]) -> None:
+def test_produce_sends_each_line_with_the_key_headers_and_partition(
+    held: FakeConnection, type_in: Callable[[bytes], None], capsys: pytest.CaptureFixture[str]
+) -> None:
     type_in(b"one\ntwo\n\nlast")
     assert run(["produce", "topic", "-k", "key", "-H", "a=b", "-p", "1"]) == Exit.OK
     assert held.producers[0].produced == [
@@ -113,7 +115,9 @@ def test_consume_ends_when_nobody_reads_it_any_more(held: FakeConnection, monkey
 
 
 @pytest.mark.parametrize("output", ["json", "ndjson"])
-def test_consume_as_json(output: str, held: FakeConnection, capsys: pytest.CaptureFixture[str]) -> None:
+def test_consume_prints_values_and_headers_as_json(
+    output: str, held: FakeConnection, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(["consume", "topic", "-n", "1", "--output", output]) == Exit.OK
     assert '"value":"a","headers":[{"key":"h","value":"1"}]' in capsys.readouterr().out
 
@@ -130,7 +134,7 @@ def test_consume_as_json(output: str, held: FakeConnection, capsys: pytest.Captu
         (["consume"], "TOPIC"),
     ],
 )
-def test_wrong_usage(
+def test_invalid_arguments_are_usage_errors_with_a_reason(
     arguments: list[str], problem: str, held: FakeConnection, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run(arguments) == Exit.USAGE

@@ -42,7 +42,9 @@ RECORD = Message(b"user-1", b"login\nfailed", [("source", b"web"), ("trace", Non
         ([], [], [("trace", "*")], False),
     ],
 )
-def test_filters(keys: list[str], values: list[str], headers: list[tuple[str, str]], passes: bool) -> None:
+def test_a_record_must_match_the_key_value_and_header_filters(
+    keys: list[str], values: list[str], headers: list[tuple[str, str]], passes: bool
+) -> None:
     keep = compile_filters(keys, values, headers)
     assert keep is not None
     assert keep(RECORD) is passes

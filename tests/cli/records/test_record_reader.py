@@ -72,7 +72,7 @@ def test_nothing_there_is_over_at_once() -> None:
         ("@99000", []),
     ],
 )
-def test_where_it_begins(start: str, expected: list[bytes]) -> None:
+def test_reading_begins_at_the_requested_offset_or_time(start: str, expected: list[bytes]) -> None:
     assert read(fake_connection(topic(4, 2)), start=start) == expected
 
 
@@ -231,7 +231,7 @@ def test_a_start_that_cannot_be_is_a_usage_error() -> None:
     assert error.value.code is Exit.USAGE
 
 
-def test_a_missing_topic() -> None:
+def test_a_missing_topic_raises_not_found() -> None:
     connection = fake_connection(FakeTopic(name="other"))
     with pytest.raises(NotFound, match="topic topic does not exist"):
         read(connection)

@@ -24,7 +24,9 @@ from tests.support.text_encodings import saved
         (["explain", "User:a", "peek", "topic", "t"], "peek is not a valid operation"),
     ],
 )
-def test_wrong_usage(arguments: list[str], words: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_arguments_are_usage_errors_with_a_reason(
+    arguments: list[str], words: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(["acl", *arguments]) == Exit.USAGE
     assert words in capsys.readouterr().err
 

@@ -33,7 +33,7 @@ def test_from_an_authority_to_a_renewed_certificate(tmp_path: Path) -> None:
     ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(site / "broker.pem")
 
 
-def test_what_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_names_hosts_and_lifetimes_are_rejected(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert cert(tmp_path, "issue", "x") == Exit.NOT_FOUND
     assert "moldau cert ca" in capsys.readouterr().err
     assert cert(tmp_path, "ca") == Exit.OK

@@ -17,6 +17,8 @@ from moldau.cli.main import run
         (["delete", "producer_byte_rate"], "select the quota entity"),
     ],
 )
-def test_wrong_usage(arguments: list[str], words: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_arguments_are_usage_errors_with_a_reason(
+    arguments: list[str], words: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(["quota", *arguments]) == Exit.USAGE
     assert words in capsys.readouterr().err

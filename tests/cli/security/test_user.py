@@ -70,10 +70,12 @@ def test_no_option_takes_a_secret() -> None:
         (["create", "a", "--mechanism", "PLAIN"], "Invalid value"),
     ],
 )
-def test_wrong_usage(arguments: list[str], words: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_arguments_are_usage_errors_with_a_reason(
+    arguments: list[str], words: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(["user", *arguments]) == Exit.USAGE
     assert words in capsys.readouterr().err
 
 
-def test_durations() -> None:
+def test_iso_durations_are_converted_to_milliseconds() -> None:
     assert (_ms(None), _ms("P2D"), _ms("PT1H30M")) == (-1, 172_800_000, 5_400_000)

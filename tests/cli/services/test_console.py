@@ -63,6 +63,6 @@ def test_programs_and_projections_may_have_names(started: list[tuple[Any, ...]])
         ["--idle", "0"],
     ],
 )
-def test_what_cannot_be(started: list[tuple[Any, ...]], wrong: list[str]) -> None:
+def test_invalid_options_do_not_start_the_console(started: list[tuple[Any, ...]], wrong: list[str]) -> None:
     assert run(["console", *wrong]) == Exit.USAGE
     assert started == []

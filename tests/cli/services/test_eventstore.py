@@ -113,7 +113,9 @@ def test_a_view_is_kept(
         (["project", "json:loads", "x:y", "--database", "sqlite://"], "json:loads is of type function, not Projection"),
     ],
 )
-def test_wrong_usage(arguments: list[str], words: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_arguments_are_usage_errors_with_a_reason(
+    arguments: list[str], words: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert words in said(capsys, Exit.USAGE, *arguments)[1]
 
 

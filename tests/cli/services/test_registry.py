@@ -19,7 +19,7 @@ def test_an_address_that_is_taken(tmp_path, capsys: pytest.CaptureFixture[str]) 
     assert f"the registry cannot listen on {listener}: " in capsys.readouterr().err
 
 
-def test_wrong_addresses(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_bad_listener_or_an_unreachable_broker_ends_the_registry(capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["registry", "--listener", "https://x"]) == Exit.USAGE
     with refusing_port() as port:
         assert run(["registry", "-b", str(port), "--timeout", "0.6"]) == Exit.TIMEOUT

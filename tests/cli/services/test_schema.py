@@ -76,7 +76,9 @@ def test_the_life_of_a_schema(url: str, capsys: pytest.CaptureFixture[str]) -> N
     said("get", "orders-value", code=Exit.NOT_FOUND)
 
 
-def test_wrong_usage(url: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_arguments_and_an_unreachable_registry_have_their_exit_codes(
+    url: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     (tmp_path / "x").write_text("{}")
     for arguments in (
         ["get"],

@@ -44,7 +44,7 @@ def test_a_reset_deletes_snapshots_too(tmp_path: Path, capsys: pytest.CaptureFix
     assert not state.exists()
 
 
-def test_describe(capsys: pytest.CaptureFixture[str]) -> None:
+def test_describe_prints_the_steps_of_a_program(capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["streams", "describe", "words_program:app"]) == Exit.OK
     assert "aggregate counts: n=count() by value" in capsys.readouterr().out
 

@@ -73,7 +73,7 @@ def topic(name: str) -> Any:
     return SimpleNamespace(name=name, topic_id="a+b/c", is_internal=False, partitions=partitions)
 
 
-def test_topics(fake: FakeAdmin, cluster: Admin) -> None:
+def test_topics_are_sorted_and_have_their_partitions(fake: FakeAdmin, cluster: Admin) -> None:
     fake.give("list_topics", SimpleNamespace(topics={"b": None, "a": None}, cluster_id="c"))
     fake.give("describe_topics", {"a": done(topic("a")), "b": done(topic("b"))})
     found = cluster.topics()
@@ -130,7 +130,7 @@ def test_orders_are_given_up_in_time(fake: FakeAdmin) -> None:
         Admin(Connection.build("x:1", "", "", {}, -1.0)).groups()
 
 
-def test_create_and_delete(fake: FakeAdmin, cluster: Admin) -> None:
+def test_create_and_delete_pass_the_topic_to_the_client(fake: FakeAdmin, cluster: Admin) -> None:
     fake.give("create_topics", {"a": done(None)})
     fake.give("delete_topics", {"a": done(None)})
     cluster.create_topic("a", 3, -1, {"retention.ms": "5"})
@@ -139,7 +139,7 @@ def test_create_and_delete(fake: FakeAdmin, cluster: Admin) -> None:
     assert (new[0].topic, new[0].num_partitions, new[0].config, names) == ("a", 3, {"retention.ms": "5"}, ["a"])
 
 
-def test_configs(fake: FakeAdmin, cluster: Admin) -> None:
+def test_topic_configs_are_sorted_and_have_their_sources(fake: FakeAdmin, cluster: Admin) -> None:
     def entry(value: str, source: ConfigSource) -> Any:
         return SimpleNamespace(value=value, source=source.value)
 
@@ -164,7 +164,7 @@ def test_offsets_leave_out_what_has_no_leader(fake: FakeAdmin, cluster: Admin) -
         cluster.offsets([("a", 0)], latest=False)
 
 
-def test_groups(fake: FakeAdmin, cluster: Admin) -> None:
+def test_groups_are_sorted_and_a_listing_error_is_raised(fake: FakeAdmin, cluster: Admin) -> None:
     def group(name: str) -> Any:
         return SimpleNamespace(
             group_id=name, state=ConsumerGroupState.PREPARING_REBALANCING, type=ConsumerGroupType.CLASSIC
@@ -196,7 +196,7 @@ def group_answer(state: ConsumerGroupState) -> Any:
     )
 
 
-def test_a_group(fake: FakeAdmin, cluster: Admin) -> None:
+def test_a_group_is_described_with_its_members_and_assignments(fake: FakeAdmin, cluster: Admin) -> None:
     fake.give("describe_consumer_groups", {"g": done(group_answer(ConsumerGroupState.STABLE))})
     found = cluster.group("g")
     assert (found.state, found.assignor, found.coordinator) == ("stable", "range", 1)
@@ -213,7 +213,7 @@ def test_a_group_that_is_not_there(fake: FakeAdmin, cluster: Admin) -> None:
         cluster.group("g")
 
 
-def test_committed(fake: FakeAdmin, cluster: Admin) -> None:
+def test_committed_omits_partitions_without_an_offset(fake: FakeAdmin, cluster: Admin) -> None:
     offsets = [TopicPartition("t", 0, 5), TopicPartition("t", 1, -1001)]
     fake.give("list_consumer_group_offsets", {"g": done(SimpleNamespace(topic_partitions=offsets))})
     assert cluster.committed("g") == {("t", 0): 5}
@@ -237,14 +237,14 @@ def test_changes_of_a_topic(fake: FakeAdmin, cluster: Admin) -> None:
     assert (new.topic, new.new_total_count, at.offset) == ("t", 4, 5)
 
 
-def test_description(fake: FakeAdmin, cluster: Admin) -> None:
+def test_the_description_sorts_brokers_and_allows_no_controller(fake: FakeAdmin, cluster: Admin) -> None:
     nodes = [SimpleNamespace(id=number, host="h", port=9092, rack=None) for number in (2, 1)]
     fake.give("describe_cluster", done(SimpleNamespace(cluster_id="c", controller=None, nodes=nodes)))
     found = cluster.description()
     assert (found.id, found.controller, [broker.id for broker in found.brokers]) == ("c", -1, [1, 2])
 
 
-def test_offsets_at(fake: FakeAdmin, cluster: Admin) -> None:
+def test_offsets_at_returns_minus_one_after_the_last_record(fake: FakeAdmin, cluster: Admin) -> None:
     fake.give("list_offsets", {TopicPartition("t", 0): done(SimpleNamespace(offset=-1))})
     assert cluster.offsets_at({("t", 0): 1000}) == {("t", 0): -1}
     assert cluster.offsets_at({}) == {}
@@ -265,7 +265,7 @@ def test_commit_and_delete_a_group(fake: FakeAdmin, cluster: Admin) -> None:
     cluster.delete_group("g")
 
 
-def test_broker_configs(fake: FakeAdmin, cluster: Admin) -> None:
+def test_broker_configs_have_their_sources(fake: FakeAdmin, cluster: Admin) -> None:
     entry = SimpleNamespace(value="1", source=ConfigSource.STATIC_BROKER_CONFIG.value)
     fake.give(
         "describe_configs", {admin_client.ConfigResource(admin_client.ResourceType.BROKER, "7"): done({"a": entry})}

@@ -50,7 +50,7 @@ def test_brokers_that_are_away() -> None:
     assert state.leaders == {("t", 0): 1}
 
 
-def test_operations() -> None:
+def test_authorized_operations_are_read_from_the_bit_field() -> None:
     assert is_authorized(1 << AclOperation.READ, AclOperation.READ)
     assert not is_authorized(1 << AclOperation.READ, AclOperation.WRITE)
     assert is_authorized(OPERATIONS_OMITTED, AclOperation.WRITE)

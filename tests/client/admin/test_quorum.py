@@ -92,7 +92,7 @@ def answering(monkeypatch: pytest.MonkeyPatch, answers: dict[type[Any], Any]) ->
     return made
 
 
-def test_log_directories(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_log_directories_are_collected_from_every_broker(monkeypatch: pytest.MonkeyPatch) -> None:
     topic = DescribeLogDirsTopic("t", [DescribeLogDirsPartition(0, 100), DescribeLogDirsPartition(1, 50)])
     result = DescribeLogDirsResult(0, "/d", [topic], total_bytes=1000, usable_bytes=700)
     fake = answering(monkeypatch, {DescribeLogDirsRequest: DescribeLogDirsResponse(results=[result])})
@@ -104,7 +104,7 @@ def test_log_directories(monkeypatch: pytest.MonkeyPatch) -> None:
         log_dirs.log_directories(CONNECTION)
 
 
-def test_quorum(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_quorum_lists_each_replica_with_its_role_and_lag(monkeypatch: pytest.MonkeyPatch) -> None:
     voter, behind = ReplicaState(1, b"\1" * 16, 90), ReplicaState(2, b"\2" * 16, 80)
     observer = ReplicaState(3, b"\3" * 16, 70)
     part = PartitionData(
@@ -153,7 +153,7 @@ def test_members_of_a_classic_group(monkeypatch: pytest.MonkeyPatch) -> None:
     ]
 
 
-def test_served_apis(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_supported_apis_include_unknown_keys(monkeypatch: pytest.MonkeyPatch) -> None:
     answering(monkeypatch, {})
     assert features.supported_apis(CONNECTION) == [
         ApiVersionRange(0, "Produce", 3, 13),
@@ -161,7 +161,7 @@ def test_served_apis(monkeypatch: pytest.MonkeyPatch) -> None:
     ]
 
 
-def test_a_consumer_group(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_consumer_protocol_group_is_described_with_its_members(monkeypatch: pytest.MonkeyPatch) -> None:
     assignment = Assignment([TopicPartitions(b"1" * 16, "b", [1, 0]), TopicPartitions(b"2" * 16, "a", [2])])
     members = [
         Member("m-1", member_epoch=3, subscribed_topic_names=["b", "a"], target_assignment=assignment, member_type=1),
@@ -183,7 +183,7 @@ def test_a_consumer_group(monkeypatch: pytest.MonkeyPatch) -> None:
         group_admin.describe_group(CONNECTION, "g", "consumer")
 
 
-def test_states_of_groups(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_group_states_are_listed_in_lower_case(monkeypatch: pytest.MonkeyPatch) -> None:
     listed = ListGroupsResponse(0, 0, [ListedGroup("g", "consumer", "Assigning", "consumer")])
     answering(monkeypatch, {ListGroupsRequest: listed})
     assert group_admin.group_states(CONNECTION) == {"g": "assigning"}

@@ -37,13 +37,13 @@ def answering(monkeypatch: pytest.MonkeyPatch, answer: Any) -> list[Any]:
 NOWHERE = Connection("localhost:1", {})
 
 
-def test_quotas_are_told(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_quotas_are_listed_with_their_entities(monkeypatch: pytest.MonkeyPatch) -> None:
     entry = EntryData([EntityData("user", None)], [ValueData("producer_byte_rate", 5.0)])
     answering(monkeypatch, DescribeClientQuotasResponse(entries=[entry]))
     assert quotas.quotas(NOWHERE) == [quotas.ClientQuota({"user": None}, "producer_byte_rate", 5.0)]
 
 
-def test_set_and_remove(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_altering_quotas_sets_values_and_removes_those_that_are_none(monkeypatch: pytest.MonkeyPatch) -> None:
     asked = answering(monkeypatch, AlterClientQuotasResponse())
     quotas.alter_quotas(NOWHERE, {"user": "a"}, {"producer_byte_rate": 5.0, "consumer_byte_rate": None})
     (entry,) = asked[0].entries

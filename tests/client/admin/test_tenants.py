@@ -30,7 +30,7 @@ SMALL = {"offsets.topic.num.partitions": "3", "transaction.state.log.num.partiti
     ("text", "size"),
     [("0B", 0), ("50GiB", 50 << 30), ("50GB", 5 * 10**10), ("1.5MiB", 3 << 19), ("1MB", 10**6), ("1TB", 10**12)],
 )
-def test_sizes(text: str, size: int) -> None:
+def test_sizes_round_trip_through_text(text: str, size: int) -> None:
     assert (parse_size(text), size_text(size)) == (size, text)
 
 

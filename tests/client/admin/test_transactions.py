@@ -34,7 +34,7 @@ def connection(broker: InProcessBroker) -> Connection:
     return Connection(f"{broker.host}:{broker.port}", {})
 
 
-def test_listed_and_described(wire: Wire, connection: Connection) -> None:
+def test_an_open_transaction_is_listed_and_described(wire: Wire, connection: Connection) -> None:
     topic, me = new_topic(wire), Producer(wire.call, new_name())
     me.begin()
     me.add(topic.name)

@@ -41,7 +41,7 @@ def test_a_user_from_the_first_password_to_the_last(broker: InProcessBroker) -> 
         users.users(admin, ["carol"])
 
 
-def test_tokens(broker: InProcessBroker) -> None:
+def test_a_token_is_created_listed_renewed_and_expired(broker: InProcessBroker) -> None:
     admin = connection(broker)
     made = users.create_token(admin, None, ["bob"], 7_200_000)
     assert (made.owner, made.renewers, made.longest_ms - made.issued_ms) == ("alice", ("bob",), 7_200_000)

@@ -26,7 +26,7 @@ from moldau.client.consumer.start_offset import StartKind, StartOffset, parse_st
         ("@2023-11-14", StartOffset(StartKind.TIME, int(datetime(2023, 11, 14).timestamp() * 1000))),
     ],
 )
-def test_parse(text: str, start: StartOffset) -> None:
+def test_start_offsets_are_parsed_from_names_numbers_and_times(text: str, start: StartOffset) -> None:
     assert parse_start(text) == start
 
 

@@ -29,11 +29,11 @@ def test_several_documents_and_none() -> None:
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize(("name", "text"), [("a.yaml", "a: größe\r\n"), ("a.toml", 'a = "größe"\r\n')])
-def test_any_encoding(name: str, text: str, encoding: str) -> None:
+def test_documents_are_read_in_utf8_and_utf16(name: str, text: str, encoding: str) -> None:
     assert read(name, text.encode(encoding)) == [{"a": "größe"}]
 
 
-def test_anchors_and_merges() -> None:
+def test_yaml_anchors_and_merges_are_resolved() -> None:
     text = "base: &base {a: 1, b: 2}\nmore: {<<: *base, b: 3}\n"
     assert read("a.yaml", text)[0]["more"] == {"a": "1", "b": "3"}
 
@@ -95,7 +95,7 @@ def test_tables_refuse_what_nobody_knows() -> None:
         DocumentTable({"a": 1}, "file").rows("a")
 
 
-def test_settings_are_texts() -> None:
+def test_settings_are_flattened_to_strings() -> None:
     found = texts({"a": {"b": True, "c": {"d": 1}}, "e": ["x", 2], "f": None}, "")
     assert found == {"a.b": "true", "a.c.d": "1", "e": "x,2"}
     with pytest.raises(InvalidDeclaration, match="a string or a number"):

@@ -16,7 +16,7 @@ def items(**document: Any) -> dict[Any, Any]:
     return wanted.items
 
 
-def test_everything() -> None:
+def test_every_kind_of_declaration_becomes_an_item() -> None:
     assert items(
         topics={
             "orders": {"partitions": 3, "config": {"retention.ms": 1000, "cleanup": {"policy": "compact"}}},

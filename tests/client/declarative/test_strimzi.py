@@ -71,7 +71,7 @@ def test_resources_of_several_clusters_are_not_mixed() -> None:
         wanted(text, "other")
 
 
-def test_passwords_of_secrets() -> None:
+def test_passwords_are_read_from_kubernetes_secrets() -> None:
     login = "{authentication: {type: scram-sha-512, password: {valueFrom: {secretKeyRef: {name: s, key: p}}}}}"
     secret = "apiVersion: v1\nkind: Secret\nmetadata: {name: s}\n"
     for data in ("data: {p: cGVuY2ls}", "stringData: {p: pencil}"):

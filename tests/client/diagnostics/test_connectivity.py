@@ -46,7 +46,7 @@ def test_a_cluster_that_is_well(tmp_path: Path) -> None:
         assert find_lasting_cause(to(broker.port)) is None
 
 
-def test_nobody_listens() -> None:
+def test_a_closed_port_is_a_cause_but_not_a_lasting_one() -> None:
     with refusing_port() as port:
         assert isinstance(find_cause(to(port)), NotListening)
         assert find_lasting_cause(to(port)) is None  # a broker may be starting again
@@ -63,7 +63,7 @@ def test_something_that_is_no_broker(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "accepts connections but does not respond to requests" in str(found)
 
 
-def test_a_wrong_password(tmp_path: Path) -> None:
+def test_a_wrong_password_is_found_as_the_cause(tmp_path: Path) -> None:
     jaas = 'PlainLoginModule required user_alice="secret";'
     settings = {
         "listeners": "SASL_PLAINTEXT://127.0.0.1:0",
@@ -122,7 +122,7 @@ def test_why_no_connection_opens() -> None:
         assert connect("127.0.0.1", listener.getsockname()[1], 1.0) == ""
 
 
-def test_a_full_disk(tmp_path: Path) -> None:
+def test_a_full_disk_is_found_as_a_lasting_cause(tmp_path: Path) -> None:
     disk = FullDisk()
     with InProcessBroker(tmp_path, files=disk) as broker:
         disk.full = True

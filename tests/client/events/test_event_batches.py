@@ -50,7 +50,7 @@ def test_records_of_other_writers_are_read() -> None:
     assert found == [EventRecord(5, 100, "a", 2, "", "", b""), EventRecord(6, 98, "", 0, "t", "", b"x" * 300)]
 
 
-def test_broken_records() -> None:
+def test_a_damaged_record_raises_corrupt_data() -> None:
     whole = bytearray(encode_events([("a", 2, [("opened", b"{}", b"")])], "id-1", 99))
     whole[61] = 0xFE
     with pytest.raises(CorruptData):

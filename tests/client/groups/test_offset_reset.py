@@ -39,7 +39,7 @@ NOW = 1_700_000_000_000
         ("-P99999999999999999999D", ResetTarget(ResetStrategy.TIME, 0)),
     ],
 )
-def test_parse(text: str, target: ResetTarget) -> None:
+def test_reset_targets_are_parsed_from_names_numbers_and_times(text: str, target: ResetTarget) -> None:
     assert parse_target(text, NOW) == target
 
 
@@ -49,7 +49,7 @@ def test_what_it_cannot_be(text: str) -> None:
         parse_target(text, NOW)
 
 
-def test_topics() -> None:
+def test_topic_selections_are_merged_and_validated() -> None:
     assert parse_topics(["a", "b:0,2", "b:1"]) == {"a": frozenset(), "b": frozenset({0, 1, 2})}
     for wrong in ("", ":0", "a:", "a:x", "a:-1"):
         with pytest.raises(ValueError, match="TOPIC"):
@@ -71,7 +71,7 @@ HELD = {("a", 0): OffsetBounds(10, 20, 15), ("a", 1): OffsetBounds(0, 0)}
         (ResetTarget(ResetStrategy.CURRENT), [12, 0]),
     ],
 )
-def test_plan(target: ResetTarget, news: list[int]) -> None:
+def test_the_plan_has_the_new_offset_of_each_partition(target: ResetTarget, news: list[int]) -> None:
     steps = plan(target, {("a", 0): 12}, HELD)
     assert [(step.topic, step.partition, step.current) for step in steps] == [("a", 0, 12), ("a", 1, None)]
     assert [step.new for step in steps] == news

@@ -82,7 +82,9 @@ def test_one_token_serves_many_connections(provider: Provider) -> None:
         (200, b"{}", "contains no access token"),
     ],
 )
-def test_no_token(provider: Provider, status: int, answer: bytes, says: str) -> None:
+def test_a_response_without_a_token_fails_the_login_and_hides_the_secret(
+    provider: Provider, status: int, answer: bytes, says: str
+) -> None:
     provider.status, provider.answer = status, answer
     with pytest.raises(LoginFailed, match=says) as refused:
         access_token(provider.settings())

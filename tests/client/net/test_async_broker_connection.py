@@ -35,7 +35,7 @@ def test_many_requests_are_under_way_at_once(tmp_path: Path, run: Callable[[Any]
         run(case(broker.port))
 
 
-def test_tls_and_sasl(tmp_path: Path) -> None:
+def test_a_login_works_over_tls_and_needs_a_trusted_certificate(tmp_path: Path) -> None:
     keys, trusted = tmp_path / "keys.pem", tmp_path / "trusted.pem"
     certificate = issued("broker", "127.0.0.1")
     keys.write_bytes(certificate.key + certificate.certificate)
@@ -98,7 +98,7 @@ async def _served(answers: list[bytes], case: Callable[[int], Awaitable[None]]) 
         await ended.wait()
 
 
-def test_ends_that_misbehave() -> None:
+def test_a_misbehaving_server_raises_the_matching_error() -> None:
     async def closes(port: int) -> None:
         with pytest.raises(Unreachable, match="closed the connection"):
             await AsyncBrokerConnection.open(("127.0.0.1", port), {}, 30)
@@ -125,7 +125,7 @@ def test_ends_that_misbehave() -> None:
     asyncio.run(_served([VERSIONS], is_silent))
 
 
-def test_nobody_there() -> None:
+def test_a_closed_port_raises_unreachable() -> None:
     with pytest.raises(Unreachable, match=r"no broker answers at 127\.0\.0\.1:1"):
         asyncio.run(AsyncBrokerConnection.open(("127.0.0.1", 1), {}, 30))
 

@@ -96,7 +96,7 @@ def test_certificates_that_nobody_trusts(tmp_path: Path) -> None:
             try_login(there, 30.0, {"security.protocol": "ssl", "ssl.ca.location": str(trusted)})
 
 
-def test_error_codes() -> None:
+def test_a_nonzero_error_code_raises_a_kafka_error() -> None:
     raise_for_error(0)
     with pytest.raises(KafkaError, match="not now") as raised:
         raise_for_error(15, "not now")
@@ -117,7 +117,7 @@ NO_APIS = struct.pack(">ihi", 1, 0, 0)
         ([VERSIONS, None], CorruptData),
     ],
 )
-def test_ends_that_misbehave(answers: list[bytes | None], error: type[Exception]) -> None:
+def test_a_misbehaving_server_raises_the_matching_error(answers: list[bytes | None], error: type[Exception]) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         thread = threading.Thread(target=_serve, args=(server, answers))
         thread.start()

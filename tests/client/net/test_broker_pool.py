@@ -31,7 +31,7 @@ def test_any_broker_and_each_by_its_id(connection: Connection) -> None:
             brokers.node(99)
 
 
-def test_nobody_there() -> None:
+def test_a_closed_port_raises_unreachable() -> None:
     with (
         BrokerPool(Connection.build("127.0.0.1:1", "")) as brokers,
         pytest.raises(Unreachable, match="no broker answers"),

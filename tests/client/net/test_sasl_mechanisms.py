@@ -14,7 +14,7 @@ from tests.support.brokers.ports import refusing_port
 from tests.support.security.sasl_logins import SETTINGS
 
 
-def test_without_login() -> None:
+def test_without_login_drops_sasl_settings_and_keeps_tls() -> None:
     given = {"security.protocol": "SASL_SSL", "sasl.username": "u", "sasl.password": "p", "ssl.ca.location": "/ca"}
     settings = without_login(Connection.build("host:1", "", "", given)).settings
     assert not any(key.startswith("sasl") for key in settings)

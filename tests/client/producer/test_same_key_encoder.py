@@ -33,7 +33,7 @@ def test_they_are_what_the_codec_writes(key: bytes, runs: list[list[bytes]]) -> 
 
 
 @pytest.mark.parametrize("size", [0, 1, 20_000])
-def test_a_whole_batch(size: int) -> None:
+def test_a_batch_with_the_maximum_record_count_reads_back(size: int) -> None:
     values = [bytes([number % 256]) * (size if number % 5000 == 0 else number % 3) for number in range(RECORDS_MAX)]
     found = read(SameKeyEncoder(b"k").write(0, values), RECORDS_MAX)
     assert found == [(place, 77, b"k", value, 0) for place, value in enumerate(values)]
@@ -46,6 +46,6 @@ def test_each_record_has_the_shared_headers() -> None:
     assert [(each.value, tuple(each.headers)) for each in batch.records()] == [(value, headers) for value in values]
 
 
-def test_many_lengths() -> None:
+def test_values_of_any_length_read_back() -> None:
     values = [b"x" * number for number in range(6000)]
     assert [each[3] for each in read(SameKeyEncoder(b"").write(0, values), len(values))] == values

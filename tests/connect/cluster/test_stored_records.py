@@ -66,7 +66,7 @@ def test_compaction_changes_nothing_that_runs() -> None:
         assert meaning(replayed(compacted)) == meaning(state), seed
 
 
-def test_the_stored_format() -> None:
+def test_records_in_the_stored_format_replay_to_the_cluster_state() -> None:
     log: list[TopicRecord] = [
         ("target-state-db", b'{"state":"STARTED","state.v2":"STARTED"}'),
         ("connector-db", b'{"properties":{"name":"db","password":"${env:DB}"}}'),

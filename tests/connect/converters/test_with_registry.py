@@ -199,7 +199,9 @@ def test_invalid_names_are_scrubbed_on_request(new: New, kind: str) -> None:
         ("JSON", {"object_additional_properties": "true"}, '1}},"title"', {"n": None, "price": Decimal("1.50")}),
     ],
 )
-def test_settings(registry: str, new: New, kind: str, settings: dict[str, str], shown: str, value: Any) -> None:
+def test_converter_settings_shape_the_registered_schema(
+    registry: str, new: New, kind: str, settings: dict[str, str], shown: str, value: Any
+) -> None:
     converter = new(kind, **settings)
     schema = _struct(n=Schema("int32", True, default=7), price=Schema("decimal", scale=2))
     assert converter.decode(converter.encode({"n": None, "price": Decimal("1.5")}, schema)).value == value
@@ -214,7 +216,9 @@ def test_settings(registry: str, new: New, kind: str, settings: dict[str, str], 
         ({"schema.registry.url": "http://a", "rule.executors": "x"}, "rule.executors is not a supported"),
     ],
 )
-def test_bad_settings(monkeypatch: pytest.MonkeyPatch, settings: dict[str, str], problem: str) -> None:
+def test_invalid_converter_settings_are_rejected(
+    monkeypatch: pytest.MonkeyPatch, settings: dict[str, str], problem: str
+) -> None:
     monkeypatch.delenv("MOLDAU_REGISTRY", raising=False)
     with pytest.raises(BadSettings, match=problem):
         create_converter("AvroConverter", settings)

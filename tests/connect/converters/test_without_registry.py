@@ -67,7 +67,7 @@ def test_every_type_comes_back(decimals: str) -> None:
         assert found.schema == infer_schema(ROW)
 
 
-def test_json_without_schema() -> None:
+def test_json_without_a_schema_writes_decimals_and_times_as_numbers() -> None:
     converter = JsonConverter({"schemas.enable": "false", "decimal.format": "NUMERIC"})
     written = converter.encode(ROW, None)
     assert written is not None
@@ -96,7 +96,7 @@ def test_plain_values_come_back(value: Any) -> None:
 
 
 @given(st.decimals(allow_nan=False, allow_infinity=False, places=3))
-def test_decimals_come_back(value: Decimal) -> None:
+def test_decimals_round_trip_through_json(value: Decimal) -> None:
     converter = JsonConverter({})
     assert converter.decode(converter.encode(value, None)).value == value
 
@@ -132,7 +132,7 @@ def test_decimals_as_numbers_keep_all_digits() -> None:
     assert type(found["rates"][0]) is float
 
 
-def test_text() -> None:
+def test_the_string_converter_uses_its_encoding() -> None:
     text = create_converter("org.apache.kafka.connect.storage.StringConverter", {})
     assert text.encode("Žofín", None) == "Žofín".encode()
     assert text.encode({"a": 1}, None) == b'{"a":1}'

@@ -9,7 +9,7 @@ import pytest
 from moldau.connect.files.file_system import OsLogFiles, why_not_text
 
 
-def test_kinds_of_files(tmp_path: Path) -> None:
+def test_stat_follows_links_to_files_but_not_to_directories(tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"text")
     (tmp_path / "folder").mkdir()
     (tmp_path / "link").symlink_to("file")
@@ -20,7 +20,7 @@ def test_kinds_of_files(tmp_path: Path) -> None:
     assert kinds == {"file": "file", "folder": "directory", "link": "file", "round": "other"}
 
 
-def test_reading(tmp_path: Path) -> None:
+def test_an_open_file_reports_its_size_and_reads_at_an_offset(tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"some text")
     files = OsLogFiles()
     handle = files.open(str(tmp_path / "file"))

@@ -34,7 +34,7 @@ def folder(tmp_path: Path) -> Path:
         ("{db,web}/?.log", ["db/b.log", "web/a.log"]),
     ],
 )
-def test_matches(folder: Path, pattern: str, found: list[str]) -> None:
+def test_a_pattern_finds_the_matching_files(folder: Path, pattern: str, found: list[str]) -> None:
     assert sorted(matches(OsLogFiles(), f"{folder}/{pattern}")) == [f"{folder}/{name}" for name in found]
 
 

@@ -43,7 +43,7 @@ def test_long_repetitions_come_out_whole(tmp_path: Path) -> None:
     files.close(handle)
 
 
-def test_a_glance(tmp_path: Path) -> None:
+def test_peek_returns_the_head_and_the_uncompressed_length(tmp_path: Path) -> None:
     (tmp_path / "a.gz").write_bytes(gzip.compress(CONTENT))
     found = peek_gzip(OsLogFiles(), str(tmp_path / "a.gz"))
     assert (found.head, found.length) == (CONTENT[:4096], len(CONTENT))

@@ -63,7 +63,7 @@ def test_a_held_event_whose_line_end_was_passed_over_is_not_lost() -> None:
     assert joiner.overdue(1000) == [second]
 
 
-def test_lines_in_pieces() -> None:
+def test_a_block_is_split_into_pieces_at_line_ends() -> None:
     block = LineBlock("a", "g", b"one\r\ntwo\n\nfour\n", 10)
     assert [(piece.start, piece.data, list(texts)) for piece, texts in lines_of(block, 3)] == [
         (10, b"one\r\ntwo\n\n", ["one", "two", ""]),

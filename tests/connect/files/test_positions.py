@@ -12,7 +12,7 @@ from moldau.connect.files.positions import CHECKSUM_BYTES, LineBlock, position_h
 
 
 @given(st.binary(max_size=50), st.integers(0, 1 << 60), st.booleans())
-def test_headers_come_back(value: bytes, start: int, newline: bool) -> None:
+def test_a_position_round_trips_through_its_header(value: bytes, start: int, newline: bool) -> None:
     end = start + len(value) + newline
     found = position_of("key", value, position_header("g-1", start, end), 5)
     assert found is not None

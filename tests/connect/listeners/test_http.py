@@ -53,7 +53,7 @@ def test_the_fields_of_an_object_and_of_its_parsed_message() -> None:
     ]
 
 
-def test_tokens_over_https(tmp_path: Path) -> None:
+def test_https_accepts_only_the_configured_bearer_tokens(tmp_path: Path) -> None:
     site = Site(tmp_path)
     tls = ssl.create_default_context(cafile=site.ca)
     with listening(HttpSource, "https", tokens="old, new", ssl_keystore_location=site.broker) as listener:

@@ -157,7 +157,7 @@ def test_a_record_that_a_transform_makes_too_large_is_split(rig: ConnectRig) -> 
 
 
 @pytest.mark.slow
-def test_transforms_apply(rig: ConnectRig) -> None:
+def test_transforms_apply_to_received_messages(rig: ConnectRig) -> None:
     port = free_port()
     redact = {"transforms": "redact", "transforms.redact.type": "Redact", "transforms.redact.patterns": "email,card"}
     with rig.worker() as worker:

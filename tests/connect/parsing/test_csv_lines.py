@@ -14,7 +14,7 @@ from tests.support.line_parsers import AT, parser_of, value_of_line
 TYPED = {"parser": "csv", "parser.csv.columns": "time,level,message,took:float,n:int"}
 
 
-def test_columns_with_types() -> None:
+def test_columns_are_converted_to_their_declared_types() -> None:
     expected = {"timestamp": AT, "severity": "warning", "message": 'a, "b"', "took": 0.5, "n": None}
     expected |= {"time": "2026-11-24 14:49:01", "level": "WARN"}
     assert value_of_line(TYPED, '2026-11-24 14:49:01,WARN,"a, ""b""",0.5,') == expected
@@ -62,6 +62,6 @@ def test_it_reads_what_the_csv_module_writes(setting: str, delimiter: str, quote
 @pytest.mark.parametrize(
     ("name", "text"), [("columns", "a,a"), ("columns", "a:date"), ("delimiter", "||"), ("quote", ",")]
 )
-def test_bad_settings(name: str, text: str) -> None:
+def test_invalid_csv_settings_are_rejected(name: str, text: str) -> None:
     with pytest.raises(BadSettings, match=f"parser.csv.{name}"):
         parser_of({"parser": "csv", f"parser.csv.{name}": text})

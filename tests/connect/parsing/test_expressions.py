@@ -68,7 +68,7 @@ def test_a_text_of_another_type_goes_to_the_next_pattern() -> None:
         ("JAVASTACKTRACEPART", "at a.b.C$D.run(C.java:12)", "at home"),
     ],
 )
-def test_named_patterns(name: str, good: str, bad: str) -> None:
+def test_named_grok_patterns_match_only_valid_text(name: str, good: str, bad: str) -> None:
     assert grok(f"^%{{{name}:it}}$", good)["it"] == good
     assert grok(f"^%{{{name}:it}}$", bad) is None
 

@@ -41,7 +41,7 @@ def test_a_directive_as_it_is_in_the_configuration() -> None:
     assert parsed(directive, line.replace("502", "bad")) is None
 
 
-def test_escape_json() -> None:
+def test_a_format_with_json_escaping_is_unescaped() -> None:
     log_format = (
         """escape=json '{"at":$msec,"agent":"$http_user_agent","user":"$remote_user","s":"$upstream_status"}'"""
     )
@@ -73,6 +73,6 @@ def test_where_a_variable_ends(log_format: str, line: str, fields: dict[str, Any
     ("log_format", "why"),
     [("main", "no variable"), ("escape=xml '$a'", "unknown escape"), ("log_format a '$a", "must be")],
 )
-def test_bad_formats(log_format: str, why: str) -> None:
+def test_invalid_log_formats_are_rejected(log_format: str, why: str) -> None:
     with pytest.raises(BadSettings, match=why):
         parsed(log_format, "")

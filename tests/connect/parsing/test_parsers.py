@@ -97,7 +97,7 @@ REQUEST = {
         (ACCESS.partition(' "https')[0], {"referrer": None, "agent": None}),
     ],
 )
-def test_access_logs(line: str, more: dict[str, Any]) -> None:
+def test_access_log_lines_are_parsed_into_fields(line: str, more: dict[str, Any]) -> None:
     for name in ("nginx", "apache", "auto"):
         assert parsed(name, line) == COMMON | REQUEST | more
 
@@ -109,7 +109,7 @@ def test_a_request_that_is_none() -> None:
     assert (found["message"], found["size"], found["agent"], found["user"]) == (r"\x16\x03 \"", 0, None, None)
 
 
-def test_error_logs() -> None:
+def test_error_log_lines_are_parsed_into_fields() -> None:
     line = (
         '2026/11/24 14:49:01 [error] 12#34: *5 open() "/srv/x" failed (2: No such file or directory), '
         'client: 192.0.2.1, server: example.org, request: "GET /x, y HTTP/1.1", host: "example.org"'
@@ -167,7 +167,7 @@ def test_error_logs() -> None:
         ),
     ],
 )
-def test_syslog(line: str, value: dict[str, Any]) -> None:
+def test_syslog_lines_are_parsed_into_fields(line: str, value: dict[str, Any]) -> None:
     assert parsed("syslog", line) == parsed("auto", line) == COMMON | {"host": "mail"} | value
 
 

@@ -26,11 +26,11 @@ from tests.support.line_parsers import parser_of
         (True, None),
     ],
 )
-def test_levels(level: object, severity: str | None) -> None:
+def test_level_names_and_numbers_map_to_severities(level: object, severity: str | None) -> None:
     assert severity_of_level(level) == severity
 
 
-def test_numbers_of_protocols() -> None:
+def test_syslog_priorities_and_http_statuses_map_to_severities() -> None:
     assert [severity_of_priority(priority) for priority in (0, 11, 165)] == ["critical", "error", "info"]
     assert [severity_of_status(status) for status in ("200", "404", "503")] == ["info", "warning", "error"]
 

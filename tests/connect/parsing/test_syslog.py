@@ -39,7 +39,7 @@ def test_text_before_a_colon_is_not_always_a_tag(host: str, text: str) -> None:
 
 
 @pytest.mark.parametrize("tag", ["(sd-pam)", "/usr/sbin/cron", "-bash", "user@7.service", "7zip"])
-def test_unusual_tags(tag: str) -> None:
+def test_an_unusual_tag_becomes_the_app(tag: str) -> None:
     assert value_of_line(SYSLOG, f"<134>Nov 24 14:49:01 gate {tag}[7]: up")["app"] == tag
 
 

@@ -40,7 +40,7 @@ def read(form: str, text: object) -> int | None:
         ("%F %T %Z", "2026-11-24 14:49:01 IST", None),
     ],
 )
-def test_formats(form: str, text: object, expected: int | None) -> None:
+def test_a_time_format_reads_only_matching_text(form: str, text: object, expected: int | None) -> None:
     assert read(form, text) == expected
 
 

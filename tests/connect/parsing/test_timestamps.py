@@ -47,7 +47,7 @@ NOW = ms("2026-11-24T15:00")
         ("", None),
     ],
 )
-def test_times(text: str, moment: str | None) -> None:
+def test_common_timestamp_forms_are_parsed(text: str, moment: str | None) -> None:
     times = TimestampParser(UTC, lambda: NOW)
     assert [times.read(text), times.read(text)] == [None if moment is None else ms(moment)] * 2
 

@@ -76,7 +76,9 @@ def responder() -> Iterator[Responder]:
         (501, "NotImplemented", StoreRejected, "s3.conditional.writes"),
     ],
 )
-def test_errors(responder: Responder, status: int, code: str, error: type[Exception], text: str) -> None:
+def test_s3_error_responses_map_to_store_errors(
+    responder: Responder, status: int, code: str, error: type[Exception], text: str
+) -> None:
     responder.status, responder.code = status, code
     with pytest.raises(error, match=text):
         responder.bucket({}).replace("a", b"", None)

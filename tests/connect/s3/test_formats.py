@@ -63,7 +63,7 @@ def test_json_lines_keep_numbers_and_are_compressed() -> None:
 
 
 @pytest.mark.parametrize(("separator", "content"), [("\\r\\n", b"a\r\n\xff\r\n"), (" ", b"a \xff "), ("", b"a\xff")])
-def test_bytes(separator: str, content: bytes) -> None:
+def test_byte_values_are_written_with_the_separator(separator: str, content: bytes) -> None:
     settings = {"format.class": "ByteArrayFormat", "format.bytearray.separator": separator}
     assert written(records_of(["a", b"\xff"]), settings) == {f"{STEM}.bin": content}
 

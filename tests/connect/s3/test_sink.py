@@ -109,7 +109,7 @@ def test_a_setting_is_rejected_by_name(name: str, value: str, more: dict[str, st
         ({**BY_FIELD, "partition.field.name": "ok,app"}, {"ok": True}, "ok=true/app=__HIVE_DEFAULT_PARTITION__"),
     ],
 )
-def test_directories(settings: dict[str, str], value: Any, directory: str) -> None:
+def test_the_partitioner_chooses_the_directory(settings: dict[str, str], value: Any, directory: str) -> None:
     assert list(written(records_of([value], 42), settings)) == [f"topics/logs/{directory}/logs+0+0000000042.json"]
 
 

@@ -32,7 +32,7 @@ def parameters(url: str, **login: object) -> dict[str, str]:
         ),
     ],
 )
-def test_addresses_of_postgresql(url: str, expected: dict[str, str]) -> None:
+def test_postgresql_urls_become_connection_parameters(url: str, expected: dict[str, str]) -> None:
     assert parameters(url) == expected
 
 
@@ -94,7 +94,7 @@ def test_a_login_is_in_one_place() -> None:
         parse_address("jdbc:sqlite:/a.db", "ann")
 
 
-def test_addresses_of_sqlite() -> None:
+def test_sqlite_urls_become_file_paths() -> None:
     assert parse_address("jdbc:sqlite:/var/my shop%20.db") == SQLiteAddress("/var/my shop%20.db")
     assert parse_address("sqlite:////var/my%20shop.db") == SQLiteAddress("/var/my shop.db")
     assert parse_address("sqlite:///shop.db") == SQLiteAddress("shop.db")

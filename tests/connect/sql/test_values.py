@@ -41,7 +41,9 @@ NOON = datetime(2026, 3, 1, 12, tzinfo=UTC)
         (ColumnKind.OTHER, ["a-uuid", [1, 2], {"a": 1}], ["a-uuid", [1, 2], '{"a":1}']),
     ],
 )
-def test_values_that_fit(kind: ColumnKind, given: list[Any], expected: list[Any]) -> None:
+def test_values_are_converted_to_the_kind_of_their_column(
+    kind: ColumnKind, given: list[Any], expected: list[Any]
+) -> None:
     found = list(convert(kind, given))
     assert found == expected
     assert list(map(type, found)) == list(map(type, expected))
@@ -92,7 +94,7 @@ def test_long_values_are_shortened_in_errors() -> None:
         (postgresql.ARRAY(sa.Text()), ColumnKind.OTHER),
     ],
 )
-def test_kinds_of_columns(column: sa.types.TypeEngine[Any], kind: ColumnKind) -> None:
+def test_sql_types_map_to_column_kinds(column: sa.types.TypeEngine[Any], kind: ColumnKind) -> None:
     assert kind_of(column) is kind
 
 

@@ -75,7 +75,9 @@ def test_by_default_it_posts_a_plain_json_array(server: WebServer) -> None:
         ({"batch_max_bytes": "8"}, [b'["a"]', b"[[1]]"]),
     ],
 )
-def test_formats_and_sizes(server: WebServer, more: dict[str, str], bodies: list[bytes]) -> None:
+def test_request_bodies_follow_the_format_and_size_settings(
+    server: WebServer, more: dict[str, str], bodies: list[bytes]
+) -> None:
     Delivery(sink(server, **more)).run(records_of("a", [1]))
     assert [each.body for each in server.requests] == bodies
     assert server.requests[0].headers["Content-Encoding"] == more.get("compression_type")
@@ -179,7 +181,7 @@ def test_another_web_page_is_reported(server: WebServer, body: bytes, reported: 
     assert Delivery(sink(server)).run(records_of(1, 2)).sink.counts.get("web_page_responses", 0) == reported
 
 
-def test_max_retries(server: WebServer) -> None:
+def test_the_task_fails_after_max_retries(server: WebServer) -> None:
     server.respond = lambda _: Reply(500)
     with pytest.raises(ConnectorTaskFailed, match=r"max\.retries=2"):
         Delivery(sink(server, max_retries="2")).run(records_of(1))
@@ -206,7 +208,7 @@ def test_a_bad_setting_is_rejected_by_name(given: dict[str, str]) -> None:
 
 
 @pytest.mark.parametrize("form", ["PEM", "PKCS12", pytest.param("JKS", marks=pytest.mark.prove)])
-def test_mutual_tls(tmp_path: Path, form: str) -> None:
+def test_a_client_certificate_is_loaded_from_each_store_format(tmp_path: Path, form: str) -> None:
     site = Site(tmp_path)
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=site.ca)
     context.load_cert_chain(site.broker)

@@ -37,5 +37,5 @@ def test_our_own_pages_may_ask(headers: dict[str, str]) -> None:
         {"host": "localhost:8080", "sec-fetch-site": "same-site"},
     ],
 )
-def test_others_may_not(headers: dict[str, str]) -> None:
+def test_a_post_from_another_host_or_site_is_rejected(headers: dict[str, str]) -> None:
     assert GUARD.rejection_reason("POST", headers) != ""

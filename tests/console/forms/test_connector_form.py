@@ -20,7 +20,7 @@ from moldau.console.forms.connector_form import config_of, fields, is_secret, re
         ("topics", "tokens", False),
     ],
 )
-def test_what_is_secret(name: str, value: str, secret: bool) -> None:
+def test_secret_settings_are_recognized_and_hidden(name: str, value: str, secret: bool) -> None:
     assert is_secret(name, value) is secret
     assert redacted_config({name: value}) == {name: "hidden" if secret else value}
 

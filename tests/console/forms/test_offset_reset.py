@@ -26,7 +26,7 @@ NOW_MS = 1_700_000_000_000
         ("offset", "17", ResetTarget(ResetStrategy.OFFSET, 17)),
     ],
 )
-def test_targets(kind: str, value: str, target: ResetTarget) -> None:
+def test_form_fields_become_a_reset_target(kind: str, value: str, target: ResetTarget) -> None:
     assert target_of(kind, value, NOW_MS) == target
     assert kind in KINDS
 

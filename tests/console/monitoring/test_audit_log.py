@@ -17,7 +17,7 @@ def line(kind: str, **data: Any) -> bytes:
     ).encode()
 
 
-def test_kinds_of_events() -> None:
+def test_each_kind_of_audit_event_is_parsed() -> None:
     found = parse_event(
         7, line("authentication", principal="User:a", host="h", mechanism="PLAIN", result="failure", reason="no")
     )

@@ -171,7 +171,7 @@ def test_streams_timelines_and_parked_events(team: Team) -> None:
 
 
 @pytest.mark.slow
-def test_masking_rules_apply(team: Team, tmp_path: Path) -> None:
+def test_masking_rules_apply_to_event_store_pages(team: Team, tmp_path: Path) -> None:
     rules = tmp_path / "rules"
     rules.write_text('[[mask]]\ntopics = ["*"]\nvalue = ["text", "member"]\nheaders = ["moldau.metadata"]\n')
     with console(team, rules=str(rules)) as web:
@@ -237,7 +237,7 @@ def test_a_scan_is_bounded_and_can_be_continued(monkeypatch: pytest.MonkeyPatch)
 
 @pytest.mark.prove
 @pytest.mark.peer
-def test_on_apache_kafka(tmp_path: Path) -> None:
+def test_event_store_pages_work_on_apache_kafka(tmp_path: Path) -> None:
     requirements.need_peer()
     with peer.ApacheKafka(tmp_path) as kafka:
         connection = connection_to(kafka.port)
@@ -254,7 +254,7 @@ def test_on_apache_kafka(tmp_path: Path) -> None:
 
 
 @pytest.mark.interop
-def test_in_a_browser(chromium: Chromium, tmp_path: Path) -> None:
+def test_a_parked_event_is_replayed_from_the_browser(chromium: Chromium, tmp_path: Path) -> None:
     with (
         InProcessBroker(tmp_path / "data", {"group.initial.rebalance.delay.ms": "0"}) as broker,
         Console(tmp_path, ["-b", f"127.0.0.1:{broker.port}"]) as running,

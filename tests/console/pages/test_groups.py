@@ -13,7 +13,7 @@ def test_the_furthest_behind_first(full: Full) -> None:
     assert "As of" in page.text
 
 
-def test_filters(full: Full) -> None:
+def test_groups_are_filtered_by_name_and_state(full: Full) -> None:
     assert "billing" in full.web.get("/groups?q=BILL&state=empty").text
     assert "No group matches." in full.web.get("/groups?q=not-one").text
     assert "No group matches." in full.web.get("/groups?state=stable&q=billing").text

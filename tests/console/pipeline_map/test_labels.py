@@ -26,5 +26,5 @@ def test_control_characters_are_made_visible() -> None:
     ("value", "text"),
     [(0, "0"), (0.01, "0.1"), (2.54, "2.5"), (7, "7"), (9.97, "10"), (999.6, "1.0k"), (12_345, "12k"), (2**63, "9E")],
 )
-def test_compact_numbers(value: float, text: str) -> None:
+def test_numbers_are_shortened_with_a_suffix(value: float, text: str) -> None:
     assert compact(value) == text

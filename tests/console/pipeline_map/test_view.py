@@ -73,7 +73,7 @@ def names(cards: list[NodeCard]) -> str:
         ({"problems": True, "focus": "group:billing"}, "", ""),
     ],
 )
-def test_filters(wanted: dict[str, Any], drawn: str, listed: str) -> None:
+def test_filters_select_the_nodes_of_the_map(wanted: dict[str, Any], drawn: str, listed: str) -> None:
     found = shown(**wanted)
     assert (names(found.cards), names(found.loose_topics), found.omitted) == (drawn, listed, 0)
     assert found.troubled[0].node.name == "warehouse"

@@ -30,7 +30,7 @@ def shown(value: bytes | None, mask: TopicMask = TopicMask(), key: bytes | None 
         (b"[" * 100_000, "text", "[" * 100_000),
     ],
 )
-def test_kinds(data: bytes, kind: str, value: object) -> None:
+def test_bytes_are_displayed_according_to_their_detected_kind(data: bytes, kind: str, value: object) -> None:
     assert plain(data)[:2] == (kind, value)
 
 

@@ -31,7 +31,7 @@ NAMES = {
         'offset / 0 is None and value["status"] * 3 is None',
     ],
 )
-def test_what_passes(text: str) -> None:
+def test_true_filter_expressions_match_the_record(text: str) -> None:
     assert compile_expression(text)(NAMES) is True
 
 
@@ -60,12 +60,12 @@ def test_what_passes(text: str) -> None:
         "key == 'a\0'",
     ],
 )
-def test_what_is_refused(text: str) -> None:
+def test_invalid_filter_expressions_are_rejected(text: str) -> None:
     with pytest.raises(InvalidFilter):
         compile_expression(text)
 
 
-def test_texts_cannot_grow() -> None:
+def test_operators_cannot_build_huge_strings() -> None:
     assert not compile_expression("key * 1000000000")(NAMES)
     assert not compile_expression("'%999999999d' % 1")(NAMES)
     assert not compile_expression("not " * 150 + "key")({**NAMES, "key": ""})

@@ -27,7 +27,7 @@ VALUE = {"email": "e", "a": {"email": "x", "street": "s"}, "cards": [{"number": 
         ("email.more", {}),
     ],
 )
-def test_fields(path: str, changed: dict[str, Any]) -> None:
+def test_a_path_masks_only_its_field(path: str, changed: dict[str, Any]) -> None:
     assert mask_fields(VALUE, [tuple(path.split("."))], HIDDEN) == {**VALUE, **changed}
 
 
@@ -36,7 +36,7 @@ def written(tmp_path: Path, text: str) -> str:
     return str(tmp_path / "mask.toml")
 
 
-def test_rules_hold_together(tmp_path: Path) -> None:
+def test_rules_for_the_same_topic_are_combined(tmp_path: Path) -> None:
     text = '[[mask]]\ntopics = ["c*"]\nvalue = ["a"]\n[[mask]]\ntopics = ["cc"]\nkey = true\nheaders = ["Token"]\n'
     masking = read(written(tmp_path, text))
     assert not masking.of("other")

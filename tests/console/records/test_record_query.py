@@ -8,7 +8,7 @@ from moldau.console.errors import PageError
 from moldau.console.records.record_query import parse_search
 
 
-def test_defaults_and_fields() -> None:
+def test_a_search_is_parsed_from_its_fields_with_defaults() -> None:
     plain = parse_search("t", {})
     assert (plain.start, plain.limit, plain.partitions, plain.filters) == ("newest", 50, (), False)
     asked = parse_search(

@@ -129,7 +129,7 @@ def test_a_search_that_took_too_long_goes_on() -> None:
     assert found == [(0, 4321)]
 
 
-def test_everything_there_is() -> None:
+def test_a_search_that_reads_every_record_is_complete() -> None:
     found, end = happened(Log({0: 3, 1: 0}, {0: 1}), limit=10)
     assert (found, end.complete) == ([(0, 2), (0, 1)], True)
     assert happened(Log({0: 0}), limit=10)[1].complete
@@ -144,7 +144,7 @@ def test_everything_there_is() -> None:
         ({"start": "time", "at": 101}, (1, 10)),
     ],
 )
-def test_from_somewhere_on(asked: dict[str, Any], first: tuple[int, int]) -> None:
+def test_a_search_begins_at_the_requested_offset_or_time(asked: dict[str, Any], first: tuple[int, int]) -> None:
     found, _ = happened(Log({0: 1000, 1: 1000}, {0: 5, 1: 3}), limit=4, **asked)
     assert (found[0], len(found)) == (first, 4)
 

@@ -11,7 +11,7 @@ def names(query: dict[str, str], size: int = 10) -> str:
     return "".join(row["name"] for row in paginate(ROWS, query, "name", ("name", "size"), size).rows)
 
 
-def test_order_and_pages() -> None:
+def test_rows_are_sorted_and_paged() -> None:
     assert names({}) == "abc"
     assert names({"sort": "-name"}) == "cba"
     assert names({"sort": "size"}) == "bca"

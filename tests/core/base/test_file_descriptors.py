@@ -27,7 +27,7 @@ def test_the_limit_is_the_processes_own(monkeypatch: pytest.MonkeyPatch) -> None
     assert file_descriptors.soft_limit() == sys.maxsize
 
 
-def test_as_many_files_as_the_system_lets_us(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_open_file_limit_is_raised_as_far_as_the_system_allows(monkeypatch: pytest.MonkeyPatch) -> None:
     asked: list[tuple[int, int]] = []
     limits = {"now": (1024, 4096)}
     monkeypatch.setattr(resource, "getrlimit", lambda _which: limits["now"])

@@ -93,7 +93,7 @@ def test_what_is_not_there(disk: Disk) -> None:
     assert not files.is_directory(f"{root}/nothing")
 
 
-def test_replacing_a_file(disk: Disk) -> None:
+def test_writing_a_file_replaces_it_and_leaves_no_temporary_file(disk: Disk) -> None:
     files, root = disk
     files.write_file(f"{root}/checkpoint", b"long old content")
     files.write_file(f"{root}/checkpoint", b"new")
@@ -101,7 +101,7 @@ def test_replacing_a_file(disk: Disk) -> None:
     assert files.list(root) == ["checkpoint"]
 
 
-def test_directories(disk: Disk) -> None:
+def test_directories_are_created_renamed_and_removed(disk: Disk) -> None:
     files, root = disk
     files.make_directory(f"{root}/a/b")
     files.make_directory(f"{root}/a/b")

@@ -11,11 +11,11 @@ from moldau.core.base.java_order import java_order, map_hash, string_hash
     ("text", "hashed"),
     [("", 0), (None, 0), ("hello", 99162322), ("user", 3599307), ("a long text", 0xF800FB52), ("\U0001f600", 1772899)],
 )
-def test_hashes_of_strings(text: str | None, hashed: int) -> None:
+def test_string_hashes_equal_those_of_java(text: str | None, hashed: int) -> None:
     assert string_hash(text) == hashed
 
 
-def test_hashes_of_maps() -> None:
+def test_map_hashes_equal_those_of_java() -> None:
     assert map_hash({}) == 0
     assert map_hash({"user": None}) == 3599307
     assert map_hash({"user": "hello"}) == 3599307 ^ 99162322

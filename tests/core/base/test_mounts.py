@@ -28,7 +28,7 @@ def test_rows_of_the_table() -> None:
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux names the mount of an open file")
-def test_this_machine(tmp_path: Path) -> None:
+def test_the_file_system_of_a_real_path_is_found_through_links(tmp_path: Path) -> None:
     assert file_system_of("/proc") == "proc"
     link = tmp_path / "link"
     link.symlink_to("/proc")

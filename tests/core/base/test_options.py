@@ -56,7 +56,7 @@ def test_every_row_writes_its_default_so_that_it_parses_back() -> None:
         assert row.parse(row.text(row.default)) == row.default
 
 
-def test_kinds_are_kafkas() -> None:
+def test_option_types_have_their_kafka_names() -> None:
     kinds = {row.key: row.kind for row in table(Sample).values()}
     assert kinds == {"size.bytes": "INT", "ratio": "DOUBLE", "on": "BOOLEAN", "policy": "LIST", "name": "STRING"}
     assert Option("a", "", int, 1, "").kind == "LONG"

@@ -39,7 +39,7 @@ def test_a_file_is_text_as_people_save_it_or_latin_1_as_java_has_it() -> None:
         ("a=# not a comment", {"a": "# not a comment"}),
     ],
 )
-def test_table(text: str, pairs: dict[str, str]) -> None:
+def test_properties_are_parsed_as_in_java(text: str, pairs: dict[str, str]) -> None:
     assert parse_properties(text) == pairs
 
 

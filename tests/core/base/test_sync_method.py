@@ -23,7 +23,9 @@ from moldau.core.base.sync_method import NEVER, choose_sync_method
         ("", True, "auto", NEVER, False),
     ],
 )
-def test_the_choice(file_system: str, kernel_reports: bool, asked: str, files_max: int, overruled: bool) -> None:
+def test_the_sync_method_depends_on_the_file_system_and_the_kernel(
+    file_system: str, kernel_reports: bool, asked: str, files_max: int, overruled: bool
+) -> None:
     method = choose_sync_method(file_system, kernel_reports=kernel_reports, asked=asked, files_max=7)
     assert (method.files_max, method.overruled) == (files_max, overruled)
 
@@ -42,5 +44,5 @@ def test_the_choice(file_system: str, kernel_reports: bool, asked: str, files_ma
         ),
     ],
 )
-def test_the_reason(file_system: str, asked: str, files_max: int, text: str) -> None:
+def test_the_sync_method_states_why_it_was_chosen(file_system: str, asked: str, files_max: int, text: str) -> None:
     assert str(choose_sync_method(file_system, kernel_reports=True, asked=asked, files_max=files_max)) == text

@@ -9,7 +9,7 @@ from moldau.core.base.windowed_stat import WINDOW_MS, WindowedStat
 START = 10 * WINDOW_MS
 
 
-def test_nothing_happened() -> None:
+def test_an_empty_window_has_no_average_and_no_rate() -> None:
     recent = WindowedStat()
     assert recent.average(START) == recent.per_second(START) == 0
 

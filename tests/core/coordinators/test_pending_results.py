@@ -19,7 +19,7 @@ def test_what_comes_later_is_mapped_later() -> None:
     assert result.value == "3"
 
 
-def test_abandoning_goes_through() -> None:
+def test_abandoning_a_derived_result_abandons_its_sources() -> None:
     told: list[str] = []
     answers: list[Pending[int]] = [Pending(lambda: told.append("a")), Pending(lambda: told.append("b"))]
     for result in (map_pending(answers[0], str), gather_pending([answers[1], 1])):

@@ -123,7 +123,7 @@ def test_a_row_larger_than_a_packet(mysql_rig: Rig) -> None:
     assert mysql_rig.run() == [("c", {"id": 0, "note": "x" * 17_000_000})]
 
 
-def test_compressed_events(rig: Rig) -> None:
+def test_compressed_binlog_events_are_captured(rig: Rig) -> None:
     rig.settings |= {"max.batch.size": "7", "skipped.operations": "none"}
     rig.sql(ITEMS)
     rig.run()

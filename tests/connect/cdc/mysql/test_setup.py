@@ -44,7 +44,7 @@ def test_an_unsupported_setting_is_rejected_by_name(name: str) -> None:
     assert list(raised.value.problems) == [name]
 
 
-def test_stored_offsets() -> None:
+def test_stored_offsets_are_parsed_and_validated() -> None:
     ours = {"file": "binlog.000002", "pos": 339, "gtids": "0-1-7", "event": 9, "row": 0, "moldau_server_id": 1}
     assert stored_place(ours) == Place("binlog.000002", 339, "0-1-7", 9, 0, 1)
     assert stored_place(ours).position == ours
@@ -53,7 +53,7 @@ def test_stored_offsets() -> None:
         stored_place({"file": "binlog", "pos": 4})
 
 
-def test_gtid_sets() -> None:
+def test_gtid_sets_merge_adjacent_ranges() -> None:
     gtids = GtidSet(f"{UUID}:1-3:6")
     for number in (5, 9, 4):
         gtids.add(f"{UUID}:{number}")

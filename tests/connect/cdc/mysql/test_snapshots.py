@@ -22,7 +22,7 @@ def fill(rig: Rig, table: str, rows: int) -> None:
     rig.sql(f"CREATE TABLE {table} (id INT PRIMARY KEY, n INT)", f"INSERT INTO {table} VALUES {values}")
 
 
-def test_markers_and_modes(rig: Rig) -> None:
+def test_snapshots_mark_their_records_and_follow_the_snapshot_mode(rig: Rig) -> None:
     fill(rig, "a", 3)
     fill(rig, "b", 2)
     rig.sql("CREATE TABLE empty_table (id INT)")

@@ -106,7 +106,9 @@ def test_it_continues_inside_the_transaction_of_a_debezium_offset(database: Data
 
 
 @pytest.mark.parametrize(("via_root", "topics"), [("false", ["low", "high"]), ("true", ["t", "t"])])
-def test_partitioned_tables(database: Database, via_root: str, topics: list[str]) -> None:
+def test_changes_of_a_partitioned_table_go_to_the_root_or_partition_topics(
+    database: Database, via_root: str, topics: list[str]
+) -> None:
     database.run(
         "CREATE TABLE t (id int PRIMARY KEY) PARTITION BY RANGE (id)",
         "CREATE TABLE low PARTITION OF t FOR VALUES FROM (0) TO (10); CREATE TABLE high PARTITION OF t DEFAULT",

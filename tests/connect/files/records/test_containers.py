@@ -125,7 +125,7 @@ def test_names_come_from_each_kind_of_path(tmp_path: Path) -> None:
     assert container_fields("/var/log/other.log") == {}
 
 
-def test_unusual_lines(node: Node) -> None:
+def test_unusual_container_lines_are_read_and_invalid_ones_counted(node: Node) -> None:
     node.write(
         f"{TIME} stdout F\n".encode(),
         cri("  indented\r", time="2026-12-26T11:15:00.123+01:00"),

@@ -96,7 +96,7 @@ def test_the_life_of_a_connector(api: Api, rig: ConnectRig) -> None:
     assert api("GET", "/connectors/lines")[0] == 404
 
 
-def test_settings_are_changed(api: Api, rig: ConnectRig) -> None:
+def test_put_and_patch_change_the_config_of_a_connector(api: Api, rig: ConnectRig) -> None:
     config = rig.source()
     assert api("PUT", "/connectors/lines/config", config)[0] == 201
     assert api("PUT", "/connectors/lines/config", {**config, "batch.size": 7})[0] == 200
@@ -191,7 +191,7 @@ def test_topics_that_connectors_use(api: Api, rig: ConnectRig) -> None:
     assert api("PUT", "/connectors/nobody/topics/reset") == (202, None)
 
 
-def test_refusals(api: Api, rig: ConnectRig) -> None:
+def test_invalid_requests_get_their_error_status(api: Api, rig: ConnectRig) -> None:
     config = rig.source()
     api("POST", "/connectors", {"name": "lines", "config": config, "initial_state": "STOPPED"})
     assert api("POST", "/connectors", {"name": "lines", "config": config})[0] == 409
@@ -210,7 +210,7 @@ def test_refusals(api: Api, rig: ConnectRig) -> None:
         assert api(method, path)[0] == 404
 
 
-def test_plugins_and_validation(api: Api, rig: ConnectRig) -> None:
+def test_plugins_are_listed_and_validate_a_config(api: Api, rig: ConnectRig) -> None:
     kind = rig.source()["connector.class"]
     assert {each["type"] for each in api("GET", "/connector-plugins")[1]} == {"source", "sink"}
     types = {each["type"] for each in api("GET", "/connector-plugins?connectorsOnly=false")[1]}
@@ -228,7 +228,7 @@ def test_plugins_and_validation(api: Api, rig: ConnectRig) -> None:
     assert found["error_count"] == 2
 
 
-def test_the_worker_itself(api: Api) -> None:
+def test_the_worker_reports_its_version_and_health(api: Api) -> None:
     assert set(api("GET", "/")[1]) == {"version", "commit", "kafka_cluster_id"}
     assert api("GET", "/health")[1]["status"] == "healthy"
 

@@ -33,7 +33,7 @@ from tests.support.apps.mysql import MySQL
         ("mysql://db/shop?ssl_ca=/ca.pem", "verify_identity"),
     ],
 )
-def test_urls(url: str, mode: str) -> None:
+def test_urls_are_parsed_with_their_ssl_mode(url: str, mode: str) -> None:
     address = parse_address(url, "ann")
     assert isinstance(address, MySQLAddress)
     assert address.ssl_mode == mode
@@ -86,7 +86,7 @@ COLUMNS = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize("more", [{}, {"query": "SELECT * FROM t", "topic.prefix": "t"}])
-def test_every_type(mariadb: Target, more: dict[str, str]) -> None:
+def test_every_column_type_is_read_with_its_value_or_null(mariadb: Target, more: dict[str, str]) -> None:
     mariadb.sql(f"CREATE TABLE t ({', '.join(f'c{n} {each[0]} NULL' for n, each in enumerate(COLUMNS))})")
     mariadb.sql(f"SET time_zone = '+02:00'; INSERT INTO t VALUES ({', '.join(each[1] for each in COLUMNS)})")
     mariadb.sql("INSERT INTO t () VALUES ()")
@@ -114,7 +114,7 @@ def _write(target: Target, writer: int, committed: list[int]) -> None:
 
 
 @pytest.mark.prove
-def test_on_mysql_itself() -> None:
+def test_the_source_reads_from_a_real_mysql_server() -> None:
     server = MySQL()
     try:
         for mode in ("incrementing", "timestamp+incrementing"):

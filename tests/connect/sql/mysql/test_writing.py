@@ -65,7 +65,7 @@ def test_an_upsert_never_overwrites_another_key(mariadb: Target) -> None:
 
 
 @pytest.mark.parametrize("kind", TABLES)
-def test_any_batching(mariadb: Target, kind: str) -> None:
+def test_the_table_is_the_same_for_any_batching(mariadb: Target, kind: str) -> None:
     mariadb.sql(TABLES[kind].replace("REFERENCES t", "REFERENCES t (id)"))
     for seed in range(amount("sql_batchings", test=1, prove=200)):
         _check(mariadb, kind, seed)

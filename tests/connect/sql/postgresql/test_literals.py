@@ -47,7 +47,7 @@ VALUES = {
 
 @pytest.mark.parametrize("batch", [1, 100])
 @pytest.mark.parametrize(("schemas", "decimals"), [("true", "BASE64"), ("false", "NUMERIC")])
-def test_extreme_values(postgresql: Target, schemas: str, decimals: str, batch: int) -> None:
+def test_extreme_values_are_copied_unchanged(postgresql: Target, schemas: str, decimals: str, batch: int) -> None:
     columns = ", ".join(f'"{type_}" {type_}' for type_ in VALUES)
     texts = ([*(f"$${value}$$" for value in values), "NULL"] for values in VALUES.values())
     rows = zip(map(str, range(9)), *(islice(cycle(each), 9) for each in texts), strict=True)

@@ -132,7 +132,7 @@ def test_fields_that_come_later_widen_the_table(target: Target) -> None:
     )
 
 
-def test_types_of_postgresql(postgresql: Target) -> None:
+def test_created_postgresql_columns_keep_each_type_of_value(postgresql: Target) -> None:
     at = datetime(2026, 3, 1, 12, 0, 0, 1000, tzinfo=UTC)
     value = {
         "small": 1,
@@ -224,7 +224,7 @@ def test_names_that_postgresql_would_cut_are_refused(postgresql: Target) -> None
         run(postgresql, MAKE, records((None, {"a": 1}), topic="t" * 64))
 
 
-def test_records_of_nulls(target: Target) -> None:
+def test_a_record_of_only_nulls_is_rejected_until_the_table_exists(target: Target) -> None:
     group = run(target, MAKE, records((None, {"a": None}), (None, {"a": 1}), (None, {"b": None})), batch=1)
     assert [each.offset for each in group.refused] == [0]
     assert sorted(target.sql("SELECT a FROM t"), key=str) == [(1,), (None,)]

@@ -179,7 +179,9 @@ def test_an_added_column_gets_its_default_in_old_rows_of_a_later_partition(sqlit
         ({"field.exclude.list": "db.Orders:raw,other:note"}, "db_orders", ["id", "note", "big"]),
     ],
 )
-def test_names(postgresql: Target, settings: dict[str, str], table: str, columns: list[str]) -> None:
+def test_settings_choose_the_table_and_column_names(
+    postgresql: Target, settings: dict[str, str], table: str, columns: list[str]
+) -> None:
     given = numbered(event("c", 1, ROW | {"Big": ROW["note"]}), tombstone(2), topic="db.Orders")
     assert apply(postgresql, given, APPLY | settings) == []
     found = f"SELECT column_name FROM information_schema.columns WHERE table_name = '{table}' ORDER BY ordinal_position"

@@ -57,7 +57,7 @@ def at(partition: dict[str, str], position: dict[str, Any]) -> Positions:
 
 
 @pytest.mark.parametrize("mode", ["bulk", "incrementing", "timestamp+incrementing"])
-def test_a_query(any_target: Target, mode: str) -> None:
+def test_a_custom_query_is_read_in_each_mode(any_target: Target, mode: str) -> None:
     any_target.sql("CREATE TABLE o (id bigint PRIMARY KEY, c int, at timestamp)")
     any_target.sql("CREATE TABLE c (id int, name varchar(20))")
     any_target.sql("INSERT INTO c VALUES (1, 'ann'), (2, 'bob')")
@@ -97,7 +97,7 @@ def test_a_query_gets_rows_that_commit_late(postgresql: Target) -> None:
     assert [record.value["n"] for record in topics.records] == [2, 1]
 
 
-def test_a_suffix(any_target: Target) -> None:
+def test_the_query_suffix_filters_or_pages_the_rows(any_target: Target) -> None:
     any_target.sql("CREATE TABLE t (id bigint PRIMARY KEY, name text)")
     any_target.sql("INSERT INTO t VALUES (1, 'a :b'), (2, 'b'), (3, 'a :b')")
     filtered = read(any_target, {"mode": "bulk", "query.suffix": "WHERE name LIKE '% :b'"})
@@ -175,14 +175,16 @@ def test_columns_by_table_and_nullable_ones(sqlite: Target, caplog: pytest.LogCa
         ("nanos_iso_datetime_string", "1970-01-02T08:00:00.123456000"),
     ],
 )
-def test_granularities(sqlite: Target, granularity: str, expected: object) -> None:
+def test_the_timestamp_granularity_sets_the_type_of_the_value(
+    sqlite: Target, granularity: str, expected: object
+) -> None:
     sqlite.sql("CREATE TABLE t (id integer PRIMARY KEY, at timestamp)")
     sqlite.sql("INSERT INTO t VALUES (1, '1970-01-02 08:00:00.123456')")
     [record] = read(sqlite, {"timestamp.granularity": granularity, "db.timezone": "GMT+08:00"})
     assert record.value["at"] == expected
 
 
-def test_polling_local_times(server: Target) -> None:
+def test_timestamp_polling_uses_the_database_time_zone(server: Target) -> None:
     now = datetime.now(UTC).replace(microsecond=0)
     times = [now + timedelta(hours=hours) for hours in (-3, -2, 2)]
     server.sql(f"CREATE TABLE t (id int PRIMARY KEY, at {'datetime' if server.server else 'timestamp'})")
@@ -241,7 +243,9 @@ def test_a_failed_query_is_retried_after_the_last_batch(postgresql: Target) -> N
     running.stop()
 
 
-def test_connection_attempts(sqlite: Target, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_failed_connection_is_retried_up_to_the_attempt_limit(
+    sqlite: Target, caplog: pytest.LogCaptureFixture
+) -> None:
     with pytest.raises(ConnectionError):
         read(sqlite, {"connection.attempts": "3", "connection.backoff.ms": "0"})
     assert caplog.text.count("trying again") == 2

@@ -54,7 +54,7 @@ matches(http.method.lower(), r'\bg\w+') and not missing.matches('') and (1 if mi
 
 
 @pytest.mark.parametrize("source", TRUE)
-def test_what_is_true(source: str) -> None:
+def test_true_expressions_evaluate_to_true(source: str) -> None:
     record = Record("logs", VALUE, {"id": 7}, headers=[("x-id", "é".encode())])
     assert compile_expression("e", source, 1000)(VALUE, record) is True
 
@@ -161,7 +161,7 @@ def test_route_leaves_a_record_for_which_it_has_no_good_topic() -> None:
     assert (chain.counts["transforms.t.routed"], chain.counts["transforms.t.unrouted"]) == (3, 4)
 
 
-def test_route_copies() -> None:
+def test_route_with_copy_keeps_the_original_record() -> None:
     chain = chain_of("Route", {"topic": "${topic}-{status // 100}xx", "copy": "true"})
     assert [each.topic for each in chain.apply([Record("t", {"status": 503})]).records] == ["t", "t-5xx"]
 

@@ -52,7 +52,9 @@ VALUE = {"n": 503, "k": {"pod": "p", "labels": {"a": "1", "b": "2"}}, "x.y": 1, 
         ("RenameFields", {"renames": "k.labels:labels,z:n"}, {"k": {"pod": "p"}, "labels": {"a": "1", "b": "2"}}, ""),
     ],
 )
-def test_values_and_schemas(kind: str, own: dict[str, str], changed: dict[str, Any], gone: str) -> None:
+def test_field_transforms_change_values_and_schemas_alike(
+    kind: str, own: dict[str, str], changed: dict[str, Any], gone: str
+) -> None:
     before = json.dumps(VALUE)
     expected = {name: each for name, each in (VALUE | changed).items() if name not in gone.split()}
     chain = chain_of(kind, own)

@@ -45,7 +45,7 @@ def test_another_field_leaves_the_message() -> None:
 
 
 @pytest.mark.parametrize("value", [{"message": "prose"}, {"message": 1}, {}, 7])
-def test_failures(value: Any) -> None:
+def test_on_failure_keeps_drops_or_rejects_an_unparsed_value(value: Any) -> None:
     assert applied(value) == value
     assert applied(value, {"on.failure": "drop"}) == "dropped"
     with pytest.raises(TransformFailed, match="the field message"):
@@ -60,14 +60,14 @@ def test_a_tombstone_passes() -> None:
     ("value", "schema"),
     [(LINE, Schema("string")), ({"message": LINE}, Schema("struct", fields={"message": Schema("string")}))],
 )
-def test_the_schema_follows(value: Any, schema: Schema) -> None:
+def test_the_schema_gets_the_parsed_fields(value: Any, schema: Schema) -> None:
     record = Parse({"parser": "logfmt"}).apply(Record("logs", value, value_schema=schema))
     types = {name: each.type for name, each in record.value_schema.fields.items()}
     assert types == {"timestamp": "int64", **dict.fromkeys(("severity", "message", "level", "pod"), "string")}
 
 
 @pytest.mark.parametrize(("settings", "name"), [({}, "parser"), ({"parser": "csv"}, "parser.csv.columns")])
-def test_missing_settings(settings: dict[str, str], name: str) -> None:
+def test_a_missing_required_setting_is_named(settings: dict[str, str], name: str) -> None:
     with pytest.raises(BadSettings) as bad:
         Parse(settings)
     assert list(bad.value.problems) == [name]

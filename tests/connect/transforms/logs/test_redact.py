@@ -187,14 +187,14 @@ def test_json_stays_json(kind: Any) -> None:
     assert redacted(kind(given), patterns="email,card,secret") == kind(clean)
 
 
-def test_fields_and_exceptions() -> None:
+def test_only_the_selected_fields_are_redacted() -> None:
     value = {"a": {"b": MAIL, "c": MAIL}, "a.d": MAIL, "e": [{"f": MAIL, "g": MAIL}]}
     clean = {"a": {"b": X, "c": MAIL}, "a.d": X, "e": [{"f": X, "g": MAIL}]}
     for given in (value, msgspec.Raw(json.dumps(value).encode())):
         assert redacted(given, **{"fields": "a,a.*,e.f", "except": "a.c"}) == clean
 
 
-def test_own_patterns() -> None:
+def test_custom_patterns_and_replacements_are_applied() -> None:
     own = {"regex.id": r"id=(?<redact>\d+)", "replacement": "<{pattern}>", "patterns": "email"}
     assert redacted(f"id=12 {MAIL}", **own) == "id=<id> <email>"
 
@@ -225,7 +225,7 @@ def test_keys_headers_and_schemas(own: dict[str, str], key: str, counter: str) -
     ("own", "name"),
     [({"patterns": "mail"}, "patterns"), ({"mode": "hash"}, "hash.secret"), ({"regex.a": "("}, "regex.a")],
 )
-def test_bad_settings(own: dict[str, str], name: str) -> None:
+def test_invalid_redact_settings_are_rejected(own: dict[str, str], name: str) -> None:
     with pytest.raises(BadSettings, match=f"transforms.t.{name}"):
         chain_of("Redact", own)
 

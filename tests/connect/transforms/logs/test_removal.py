@@ -144,7 +144,7 @@ def test_names_and_headers_lose_the_value() -> None:
     assert chain.counts["transforms.t.copies_masked"] == 2
 
 
-def test_other_data_stays() -> None:
+def test_removing_fields_keeps_others_with_equal_values() -> None:
     value = log("no info", sort="created_at", created_at=200, status=200, path="/item/200", level="info")
     assert without("sort,status,level,severity", value) == {
         name: value[name] for name in ("timestamp", "message", "created_at", "path")

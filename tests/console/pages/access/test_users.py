@@ -19,6 +19,6 @@ def test_a_user_from_the_first_password_to_the_end(full: Full) -> None:
     assert full.web.post("/users/delete", {"name": "alice"}).status == 404
 
 
-def test_what_is_missing(full: Full) -> None:
+def test_a_user_needs_a_name_and_a_scram_mechanism(full: Full) -> None:
     assert "needs a name" in full.web.post("/users", {"name": " ", "mechanism": "SCRAM-SHA-512"}).text
     assert "Choose one of" in full.web.post("/users", {"name": "bob", "mechanism": "PLAIN"}).text

@@ -20,6 +20,6 @@ def test_what_is_chosen_is_shown_before_it_is_deleted(web: Web) -> None:
     assert "many-1" not in web.get("/topics").text
 
 
-def test_nothing_is_chosen(web: Web) -> None:
+def test_an_empty_or_internal_selection_is_rejected(web: Web) -> None:
     assert web.post("/chosen-topics", {}).status == 400
     assert web.post("/chosen-topics/delete", {"topic": "__consumer_offsets"}).status == 400

@@ -16,7 +16,7 @@ def value(offset: int) -> bytes:
     return offset_value(OffsetAndMetadata(offset, -1, "", 100))
 
 
-def test_put_overwrite_remove() -> None:
+def test_overwrite_works_only_while_the_offset_exists() -> None:
     offsets = OffsetStore()
     assert not offsets.overwrite(offset_key(KEY), value(1))
     offsets.put(KEY, value(1))

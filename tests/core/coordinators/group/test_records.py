@@ -31,7 +31,7 @@ def test_the_bytes_of_a_group() -> None:
     assert records.group_tombstone("g") == (record.key, None)
 
 
-def test_keys_come_back() -> None:
+def test_keys_round_trip_and_other_kinds_are_skipped() -> None:
     assert records.parse_key(records.offset_key(OffsetKey("g", "t", 3))) == OffsetKey("g", "t", 3)
     assert records.parse_key(records.group_key("g")) == GroupKey("g")
     legacy = b"\0\0" + records.offset_key(OffsetKey("g", "t", 3))[2:]
@@ -47,7 +47,7 @@ def test_keys_come_back() -> None:
         OffsetAndMetadata(5, -1, "m", 100, 200),
     ],
 )
-def test_offsets_come_back(offset: OffsetAndMetadata) -> None:
+def test_offsets_round_trip_through_their_records(offset: OffsetAndMetadata) -> None:
     assert records.parse_offset(records.offset_value(offset)) == offset
 
 

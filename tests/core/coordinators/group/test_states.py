@@ -37,7 +37,7 @@ def test_every_state_has_a_row() -> None:
     assert set(TRANSITIONS) == set(ClassicGroupState)
 
 
-def test_names_are_kafkas() -> None:
+def test_states_have_their_kafka_names() -> None:
     assert [state.value for state in ClassicGroupState] == [
         "Empty",
         "PreparingRebalance",

@@ -38,7 +38,7 @@ def position(groups: Groups) -> int | None:
     return None if found is None else found.offset
 
 
-def test_the_marker_decides() -> None:
+def test_pending_offsets_take_effect_only_with_a_commit_marker() -> None:
     groups = Groups()
     for commits in (True, False):
         assert commit(groups, 5 if commits else 9) == [ErrorCode.NONE]

@@ -45,7 +45,7 @@ def test_a_transaction_from_its_beginning_to_its_marker() -> None:
     assert value(asked.describe("pay")).state.shown == "CompleteCommit"
 
 
-def test_what_cannot_be() -> None:
+def test_an_empty_id_or_a_timeout_out_of_range_is_rejected() -> None:
     asked = Transactions(timeout_max_ms=500).coordinator
     assert asked.init("", NOBODY, 100) is ErrorCode.INVALID_REQUEST
     assert asked.add("", NOBODY, frozenset(), 1) is ErrorCode.INVALID_REQUEST

@@ -119,7 +119,7 @@ def test_an_end_that_cannot_be_noted_is_told_again() -> None:
     assert (rig.done, heard, len(rig.markers)) == ([END], [True], 0)
 
 
-def test_nothing_to_write() -> None:
+def test_a_transaction_without_partitions_completes_at_once() -> None:
     rig = Rig()
     empty = END._replace(partitions=frozenset())
     rig.markers.send(empty)

@@ -31,7 +31,7 @@ transactions = st.builds(
 
 
 @given(transactions)
-def test_there_and_back(transaction: TransactionMetadata) -> None:
+def test_a_transaction_round_trips_through_its_record(transaction: TransactionMetadata) -> None:
     stored = record("pay", transaction)
     assert parse_key(stored.key) == "pay"
     assert stored.value is not None

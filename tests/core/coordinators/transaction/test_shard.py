@@ -113,7 +113,7 @@ class Rig:
 
 @pytest.mark.parametrize("version", [1, TV2])
 @pytest.mark.parametrize("commit", [True, False])
-def test_a_transaction(*, version: int, commit: bool) -> None:
+def test_a_transaction_is_prepared_and_completes_after_its_markers(*, version: int, commit: bool) -> None:
     rig = Rig()
     me = rig.init()
     assert me == ProducerIdAndEpoch(1001, 0)
@@ -200,7 +200,7 @@ def test_a_second_producer_fences_the_first() -> None:
     assert rig.end(first) is ErrorCode.PRODUCER_FENCED
 
 
-def test_time_runs_out() -> None:
+def test_a_timed_out_transaction_is_aborted_and_its_producer_fenced() -> None:
     rig = Rig()
     me = rig.init()
     rig.add(me)
@@ -260,7 +260,7 @@ def test_markers_wait_for_the_commit_of_the_decision() -> None:
     assert len(rig.due) == 1
 
 
-def test_verify_and_list() -> None:
+def test_verify_accepts_only_the_partitions_of_the_listed_transaction() -> None:
     rig = Rig()
     me = rig.init()
     rig.add(me)
@@ -272,7 +272,7 @@ def test_verify_and_list() -> None:
 
 
 @pytest.mark.parametrize("seed", range(200))
-def test_simulation(seed: int) -> None:
+def test_markers_match_the_decision_under_random_faults(seed: int) -> None:
     """Requests doubled and late, crashes, lost appends, markers twice: what was decided is what is written."""
     dice = Random(seed)
     rig = Rig(commits_by_itself=False)

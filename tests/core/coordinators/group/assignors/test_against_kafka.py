@@ -84,7 +84,7 @@ def moved(members: dict[str, AssignorMember], assigned: dict[str, Partitions]) -
     )
 
 
-def test_as_kafka_assigns() -> None:
+def test_assignments_are_about_as_even_and_as_sticky_as_those_of_kafka() -> None:
     requirements.need_peer()
     requirements.need("javac")
     seed = random.Random(848)

@@ -35,7 +35,7 @@ def test_what_cannot_be_read_leaves_it_open(broken: bytes) -> None:
     assert topics_of(metadata(0, "a"), broken) is None
 
 
-def test_only_consumers_subscribe() -> None:
+def test_other_protocol_types_have_no_subscribed_topics() -> None:
     assert topics_of(metadata(0, "a"), kind="connect") is None
 
 

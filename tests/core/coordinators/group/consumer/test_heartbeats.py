@@ -73,7 +73,7 @@ def test_an_instance_that_has_not_left_is_not_replaced() -> None:
     )
 
 
-def test_strangers() -> None:
+def test_an_unknown_member_or_instance_id_is_rejected() -> None:
     consumers = Consumers()
     Member(consumers, "one").beat()
     dynamic, static = consumers.ask("two", 2).answer, consumers.ask("two", 2, instance_id="i").answer

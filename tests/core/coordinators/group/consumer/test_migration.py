@@ -11,7 +11,7 @@ from tests.support.coordinators.consumer_groups import Consumers, Member
 from tests.support.wire.classic_consumer import ClassicConsumer
 
 
-def test_there_and_back() -> None:
+def test_a_group_migrates_to_the_consumer_protocol_and_back_with_its_offsets() -> None:
     consumers = Consumers()
     consumers.commit(7)
     old = ClassicConsumer(consumers)

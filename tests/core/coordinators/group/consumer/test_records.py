@@ -53,7 +53,7 @@ CHANGES = [
 
 
 @pytest.mark.parametrize("change", CHANGES, ids=lambda change: change.kind.name)
-def test_there_and_back(change: ConsumerGroupChange) -> None:
+def test_each_change_round_trips_through_its_record(change: ConsumerGroupChange) -> None:
     assert parse(encode(change)) == change
     assert parse(encode(change._replace(value=None))) == change._replace(value=None)
 
@@ -68,7 +68,7 @@ def test_partitions_without_epochs_count_from_now() -> None:
     )
 
 
-def test_other_records() -> None:
+def test_unknown_keys_are_skipped_and_unknown_value_versions_rejected() -> None:
     assert parse(CoordinatorRecord(b"\0\x0bxxxx", b"")) is None
     assert parse(CoordinatorRecord(b"", b"")) is None
     with pytest.raises(CorruptData):

@@ -27,7 +27,7 @@ patterns = st.recursive(
 
 
 @given(patterns, st.lists(st.text("ab-._", min_size=1, max_size=7), max_size=20))
-def test_as_python_matches(pattern: str, names: list[str]) -> None:
+def test_the_automaton_matches_the_same_names_as_python_re(pattern: str, names: list[str]) -> None:
     table = Dfa(parse(pattern))
     wanted = re.compile(pattern).fullmatch
     assert [table.matches(name) for name in names] == [wanted(name) is not None for name in names]

@@ -50,11 +50,11 @@ def characters(pattern: str) -> str:
         ("\N{SNOWMAN}", ""),
     ],
 )
-def test_sets_of_characters(pattern: str, meant: str) -> None:
+def test_character_classes_contain_the_expected_characters(pattern: str, meant: str) -> None:
     assert set(characters(pattern)) == set(meant)
 
 
-def test_parts_and_repetitions() -> None:
+def test_concatenations_and_repetitions_are_parsed_into_a_tree() -> None:
     a, b = parse("a"), parse("b")
     assert parse("ab*?") == Concatenation((a, Repetition(b, 0, None)))
     assert parse("(ab){2,}") == Repetition(Concatenation((a, b)), 2, None)
