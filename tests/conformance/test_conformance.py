@@ -11,7 +11,9 @@ import pytest
 
 from tests.conformance.clusters import load_cluster_scenarios
 from tests.conformance.compare import Difference, differences, documented, fits, gone, known, table, unlisted
+from tests.conformance.mutants import leaves, mutated
 from tests.conformance.running import Told, load_scenarios
+from tests.support.scale import amount
 
 SCENARIOS = load_scenarios()
 ENOUGH = 750
@@ -32,6 +34,18 @@ def test_every_listed_deviation_is_there(transcripts: Transcripts) -> None:
     found = [each for name, (kafka, moldau) in transcripts.items() for each in differences(name, kafka[0], moldau[0])]
     outdated = gone(found, transcripts, SCENARIOS)
     assert not outdated, "no longer so:\n" + _report(outdated)
+
+
+def test_every_leaf_counts(transcripts: dict[str, tuple[Told, Told]]) -> None:
+    """Whatever single value of whatever answer changes, a difference that nobody listed comes up."""
+    for name, (kafka, moldau) in sorted(transcripts.items())[:: amount("leaf_scenario_step", test=5, prove=1)]:
+        listed = known(name)
+        for label, answer in moldau.transcript.items():
+            theirs = kafka.transcript[label]
+            before = unlisted(differences(name, theirs, answer, label), listed)
+            for path in leaves(answer):
+                told = differences(name, theirs, mutated(answer, path), label)
+                assert unlisted(told, listed) != before, (name, label, path)
 
 
 def test_the_table_and_the_document_say_the_same() -> None:

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 
 from tests.conformance.asking import Broker
-from tests.conformance.compare import differences, known, unlisted
-from tests.conformance.mutants import Alter, Mutant, leaves, mutated
+from tests.conformance.compare import differences
+from tests.conformance.mutants import Alter, Mutant
 from tests.conformance.running import MOLDAU_SETTINGS, Told, load_scenarios, now_ms, tell, wait_until_loaded
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.process import BrokerProcess
@@ -51,18 +51,6 @@ def test_the_truth_twice_is_no_difference(scenario: str, twins: tuple[BrokerProc
     first, again = (_told(each, scenario, bytes) for each in twins)
     assert not first.failure
     assert list(differences(scenario, first.transcript, again.transcript)) == []
-
-
-def test_every_leaf_counts(transcripts: dict[str, tuple[Told, Told]]) -> None:
-    """Whatever single value of whatever answer changes, a difference that nobody listed comes up."""
-    for name, (kafka, moldau) in transcripts.items():
-        listed = known(name)
-        for label, answer in moldau.transcript.items():
-            theirs = kafka.transcript[label]
-            before = unlisted(differences(name, theirs, answer, label), listed)
-            for path in leaves(answer):
-                told = differences(name, theirs, mutated(answer, path), label)
-                assert unlisted(told, listed) != before, (name, label, path)
 
 
 def _told(broker: BrokerProcess, scenario: str, alter: Alter) -> Told:

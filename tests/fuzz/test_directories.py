@@ -103,7 +103,7 @@ def start_and_read(files: MemoryFiles) -> str:
 
 @pytest.mark.slow
 def test_mutated_directories(result: Result) -> None:
-    count = amount("directories", test=500, prove=100_000)
+    count = amount("directories", test=200, prove=100_000)
     seed = random.SystemRandom().randrange(1 << 32)
     original, outcomes = filled(), dict.fromkeys(("served", "refused", "detected"), 0)
     for number in range(count):

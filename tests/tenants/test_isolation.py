@@ -18,6 +18,7 @@ from moldau.core.server.tenants.scope import TenantScope
 from moldau.security.tenants.authorizer import TenantAuthorizer
 from tests.conftest import Result
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.scale import only_in_prove
 from tests.support.tenants import Site, tenant_broker, tenant_cluster
 from tests.support.wire import batches
 from tests.tenants.messages import BY_NAME, UnknownField, build
@@ -68,7 +69,7 @@ def test_a_super_user_sees_stored_names(world: World) -> None:
 
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("thorough", DEPTHS)
-@pytest.mark.parametrize("start", [tenant_broker, tenant_cluster])
+@pytest.mark.parametrize("start", [tenant_broker, *only_in_prove(tenant_cluster)])
 def test_every_api_and_version(start: Start, tmp_path: Path, result: Result, *, thorough: bool) -> None:
     with populated(tmp_path, start) as world:
         apis = world.served

@@ -17,7 +17,9 @@ from tests.support.clients.group_members import wait_until
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize(("brokers", "default", "expected"), [(2, 1, 2), (3, 1, 3), (4, 4, 4)])
+@pytest.mark.parametrize(
+    ("brokers", "default", "expected"), [(2, 1, 2), pytest.param(3, 1, 3, marks=pytest.mark.prove), (4, 4, 4)]
+)
 def test_replicas_of_our_topics(tmp_path: Path, brokers: int, default: int, expected: int) -> None:
     async def create_event_topic(bootstrap: str) -> None:
         async with Store("events", EVENTS, bootstrap_servers=bootstrap):

@@ -26,6 +26,7 @@ from moldau.core.protocol.messages.offset_fetch import OffsetFetchRequest
 from moldau.core.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from moldau.core.protocol.primitives import uvarint
 from moldau.core.protocol.schema import schema_of
+from tests.support.scale import amount
 from tests.support.wire import message_values
 from tests.support.wire.sample_message import Item, Sample, full
 
@@ -65,7 +66,7 @@ def mutate(frame: bytes, random: Random) -> bytes:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("cls", [*message_values.ALL, Sample], ids=lambda cls: cls.__name__)
-@settings(max_examples=6, deadline=None)
+@settings(max_examples=amount("mutated_frames", test=3, prove=100), deadline=None)
 @given(seed=st.integers(0, 1 << 32), noise=st.binary(max_size=64))
 def test_mutated_frames_and_noise_decode_or_are_corrupt(cls: type[Any], seed: int, noise: bytes) -> None:
     random = Random(seed)

@@ -14,7 +14,7 @@ from tests.support.clients.group_members import wait_until
 from tests.support.scale import amount
 from tests.support.wire.connection import Wire
 
-pytestmark = [pytest.mark.slow, pytest.mark.alone]
+pytestmark = pytest.mark.slow
 
 CHANGES = 30  # before each kill, half of them once the log tells of the others
 

@@ -14,7 +14,7 @@ from tests.support import scale
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = [pytest.mark.slow, pytest.mark.alone]
+pytestmark = pytest.mark.slow
 
 KILLS = scale.amount("compaction_kills", test=2, prove=40)
 KEYS = 400

@@ -23,7 +23,7 @@ from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.log_history import Send, problems
 from tests.support.workloads.producer_load import IdempotentProducer, produce_request, read_all
 
-pytestmark = [pytest.mark.slow, pytest.mark.alone]
+pytestmark = pytest.mark.slow
 
 TOPIC = "full"
 DISK_BYTES = 64 << 20

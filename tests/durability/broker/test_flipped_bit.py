@@ -10,7 +10,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = [pytest.mark.slow, pytest.mark.alone]
+pytestmark = pytest.mark.slow
 
 RECORDS = 4000
 VALUE = 1500

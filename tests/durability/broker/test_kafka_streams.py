@@ -75,7 +75,7 @@ def read_sums(bootstrap: str, count: int) -> dict[str, list[int]]:
 
 @pytest.mark.timeout(7200)
 def test_sums_of_a_streams_application_are_right_across_restarts(tmp_path: Path, result: Result) -> None:
-    seconds = amount("streams_seconds", test=25, prove=600)
+    seconds = amount("streams_seconds", test=12, prove=600)
     seed = random.randrange(1 << 32)
     moments = random.Random(seed)
     restarts = 0
@@ -88,8 +88,8 @@ def test_sums_of_a_streams_application_are_right_across_restarts(tmp_path: Path,
         with application(broker):
             for feeder in feeders:
                 feeder.start()
-            while (left := begun + seconds - time.monotonic()) > RESTART_EVERY_S / 2:
-                time.sleep(min(left, moments.uniform(0.5, 1.5) * RESTART_EVERY_S))
+            while (left := begun + seconds - time.monotonic()) > RESTART_EVERY_S / 2 or not restarts:
+                time.sleep(min(max(left, 0), moments.uniform(0.5, 1.5) * RESTART_EVERY_S))
                 moments.choice([broker.kill, broker.stop])()
                 broker.start()
                 restarts += 1

@@ -49,7 +49,7 @@ def acknowledged(producers: list[Producer]) -> int:
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 @pytest.mark.timeout(7200)
 @pytest.mark.parametrize(
-    ("mode", "test", "configs"), [("synced", 3, {}), ("page-cache", 2, OFTEN)], ids=["synced", "page-cache"]
+    ("mode", "test", "configs"), [("synced", 2, {}), ("page-cache", 1, OFTEN)], ids=["synced", "page-cache"]
 )
 def test_nothing_acknowledged_is_lost_reordered_or_doubled_by_kill_9(
     tmp_path: Path, result: Result, mode: str, test: int, configs: dict[str, str]

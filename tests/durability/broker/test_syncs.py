@@ -21,7 +21,7 @@ from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.log_history import Send, problems
 from tests.support.workloads.producer_load import IdempotentProducer, RawProducer, produce_request, read_all
 
-pytestmark = [pytest.mark.slow, pytest.mark.alone]
+pytestmark = pytest.mark.slow
 
 DELAY_MS = 200
 DELAY_S = DELAY_MS / 1000

@@ -16,7 +16,7 @@ from tests.support.brokers.process import children_of
 from tests.support.clients.group_members import wait_until
 from tests.support.security.certificates import Site
 
-pytestmark = [pytest.mark.slow, pytest.mark.alone]
+pytestmark = pytest.mark.slow
 
 TOPIC = "orders"
 EACH = 500

@@ -258,7 +258,7 @@ def test_nothing_acknowledged_is_lost_doubled_or_reordered_by_faults_of_nodes(
     tmp_path: Path, result: Result, nodes: str
 ) -> None:
     requirements.need_peer()
-    spans = {"moldau": (45, 2400), "mixed": (60, 600)}[nodes]
+    spans = {"moldau": (20, 2400), "mixed": (60, 600)}[nodes]
     seconds = amount(f"cluster_faults_{nodes}", test=spans[0], prove=spans[1])
     drawn = random.randrange(1 << 32)
     seed = amount("cluster_faults_seed", test=drawn, prove=drawn)

@@ -21,7 +21,7 @@ from tests.support.brokers.cluster import Cluster
 from tests.support.clients.group_members import wait_until
 from tests.support.wire.connection import Wire
 
-pytestmark = [pytest.mark.slow, pytest.mark.alone]
+pytestmark = pytest.mark.slow
 
 TOPIC = "parcels"
 PARTITIONS = range(3)

@@ -21,7 +21,7 @@ from tests.conftest import Result
 from tests.support.apps.connectors import written
 from tests.support.brokers.broker_under_test import chosen
 from tests.support.clients.group_members import wait_until
-from tests.support.scale import amount
+from tests.support.scale import amount, only_in_prove
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
@@ -34,9 +34,9 @@ SOURCES = {"one by one": "tests.support.apps.connectors:Lines", "in bulk": "File
 
 
 @pytest.mark.timeout(7200)
-@pytest.mark.parametrize("source", SOURCES)
+@pytest.mark.parametrize("source", [*only_in_prove("one by one"), "in bulk"])
 def test_no_line_is_lost_or_doubled(tmp_path: Path, result: Result, source: str) -> None:
-    rounds = amount("connect_kills", test=3, prove=100)
+    rounds = amount("connect_kills", test=2, prove=100)
     seed = random.randrange(1 << 32)
     dice = random.Random(seed)
     lines = 0
@@ -52,12 +52,12 @@ def test_no_line_is_lost_or_doubled(tmp_path: Path, result: Result, source: str)
 
         worker = start()
         try:
-            for _ in range(rounds):
+            for number in range(rounds):
                 before = size(out)
                 lines = grow(log, lines)
                 wait_until("the sink goes on", lambda before=before: size(out) > before, 180)
                 time.sleep(dice.uniform(0, 0.5))
-                if dice.random() < 0.6:
+                if number == 0 or (number > 1 and dice.random() < 0.6):  # two rounds kill one of each
                     worker.kill()
                     worker.wait()
                     worker = start()

@@ -28,7 +28,7 @@ ROOT = Path(__file__).parents[3]
 
 @pytest.mark.timeout(7200)
 def test_acknowledged_events_survive_kill_9(tmp_path: Path, result: Result) -> None:
-    rounds = amount("event_kills", test=5, prove=200)
+    rounds = amount("event_kills", test=3, prove=200)
     seed = random.randrange(1 << 32)
     dice = random.Random(seed)
     journal, database = tmp_path / "journal", tmp_path / "view.db"

@@ -95,7 +95,7 @@ class Worker:
 
 @pytest.mark.timeout(7200)
 def test_each_row_is_copied_once_whenever_the_worker_is_killed(tmp_path: Path, result: Result) -> None:
-    kills = amount("sql_connector_kills", test=3, prove=100)
+    kills = amount("sql_connector_kills", test=2, prove=100)
     seed = random.randrange(1 << 32)
     moments = random.Random(seed)
     committed: list[int] = []

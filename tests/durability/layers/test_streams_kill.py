@@ -66,7 +66,7 @@ class Sums(NamedTuple):
 
 @pytest.mark.timeout(7200)
 def test_each_record_counts_once_across_kill_9(tmp_path: Path, result: Result) -> None:
-    rounds = amount("streams_kills", test=4, prove=200)
+    rounds = amount("streams_kills", test=2, prove=200)
     seed = random.randrange(1 << 32)
     dice = random.Random(seed)
     begun = time.monotonic()

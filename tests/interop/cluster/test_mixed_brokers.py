@@ -41,6 +41,7 @@ from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import BrokerProcess
 from tests.support.clients.group_members import wait_until
 from tests.support.peer import ApacheKafka, run_tool
+from tests.support.scale import only_in_prove
 from tests.support.security.certificates import Site
 from tests.support.wire import batches
 from tests.support.wire.connection import Wire
@@ -221,7 +222,7 @@ class Traffic:
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("controlled_by_moldau", [True, False], ids=["one-of-kafka", "two-of-kafka"])
+@pytest.mark.parametrize("controlled_by_moldau", [True, *only_in_prove(False)], ids=["one-of-kafka", "two-of-kafka"])
 def test_leadership_goes_over_and_back(tmp_path: Path, controlled_by_moldau: bool) -> None:
     with Mixed(tmp_path, controlled_by_moldau=controlled_by_moldau) as cluster:
         cluster.wait_for_brokers()

@@ -23,6 +23,7 @@ from typing import Any
 import pytest
 
 from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.scale import amount
 
 
 def environment() -> dict[str, str]:
@@ -91,7 +92,7 @@ def test_kills_lose_and_double_no_line(tmp_path: Path) -> None:
     log, data_dir = tmp_path / "app.log", tmp_path / "data"
     written = 0
     generator = random.Random(7)
-    for _ in range(3):
+    for _ in range(amount("quickstart_kills", test=2, prove=10)):
         with log.open("ab") as file:
             for _ in range(60_000):
                 file.write(b"2026-11-24 14:49:01 INFO line number %d\n" % written)

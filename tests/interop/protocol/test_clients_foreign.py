@@ -13,6 +13,7 @@ import pytest
 from tests.support import foreign
 from tests.support.brokers.process import BrokerProcess
 from tests.support.clients.libraries import Confluent
+from tests.support.scale import only_in_prove
 
 COUNT = 200
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
@@ -44,7 +45,7 @@ def test_a_client_with_groups(name: str, broker: BrokerProcess) -> None:
     assert story == {**GROUP, "deleted": True}
 
 
-@pytest.mark.parametrize("name", ["java-4.3.1", "java-4.4.0"])
+@pytest.mark.parametrize("name", [*only_in_prove("java-4.3.1"), "java-4.4.0"])
 def test_javas_client_with_each_assignor(name: str, broker: BrokerProcess) -> None:
     story, _ = told(name, broker)
     assert story == {"by_time": [2, -1], "groups": dict.fromkeys(ASSIGNORS, GROUP), "deleted": True}

@@ -14,6 +14,7 @@ import pytest
 from tests.support.brokers.broker_under_test import chosen
 from tests.support.brokers.process import BrokerProcess
 from tests.support.clients.libraries import Confluent
+from tests.support.scale import only_in_prove
 from tests.support.wire.topic_admin import make_topic
 
 COUNT = 3_000
@@ -67,7 +68,7 @@ async def _aiokafka(bootstrap: str, topic: str, halfway: threading.Event) -> Non
         await producer.stop()
 
 
-@pytest.mark.parametrize("end", [BrokerProcess.stop, BrokerProcess.kill], ids=["stop", "kill -9"])
+@pytest.mark.parametrize("end", [*only_in_prove(BrokerProcess.stop), BrokerProcess.kill], ids=["stop", "kill -9"])
 @pytest.mark.parametrize("produce", [through_confluent, through_aiokafka], ids=["confluent-kafka", "aiokafka"])
 def test_each_record_once_and_in_order_across_a_restart(
     produce: Callable[[str, str, threading.Event], None], end: Callable[[BrokerProcess], object], tmp_path: Path

@@ -85,7 +85,9 @@ def test_a_client_of_another_language(name: str, broker: BrokerProcess, prefix: 
 
 
 @pytest.mark.timeout(EPOCHS_TIMEOUT_S)
-@pytest.mark.parametrize(("version", "epochs_left"), [("4.3.1", None), ("4.4.0", None), ("4.4.0", 20)])
+@pytest.mark.parametrize(
+    ("version", "epochs_left"), [("4.3.1", None), pytest.param("4.4.0", None, marks=pytest.mark.prove), ("4.4.0", 20)]
+)
 def test_transactions_in_a_row(broker: BrokerProcess, version: str, epochs_left: int | None) -> None:
     """Also where the epochs of the producer's id run out, as they do every 32,767 transactions."""
     with Wire(broker.host, broker.port) as wire:

@@ -231,10 +231,12 @@ CLIENTS: dict[str, Callable[[Way, str, Path], list[str]]] = {
 }
 # kcat gets tokens from a token endpoint only; rskafka is built without TLS.
 CANNOT = {("kcat", "OAUTHBEARER"), *(("rskafka", mechanism) for mechanism in LISTENERS if mechanism != "PLAIN")}
+# `make test` has one client of each language, and all of Python.
+ONLY_IN_PROVE = {*foreign.RARELY_NEEDED, "java-4.3.1", "platformatic", "kafka-go"}
 
 
 @pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=pytest.mark.prove if name in foreign.RARELY_NEEDED else ()) for name in CLIENTS]
+    "name", [pytest.param(name, marks=pytest.mark.prove if name in ONLY_IN_PROVE else ()) for name in CLIENTS]
 )
 def test_every_way_in(name: str, ways: dict[str, Way], tmp_path: Path) -> None:
     mine = [way for mechanism, way in ways.items() if (name, mechanism) not in CANNOT]

@@ -27,6 +27,7 @@ from moldau.core.protocol.batch import RecordBatch, read_batches
 from tests.support import peer, requirements
 from tests.support.clients.libraries import CODECS
 from tests.support.log.cleaning_rig import CleaningRig
+from tests.support.scale import amount
 from tests.support.wire.topic_admin import admin_client, end_offsets, make_topic
 
 pytestmark = [pytest.mark.peer, pytest.mark.slow]
@@ -43,7 +44,10 @@ CONFIGS = {
     "delete.retention.ms": "0",
     "file.delete.delay.ms": "1",
 }
-ROUNDS = {"created": 3, "appended": 1}  # tombstones and markers of one round go in the next
+ROUNDS = {
+    "created": amount("compaction_rounds", test=2, prove=3),
+    "appended": 1,
+}  # tombstones and markers of one round go in the next
 
 
 @pytest.fixture(scope="module")
