@@ -72,7 +72,7 @@ def test_no_pattern_repeats_a_group_possessively() -> None:
     assert [short(path) for path in python_files("moldau") if possessive.search(path.read_text(encoding="utf-8"))] == []
 
 
-def test_no_bare_except() -> None:
+def test_no_except_clause_is_bare() -> None:
     bare = [
         f"{short(path)}:{node.lineno}"
         for path, tree in trees().items()
@@ -206,7 +206,7 @@ def import_cycle(modules: dict[str, ast.Module]) -> list[str]:
     return []
 
 
-def test_no_import_cycle() -> None:
+def test_the_package_has_no_import_cycle() -> None:
     names = {path: short(path).removesuffix(".py").removesuffix("/__init__") for path in python_files("moldau")}
     assert import_cycle({name.replace("/", "."): trees()[path] for path, name in names.items()}) == []
 

@@ -36,7 +36,7 @@ def test_every_listed_deviation_is_there(transcripts: Transcripts) -> None:
     assert not outdated, "no longer so:\n" + _report(outdated)
 
 
-def test_every_leaf_counts(transcripts: dict[str, tuple[Told, Told]]) -> None:
+def test_a_change_of_any_response_field_is_reported_as_a_difference(transcripts: dict[str, tuple[Told, Told]]) -> None:
     """Whatever single value of whatever answer changes, a difference that nobody listed comes up."""
     for name, (kafka, moldau) in sorted(transcripts.items())[:: amount("leaf_scenario_step", test=5, prove=1)]:
         listed = known(name)

@@ -65,7 +65,7 @@ def service(unit: Path) -> dict[str, list[str]]:
 
 
 @pytest.mark.parametrize("unit", UNITS, ids=lambda unit: unit.name)
-def test_systemd_takes_it(tmp_path: Path, unit: Path) -> None:
+def test_systemd_verifies_each_unit_without_complaint(tmp_path: Path, unit: Path) -> None:
     analyze = shutil.which("systemd-analyze")
     if analyze is None:
         pytest.skip("no systemd here")
@@ -165,7 +165,7 @@ def test_a_platform_notifies_systemd_and_writes_only_to_its_state_directories(tm
     assert list(markers.iterdir())
 
 
-def test_its_options_exist() -> None:
+def test_the_flags_of_the_unit_exist() -> None:
     done = subprocess.run(
         [sys.executable, "-m", "moldau", "serve", "--help"], capture_output=True, text=True, timeout=60
     )

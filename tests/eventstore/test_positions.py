@@ -11,7 +11,7 @@ import pytest
 from moldau.eventstore.positions import Position
 
 
-def test_positions() -> None:
+def test_a_position_is_changed_and_round_trips_through_text() -> None:
     position = Position((3, 0, 5)).behind(1, 7)
     assert position == Position((3, 7, 5))
     assert Position.parse(str(position)) == position

@@ -97,7 +97,7 @@ def test_parent_and_children_use_one_store(
         assert process.communicate(timeout=90) == ("34\n", "")
 
 
-def test_gunicorn_with_preload(store_broker: InProcessBroker, tmp_path: Path) -> None:
+def test_preloaded_gunicorn_workers_share_one_store(store_broker: InProcessBroker, tmp_path: Path) -> None:
     def request(_: int) -> int:
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=60) as response:
             return int(response.read())

@@ -47,7 +47,7 @@ def refused(process: Any, _: Any) -> None:
     process.set_timeout("bonus", DAY)
 
 
-def test_a_decider() -> None:
+def test_a_decider_scenario_checks_events_states_and_rejections() -> None:
     OPEN.then_state(Account("Ann")).when(Deposit(0)).then()
     OPEN.when(Deposit(5)).then(Deposited(5)).when(Deposit(2)).then_state(Account("Ann", 7))
     given(ACCOUNTS).when(Deposit(5)).then_raises(Refused, "no such").when(Deposit(1)).then_raises(Refused)
@@ -61,7 +61,7 @@ def test_what_decide_changes_is_not_the_state() -> None:
     given(decider, Opened("Ann")).when(None).then_state(["Ann", "Ann"])
 
 
-def test_a_projection() -> None:
+def test_a_projection_scenario_checks_rows_in_any_order() -> None:
     given(BALANCES).then_rows(TABLE)
     scenario = given(BALANCES, stream("a", Opened("Ann")), stream("b", Opened("Ben"))).when(stream("b", Deposited(5)))
     scenario.then_rows(TABLE, {"account": "b", "balance": 5}, {"balance": 0, "account": "a"})
@@ -82,7 +82,7 @@ def test_a_projection_that_forgets() -> None:
     given(view, *events).then_rows(names, {"name": "Ben"})
 
 
-def test_a_process_manager() -> None:
+def test_a_process_scenario_checks_commands_timeouts_and_rejections() -> None:
     scenario = given(BONUS, stream("a", Opened("Ann"))).then_timeouts("bonus").when_time_passes(DAY / 2).then()
     scenario.when(stream("b", Opened("Ben"))).when_time_passes(DAY / 2).then(stream("a", Deposit(1))).then_timeouts()
     scenario.when_rejected(Deposit(1), Refused()).then().then_state(Bonus(1)).then_state(Bonus(0), process="b")

@@ -17,7 +17,7 @@ ROOT = Path(__file__).parents[2]
 pytestmark = pytest.mark.interop
 
 
-def test_once(tmp_path: Path) -> None:
+def test_the_example_prints_the_five_most_viewed_pages(tmp_path: Path) -> None:
     command = [sys.executable, str(ROOT / "examples" / "clickstream" / "run.py"), "--once"]
     command += ["--http", f"127.0.0.1:{free_port()}"]
     home = {**os.environ, "HOME": str(tmp_path)}

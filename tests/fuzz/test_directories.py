@@ -102,7 +102,7 @@ def start_and_read(files: MemoryFiles) -> str:
 
 
 @pytest.mark.slow
-def test_mutated_directories(result: Result) -> None:
+def test_a_mutated_directory_is_served_rejected_or_reported_as_damaged(result: Result) -> None:
     count = amount("directories", test=200, prove=100_000)
     seed = random.SystemRandom().randrange(1 << 32)
     original, outcomes = filled(), dict.fromkeys(("served", "refused", "detected"), 0)

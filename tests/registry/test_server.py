@@ -31,7 +31,7 @@ def test_what_was_registered_is_there_after_a_restart(connection: Connection) ->
             registry.close()
 
 
-def test_registries_under_tls(connection: Connection, tmp_path: Path) -> None:
+def test_registries_forward_writes_over_tls_and_reload_certificates(connection: Connection, tmp_path: Path) -> None:
     """One of them sends on what it is asked to write. Renewed certificates hold from the next connection on."""
     site = Site(tmp_path)
     trusting = replace(connection, settings={**connection.settings, "ssl.ca.location": site.ca})
@@ -51,7 +51,7 @@ def test_registries_under_tls(connection: Connection, tmp_path: Path) -> None:
             each.close()
 
 
-def test_addresses() -> None:
+def test_listener_addresses_are_parsed_or_rejected() -> None:
     assert parse_listener("0.0.0.0:9") == ("0.0.0.0", 9)
     assert parse_listener("9") == ("127.0.0.1", 9)
     assert parse_listener("http://[::1]:9/") == ("::1", 9)

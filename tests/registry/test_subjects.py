@@ -19,7 +19,7 @@ from moldau.registry.subjects import QualifiedSubject
         ("a:b", ".", "a:b"),
     ],
 )
-def test_parts(text: str, context: str, name: str) -> None:
+def test_a_subject_is_split_into_context_and_name(text: str, context: str, name: str) -> None:
     assert subjects.parse(text) == QualifiedSubject(context, name)
 
 
@@ -49,7 +49,7 @@ def test_names_that_are_none() -> None:
         assert not subjects.is_valid(name)
 
 
-def test_prefixes() -> None:
+def test_a_prefix_matches_within_its_context_or_all_of_them() -> None:
     names = ["orders-value", "other", ":.lab:orders-key"]
     assert [each for each in names if subjects.matches(each, "")] == names[:2]
     assert [each for each in names if subjects.matches(each, ":*:")] == names

@@ -84,7 +84,7 @@ def some(*acls: AclBinding) -> bool:
     return Authorizer(acls).allows_any_resource("User:alice", "h", AclOperation.WRITE, AclResourceType.TOPIC)
 
 
-def test_some_resource() -> None:
+def test_access_to_some_resource_needs_an_allow_that_no_deny_covers() -> None:
     literal, prefixed, allow, deny = (
         PatternType.LITERAL,
         PatternType.PREFIXED,
@@ -101,7 +101,7 @@ def test_some_resource() -> None:
     assert not some(entry("a", literal, allow, AclOperation.READ))
 
 
-def test_operations_are_bits() -> None:
+def test_authorized_operations_are_a_bit_field() -> None:
     authorizer = Authorizer(
         [entry("a", PatternType.LITERAL, AclPermissionType.ALLOW)], super_users=frozenset({"User:root"})
     )
@@ -153,7 +153,7 @@ def filtered(acls: list[AclBinding], **filters: object) -> list[AclBinding]:
     return [acl for acl in acls if meant.matches(acl)]
 
 
-def test_filters() -> None:
+def test_a_filter_selects_acls_by_each_of_its_fields() -> None:
     everything = entry("*", PatternType.LITERAL, AclPermissionType.ALLOW)
     literal = entry("abc", PatternType.LITERAL, AclPermissionType.DENY)
     prefixed = entry("ab", PatternType.PREFIXED, AclPermissionType.ALLOW, AclOperation.READ)

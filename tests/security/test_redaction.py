@@ -51,6 +51,6 @@ def test_known_ones_go_wherever_they_stand() -> None:
     assert redactor("x in /data for 604800000") == "x in /data for 604800000"
 
 
-def test_the_rest_stays() -> None:
+def test_text_without_secrets_is_unchanged() -> None:
     text = "topic orders-0: 5 records, http://localhost:8083/connectors, group token-readers is stable"
     assert Redactor(())(text) == text

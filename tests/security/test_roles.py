@@ -105,7 +105,7 @@ def test_revoking_leaves_exactly_the_other_roles(tenant: str) -> None:
         ({"role": "stream-program", "name": "*", "reads": ["a"]}, "cannot be the name"),
     ],
 )
-def test_invalid_grants(grant: dict[str, Any], text: str) -> None:
+def test_an_invalid_grant_is_rejected_with_a_reason(grant: dict[str, Any], text: str) -> None:
     with pytest.raises(ValueError, match=text):
         roles.role_acls("User:a", grant)
 
@@ -123,7 +123,9 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         yield running
 
 
-def test_the_commands(site: Site, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_role_commands_grant_list_and_detect_incomplete_roles(
+    site: Site, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     admin = ["--command-config", site.properties("red/admin", tmp_path / "admin")]
     root = ["--command-config", site.properties("root", tmp_path / "root")]
 
@@ -217,7 +219,9 @@ class Noted(msgspec.Struct, frozen=True, tag="noted"):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("tenant", ["", "red"])
-def test_an_event_store(site: Site, tmp_path: Path, tenant: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_the_event_store_role_suffices_for_all_store_features(
+    site: Site, tmp_path: Path, tenant: str, caplog: pytest.LogCaptureFixture
+) -> None:
     shop = holder(site, tenant, "shop", role="event-store", topics="shop")
     notes: Decider[str, int] = Decider(
         int, lambda text, _: [Noted(text)], lambda seen, _: seen + 1, snapshots=Snapshots("notes", int, every=1)

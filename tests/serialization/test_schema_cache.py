@@ -127,7 +127,9 @@ def test_an_unknown_id_is_bad_only_after_a_second_check(scripted: ScriptedRegist
     assert read(SEVEN) == 7
 
 
-def test_failover(api: Api, scripted: ScriptedRegistry, cache_of: CacheOf) -> None:
+def test_a_failing_registry_url_is_skipped_for_the_next_one(
+    api: Api, scripted: ScriptedRegistry, cache_of: CacheOf
+) -> None:
     api.register("a", '"int"')
     api.register("b", '"long"')
     given = {"schema.registry.url": f"{scripted.listener.url},{api.listener.url}", "missing.schema.recheck.ms": 0}
@@ -154,7 +156,7 @@ def test_an_incompatible_schema_is_explained(api: Api, cache_of: CacheOf) -> Non
         write({"id": 1, "age": 2})
 
 
-def test_without_registration(api: Api, cache_of: CacheOf) -> None:
+def test_without_auto_registration_only_known_schemas_are_written(api: Api, cache_of: CacheOf) -> None:
     api.register("t-value", user())
     cache = cache_of({"auto.register.schemas": False, "missing.schema.recheck.ms": 0})
     assert RegistrySerializer(cache, "AVRO", "t", user())({"id": 7}) == SEVEN

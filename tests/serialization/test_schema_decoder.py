@@ -72,7 +72,7 @@ def framed(schema_id: int, payload: bytes = b"\x04hi") -> bytes:
     return b"\0" + schema_id.to_bytes(4, "big") + payload
 
 
-def test_frames() -> None:
+def test_schema_ids_are_read_from_the_prefix_or_a_header() -> None:
     guid = b"\x01" + bytes.fromhex(GUID.replace("-", ""))
     assert frame(framed(7)) == SchemaFrame(7, b"\x04hi")
     assert frame(guid + b"x") == SchemaFrame(GUID, b"x")

@@ -50,7 +50,7 @@ def test_settings_of_other_components_are_not_claimed() -> None:
     assert [key for key in [*ours, "ssl.ca.location", "retries", "linger.ms"] if is_serializer_setting(key)] == ours
 
 
-def test_subject_name_strategies() -> None:
+def test_the_name_strategy_chooses_the_subject() -> None:
     given = {
         "key.subject.name.strategy": "io.confluent.kafka.serializers.subject.RecordNameStrategy",
         "value.subject.name.strategy": "TopicRecordNameStrategy",

@@ -9,7 +9,7 @@ from moldau.streams import errors
 from moldau.streams.errors import MissingExtra, MissingSourceTopic, StateMismatch
 
 
-def test_next_steps() -> None:
+def test_errors_name_the_command_that_fixes_them() -> None:
     assert "moldau topic create views" in str(MissingSourceTopic("views"))
     assert "moldau streams reset" in str(StateMismatch("counts", "it is another"))
 

@@ -64,5 +64,5 @@ def test_a_selection_on_one_node(result: Result) -> None:
 @pytest.mark.prove
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize(("broker", "without"), [(TenantBroker.name, []), (TenantCluster.name, FOR_ONE_NODE)])
-def test_all_suites(broker: str, without: list[str], result: Result) -> None:
+def test_the_interop_suites_pass_inside_a_tenant(broker: str, without: list[str], result: Result) -> None:
     result(passed=passed_as(broker, SUITES, [*OF_THE_REAL_CLUSTER, *without]))

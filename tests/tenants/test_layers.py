@@ -85,7 +85,7 @@ def has_offset(connection: Connection) -> bool:
 
 
 @pytest.mark.prove
-def test_distributed_workers(site: Site, tmp_path: Path) -> None:
+def test_distributed_workers_of_two_tenants_can_use_the_same_names(site: Site, tmp_path: Path) -> None:
     """With the names of Kafka's sample configuration."""
     topics = {
         f"{kind}.storage.topic": f"connect-{name}" for kind, name in (("config", "configs"), ("status", "status"))
@@ -124,7 +124,7 @@ def test_a_worker_alone_does_not_start_the_connectors_of_another_tenant(
                 worker.put(file_source(tmp_path / "in.log", "alone"))
 
 
-def test_stream_programs(
+def test_stream_programs_of_two_tenants_keep_separate_state(
     site: Site, logins: dict[str, list[str]], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     Path("counted_words.py").write_text(PROGRAM)
@@ -148,7 +148,7 @@ def test_stream_programs(
     assert "counted-words" in [group.name for group in Admin(site.connection("blue/admin")).groups()]
 
 
-def test_event_stores(site: Site) -> None:
+def test_event_stores_of_two_tenants_keep_separate_events(site: Site) -> None:
     async def use(tenant: str, amount: int) -> None:
         async def deposit(transaction: Transaction) -> None:
             for stream in streams:
@@ -177,7 +177,7 @@ def test_event_stores(site: Site) -> None:
     asyncio.run(both())
 
 
-def test_apply(site: Site, logins: dict[str, list[str]]) -> None:
+def test_pruning_a_set_leaves_that_of_another_tenant_alone(site: Site, logins: dict[str, list[str]]) -> None:
     """Pruning a set leaves the other tenant's set of the same name alone."""
 
     def apply(tenant: str, text: str, *more: str) -> None:

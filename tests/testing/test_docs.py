@@ -25,7 +25,7 @@ def examples() -> tuple[list[str], str, str]:
 
 
 @pytest.mark.interop
-def test_the_examples_run(tmp_path: Path) -> None:
+def test_the_examples_of_the_testing_page_pass(tmp_path: Path) -> None:
     tests, conftest, ini = examples()
     for number, text in enumerate(tests):
         assert "def test_" in text

@@ -64,7 +64,9 @@ def test_all_requests_until_the_end_of_the_block(faults: Faults, wire: Wire, top
     assert produce(wire, Topic(topic), BATCH).error_code == 0
 
 
-def test_only_one_client(faults: Faults, broker: ThreadedBroker, wire: Wire, topic: str) -> None:
+def test_a_fault_with_a_client_id_affects_only_that_client(
+    faults: Faults, broker: ThreadedBroker, wire: Wire, topic: str
+) -> None:
     faults.fail("Produce", NOT_LEADER, client_id="other", times=None)
     assert produce(wire, Topic(topic), BATCH).error_code == 0
     with Wire("127.0.0.1", broker.port, client_id="other") as other:
@@ -296,7 +298,7 @@ def test_a_full_disk_and_room_again(faults: Faults, wire: Wire, topic: str) -> N
 # -- all
 
 
-def test_clear_ends_everything(faults: Faults, broker: ThreadedBroker, wire: Wire, topic: str) -> None:
+def test_clear_ends_all_faults(faults: Faults, broker: ThreadedBroker, wire: Wire, topic: str) -> None:
     faults.fail("Produce", NOT_LEADER, times=None)
     fault = faults.delay("Produce", 9.0)
     faults.freeze(topic)

@@ -133,7 +133,7 @@ def test_a_member_that_time_overtakes(moldau_topic, moldau_producer, moldau_cons
 
 
 @pytest.mark.interop
-def test_with_confluent_kafka(run: Run) -> None:
+def test_the_fixtures_work_with_confluent_kafka(run: Run) -> None:
     assert run(CONFLUENT) == {"passed": 8}
 
 
@@ -188,7 +188,7 @@ def test_with_the_clients_in_python(run: Run) -> None:
 
 
 @pytest.mark.interop
-def test_under_pytest_asyncio(run: Run) -> None:
+def test_the_fixtures_work_under_pytest_asyncio(run: Run) -> None:
     ini = "asyncio_mode = auto\nasyncio_default_fixture_loop_scope = function\n"
     assert run(ASYNCIO, ini=ini, other_plugins=()) == {"passed": 2}
 
@@ -249,7 +249,7 @@ def test_settings_from_a_fixture(pytester: pytest.Pytester) -> None:
     pytester.runpytest_inprocess("-p", "no:asyncio").assert_outcomes(passed=1)
 
 
-def test_mistakes_are_named(pytester: pytest.Pytester) -> None:
+def test_an_invalid_marker_or_ini_option_is_reported(pytester: pytest.Pytester) -> None:
     pytester.makepyfile("import pytest\n@pytest.mark.moldau(partition=3)\ndef test_it(moldau_topic): pass\n")
     marker = pytester.runpytest_inprocess("-p", "no:asyncio")
     marker.assert_outcomes(errors=1)

@@ -62,7 +62,7 @@ def test_what_needs_a_running_broker_says_so() -> None:
         broker.start()
 
 
-def test_topics(broker: ThreadedBroker) -> None:
+def test_topics_are_created_and_deleted_with_kafka_errors(broker: ThreadedBroker) -> None:
     assert broker.create_topic("made", 3, {"retention.ms": 1000, "unclean.leader.election.enable": False}) == "made"
     topic = broker._embedded.server.controller.image.topics_by_name["made"]
     assert len(topic.partitions) == 3

@@ -12,7 +12,7 @@ from moldau.worker.certificate import ReloadingCertificate
 from tests.support.security.certificates import issued
 
 
-def test_files_that_change(tmp_path: Path) -> None:
+def test_a_changed_certificate_is_reloaded_only_when_it_is_complete(tmp_path: Path) -> None:
     file = tmp_path / "both.pem"
     first, second = issued("first", "localhost"), issued("second", "localhost")
     file.write_bytes(first.key + first.certificate)

@@ -36,7 +36,7 @@ LOGGED_IN = RestRequest({}, {}, b"", headers={"Authorization": "Basic x"})
         ("0.0.0.0", True, True, ""),
     ],
 )
-def test_warnings(
+def test_a_public_listener_warns_without_login_or_tls(
     host: str, login: bool, tls: bool, warning: str, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     security = ListenerSecurity(Site(tmp_path).broker if tls else "", login)

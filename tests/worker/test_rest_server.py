@@ -74,7 +74,7 @@ def ask(
         connection.close()
 
 
-def test_bodies_in_chunks(listener: RestServer) -> None:
+def test_a_chunked_request_body_is_read(listener: RestServer) -> None:
     """As .NET and Spring send JSON."""
     connection = http.client.HTTPConnection(listener.address, timeout=30)
     connection.request("POST", "/echo", iter([b'{"a": ', b"[1]}"]), encode_chunked=True)
@@ -93,7 +93,9 @@ def test_bodies_in_chunks(listener: RestServer) -> None:
         pytest.param("Transfer-Encoding: chunked", b"fffffff\r\n" + b" " * (BODY_MAX + 1), 413, id="too large"),
     ],
 )
-def test_chunks_with_mistakes(listener: RestServer, headers: str, body: bytes, status: int) -> None:
+def test_a_malformed_chunked_body_gets_its_error_status(
+    listener: RestServer, headers: str, body: bytes, status: int
+) -> None:
     host, port = listener.address.split(":")
     with socket.create_connection((host, int(port)), timeout=30) as connection:
         connection.sendall(f"POST /echo HTTP/1.1\r\nHost: {listener.address}\r\n{headers}\r\n\r\n".encode() + body)
@@ -190,7 +192,7 @@ def test_connections_that_are_kept(listener: RestServer) -> None:
     connection.close()
 
 
-def test_connections_under_tls(tmp_path: Path) -> None:
+def test_a_tls_connection_is_kept_alive_until_the_server_closes(tmp_path: Path) -> None:
     site = Site(tmp_path)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(site.broker)
@@ -225,7 +227,7 @@ def test_connections_under_tls(tmp_path: Path) -> None:
         ("GET /refuse HTTP/1.1\r\nX: " + "x" * 70_000, 400),
     ],
 )
-def test_heads_of_requests(listener: RestServer, head: str, status: int) -> None:
+def test_request_heads_are_parsed_or_rejected(listener: RestServer, head: str, status: int) -> None:
     routes = [route("POST", "/echo", _echo), route("GET", "/refuse", _refuse)]
     kept = RestServer("127.0.0.1", 0, routes, keep_alive=True)
     kept.start()

@@ -54,12 +54,12 @@ def test_every_topic_config_of_kafka_is_known_with_its_default() -> None:
 
 
 @pytest.mark.parametrize(("key", "value"), [(key, row[1]) for key, row in KAFKA.items()])
-def test_impossible_values(key: str, value: str) -> None:
+def test_invalid_values_are_rejected_by_name(key: str, value: str) -> None:
     with pytest.raises(ConfigError, match=key):
         parse(LogConfig, {key: value})
 
 
-def test_possible_values() -> None:
+def test_valid_values_are_parsed() -> None:
     config = parse(
         LogConfig,
         {
@@ -105,7 +105,7 @@ def test_tests_may_have_segments_below_the_smallest_size() -> None:
         ),
     ],
 )
-def test_kafkas_words(key: str, value: str, says: str) -> None:
+def test_error_messages_have_the_wording_of_kafka(key: str, value: str, says: str) -> None:
     with pytest.raises(ConfigError) as caught:
         parse(LogConfig, {key: value})
     assert str(caught.value).startswith(says)

@@ -22,7 +22,7 @@ from moldau.core.log import file_names
         ("or/ders-0", None),
     ],
 )
-def test_partition_directories(name: str, found: tuple[str, int] | None) -> None:
+def test_only_valid_partition_directory_names_are_parsed(name: str, found: tuple[str, int] | None) -> None:
     assert file_names.parse_partition_directory(name) == found
 
 
@@ -39,7 +39,7 @@ def test_deleted_directories_are_told_apart_and_fit() -> None:
     assert not file_names.is_deleted_directory("orders-delete")
 
 
-def test_segment_files() -> None:
+def test_segment_file_names_are_formatted_and_parsed() -> None:
     assert file_names.segment_file(42, file_names.LOG_SUFFIX) == "00000000000000000042.log"
     assert file_names.parse_segment_file("00000000000000000042.timeindex") == (42, ".timeindex")
     assert file_names.parse_segment_file("42.log") is None

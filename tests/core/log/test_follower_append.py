@@ -31,7 +31,7 @@ def leader_with(*batches: bytes, epochs: tuple[int, ...] = ()) -> PartitionLog:
     return log
 
 
-def test_the_same_bytes_epochs_and_offsets() -> None:
+def test_a_follower_stores_the_same_bytes_epochs_and_offsets_as_its_leader() -> None:
     leader = leader_with(*(make_batch([b"x" * 60, b"y"]) for _ in range(9)), epochs=(0, 0, 0, 2, 2, 2, 2, 5, 5))
     rig = LogRig(defaults=SMALL)
     log = rig.log()
@@ -151,7 +151,7 @@ def test_a_refusal_of_the_log_is_given_back() -> None:
     assert append_replicated(log, one, 0) is full
 
 
-def test_first_offsets() -> None:
+def test_first_offsets_needs_a_complete_batch_header() -> None:
     _, two = stored(leader_with(make_batch(), make_batch([b"a", b"b"])))
     assert first_offsets(two) == (1, 2)
     assert first_offsets(two[:20]) is None

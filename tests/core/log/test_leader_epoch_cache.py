@@ -57,7 +57,7 @@ def test_an_epoch_takes_the_place_of_those_that_began_behind_it() -> None:
     assert known.entries == [(2, 10), (9, 20)]
 
 
-def test_cutting_both_ends() -> None:
+def test_epochs_are_trimmed_when_the_log_loses_its_start_or_end() -> None:
     known = epochs()
     known.truncate_to(35)
     assert known.entries == [(2, 10), (4, 20)]

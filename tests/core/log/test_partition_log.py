@@ -53,7 +53,7 @@ def test_the_callers_buffer_may_be_reused() -> None:
     assert RecordBatch(stored(log)[0]).is_intact()
 
 
-def test_refusals_change_nothing() -> None:
+def test_a_rejected_batch_leaves_the_log_unchanged() -> None:
     rig = LogRig()
     log = rig.log(config=LogConfig(max_message_bytes=200))
     append(log, [b"from the third on"])
@@ -104,7 +104,7 @@ def test_a_timestamp_that_was_too_far_passes_when_its_time_comes() -> None:
     assert log.append(batch, 0) == 0
 
 
-def test_the_brokers_time() -> None:
+def test_log_append_time_replaces_the_record_timestamps() -> None:
     rig = LogRig()
     log = rig.log(config=LogConfig(message_timestamp_type="LogAppendTime"))
     rig.clock.advance(77)
@@ -237,7 +237,7 @@ def test_offsets_stay_within_reach_of_their_segment() -> None:
     assert bases(log) == [0, INT_MAX, 2 * INT_MAX + 1]
 
 
-def test_sparse_indexes() -> None:
+def test_index_entries_follow_the_index_interval() -> None:
     rig = LogRig()
     log = rig.log(config=LogConfig(index_interval_bytes=1000))
     size = len(make_batch([b"x" * 100]))
@@ -390,7 +390,7 @@ def test_places_behind_a_cut_are_not_remembered() -> None:
     assert RecordBatch(found.read()).base_offset == 3
 
 
-def test_beginning_later() -> None:
+def test_an_advanced_start_offset_drops_segments_and_survives_a_crash() -> None:
     rig = LogRig()
     log = rig.log(config=SMALL)
     for n in range(10):
@@ -439,7 +439,7 @@ def test_flush_messages_and_flush_ms_ask_for_syncs() -> None:
     assert log.synced_offset == 4
 
 
-def test_what_durable_means() -> None:
+def test_a_log_is_durable_unless_it_uses_the_page_cache_without_flushes() -> None:
     rig = LogRig()
     assert rig.log(config=LogConfig()).durable
     assert not rig.log(config=LogConfig(durability=PAGE_CACHE)).durable

@@ -29,7 +29,7 @@ def run(seed: int) -> Simulation:
     return simulation
 
 
-def test_some_schedules() -> None:
+def test_the_log_keeps_its_invariants_on_a_few_random_schedules() -> None:
     happened: set[str] = set()
     for seed in range(QUICK):
         happened |= run(seed).done.keys()
@@ -38,7 +38,7 @@ def test_some_schedules() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", SEEDS.pieces())
-def test_more_schedules(first: int, result: Result) -> None:
+def test_the_log_keeps_its_invariants_on_many_random_schedules(first: int, result: Result) -> None:
     SEEDS.run(first, lambda seed: run(QUICK + seed), result)
 
 

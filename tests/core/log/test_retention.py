@@ -45,7 +45,7 @@ def files_of(rig: LogRig) -> list[str]:
     ("retention_bytes", "left"),
     [(-1, [0, 4, 8]), (11 * SIZE, [0, 4, 8]), (7 * SIZE, [0, 4, 8]), (6 * SIZE, [4, 8]), (2 * SIZE, [8]), (0, [10])],
 )
-def test_by_size(retention_bytes: int, left: list[int]) -> None:
+def test_retention_by_size_deletes_the_oldest_segments(retention_bytes: int, left: list[int]) -> None:
     rig = LogRig()
     log = filled(rig, 10, retention_bytes=retention_bytes)
     delete_old_segments(log, TIMESTAMP)

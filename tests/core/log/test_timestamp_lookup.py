@@ -84,7 +84,7 @@ def test_index_entries_of_batches_that_are_not_written_yet_are_passed_over(caplo
 
 
 @pytest.mark.parametrize("segment_bytes", [1 << 20, 300])
-def test_the_largest_timestamp(segment_bytes: int) -> None:
+def test_max_timestamp_finds_the_largest_one_before_an_offset(segment_bytes: int) -> None:
     log = filled(LogRig(), [[0, 10], [90, 80, 95], [20], [95], [30], [96]], LogConfig(segment_bytes=segment_bytes))
     assert log.max_timestamp(9) == TimestampAndOffset(8, TIMESTAMP + 96, 4)
     assert log.max_timestamp(8) == TimestampAndOffset(4, TIMESTAMP + 95, 4)

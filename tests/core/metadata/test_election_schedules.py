@@ -34,7 +34,7 @@ def test_no_acknowledged_record_is_lost_and_who_leads_is_in_sync(first: int, res
     SEEDS.run(first, schedule, result)
 
 
-def test_schedules_get_somewhere() -> None:
+def test_random_schedules_hold_elections_and_acknowledge_writes() -> None:
     done = [schedule(seed) for seed in range(100)]
     assert sum(each.acknowledged for each in done) > 200
     assert sum(each.elections for each in done) > 150

@@ -185,5 +185,5 @@ def test_a_full_disk_is_told() -> None:
         prepare_directories(formatter(files), ["/d"], 1, "")
 
 
-def test_names() -> None:
+def test_the_metadata_directory_has_its_kafka_name() -> None:
     assert metadata_formatter.METADATA_DIRECTORY == "__cluster_metadata-0"

@@ -19,7 +19,7 @@ def test_blocks_follow_each_other() -> None:
     assert producer_ids.decide_block(image, 1, epoch).answer == range(1000, 2000)
 
 
-def test_strangers_get_none() -> None:
+def test_unknown_and_stale_brokers_get_no_block() -> None:
     image = with_brokers()
     stale, unknown = producer_ids.decide_block(image, 1, 99).answer, producer_ids.decide_block(image, 2, 0).answer
     assert isinstance(stale, Refusal)
@@ -28,7 +28,7 @@ def test_strangers_get_none() -> None:
     assert unknown.code == ErrorCode.BROKER_ID_NOT_REGISTERED
 
 
-def test_the_last_block() -> None:
+def test_a_block_beyond_the_largest_id_is_rejected() -> None:
     image = replayed(with_brokers(), [ProducerIdsRecord(broker_id=1, next_producer_id=LONG_MAX - 5)])
     refused = producer_ids.decide_block(image, 1, image.brokers[1].epoch)
     assert isinstance(refused.answer, Refusal)

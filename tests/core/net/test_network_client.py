@@ -107,7 +107,7 @@ def test_links_that_nobody_uses_any_more_are_dropped(tmp_path: Path) -> None:
         assert broker.errors == []
 
 
-def test_nobody_listens() -> None:
+def test_requests_to_a_closed_port_fail_as_refused() -> None:
     assert ask(NodeAddress("127.0.0.1", free_port(), "PLAINTEXT"), requests=2) == [RequestFailure.REFUSED] * 2
 
 

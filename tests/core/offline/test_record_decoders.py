@@ -17,12 +17,12 @@ def decoded(path: str, key: bytes | None, value: bytes | None, *, control: bool 
     return decoder_for(path)(batch, record)
 
 
-def test_plain_records() -> None:
+def test_plain_records_are_shown_as_text_or_base64() -> None:
     assert decoded("/d/orders-0/0.log", b"k", b"\xff") == ("k", "base64:/w==")
     assert decoded("/d/orders-0/0.log", None, None) == (None, None)
 
 
-def test_metadata() -> None:
+def test_metadata_records_are_decoded_by_their_directory() -> None:
     value = record_serde.encode(TopicRecord(name="orders", topic_id=b"\1" * 16))
     for path in ("/d/__cluster_metadata-0/0.log", "/d/x/0-0.checkpoint"):
         key, shown = decoded(path, None, value)
@@ -32,7 +32,7 @@ def test_metadata() -> None:
     assert decoded("/d/__cluster_metadata-0/0.log", b"k", b"v", control=True) == ("k", "v")
 
 
-def test_groups() -> None:
+def test_group_offset_records_are_decoded() -> None:
     path = "/d/__consumer_offsets-3/0.log"
     key = offset_key(OffsetKey("g", "t", 1))
     offset = OffsetAndMetadata(7, -1, "", 5, -1)
@@ -44,7 +44,7 @@ def test_groups() -> None:
     assert decoded(path, b"?", b"v") == ("?", "v")
 
 
-def test_transactions() -> None:
+def test_transaction_state_records_are_decoded() -> None:
     path = "/d/__transaction_state-3/0.log"
     key, value = record("pay", TransactionMetadata(producer_id=7, epoch=1, partitions=frozenset({("t", 0)})))
     name, shown = decoded(path, key, value)

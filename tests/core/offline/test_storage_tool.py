@@ -33,7 +33,7 @@ def test_which_directories_there_are(tmp_path: Path) -> None:
         directories_of({**settings, "node.id": "-5"})
 
 
-def test_formatting_and_describing(tmp_path: Path) -> None:
+def test_a_directory_is_described_before_and_after_formatting(tmp_path: Path) -> None:
     settings = {"log.dirs": str(tmp_path / "a")}
     assert describe(str(tmp_path / "a"))["state"] == "missing"
     (tmp_path / "a").mkdir()
@@ -137,7 +137,7 @@ def test_nodes_of_one_cluster_need_its_id(tmp_path: Path) -> None:
         )
 
 
-def test_levels_of_features(tmp_path: Path) -> None:
+def test_formatting_stores_valid_feature_levels_and_rejects_others(tmp_path: Path) -> None:
     settings = {"log.dirs": str(tmp_path / "a")}
     format_directories(settings, "", levels={"group.version": 0, "transaction.version": 1, "share.version": 0})
     found = {record.name: record.feature_level for record in read_bootstrap(OsFiles(), str(tmp_path / "a"))}

@@ -42,7 +42,7 @@ def partition(tmp_path: Path, *, segments: int = 3) -> Path:
     return path
 
 
-def test_a_sound_partition(tmp_path: Path) -> None:
+def test_an_intact_partition_verifies_without_problems(tmp_path: Path) -> None:
     path = partition(tmp_path)
     found = verify_partition(str(path), FILES)
     assert (found.problems, found.cut) == ([], None)
@@ -53,7 +53,7 @@ def test_a_sound_partition(tmp_path: Path) -> None:
     assert index_entries(str(path / f"{8:020d}.timeindex"))[-1] == {"timestamp": 1015, "offset": 15}
 
 
-def test_where_partitions_are(tmp_path: Path) -> None:
+def test_partitions_are_found_in_or_below_a_path(tmp_path: Path) -> None:
     path = partition(tmp_path)
     assert partitions_below(str(tmp_path)) == [str(path)]
     assert partitions_below(f"{path}/") == [str(path)]

@@ -87,7 +87,7 @@ KAFKA = {
 }
 
 
-def test_versions_are_kafkas() -> None:
+def test_api_version_ranges_equal_those_of_kafka() -> None:
     ours = {key: (api.name, api.min_version, api.max_version, api.flexible_since) for key, api in APIS.items()}
     assert ours == KAFKA
     assert all(api.key == key for key, api in APIS.items())

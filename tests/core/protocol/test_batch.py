@@ -64,7 +64,7 @@ def sealed(data: bytes, **changed: int) -> bytes:
 @pytest.mark.parametrize("compression", NAMES)
 @settings(max_examples=25, deadline=None)
 @given(made=records, base=st.integers(0, 1 << 60))
-def test_round_trip(compression: str, made: list[Record], base: int) -> None:
+def test_a_batch_round_trips_with_each_compression(compression: str, made: list[Record], base: int) -> None:
     made = numbered(made, base)
     data = build_batch(made, base_offset=base, compression=compression)
     batch = RecordBatch(memoryview(bytearray(b"??" + data + b"??")), 2)

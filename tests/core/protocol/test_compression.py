@@ -34,7 +34,7 @@ def test_numbers_and_names_are_kafkas() -> None:
 
 @pytest.mark.parametrize("codec", CODECS, ids=lambda codec: codec.name)
 @pytest.mark.parametrize("data", [b"", b"x", TEXT], ids=["empty", "byte", "text"])
-def test_round_trip(codec: CompressionCodec, data: bytes) -> None:
+def test_data_round_trips_through_each_codec(codec: CompressionCodec, data: bytes) -> None:
     packed = compress(codec.name, data)
     assert decompress(codec.number, packed) == data
     assert decompress(codec.number, memoryview(bytearray(packed))) == data
@@ -140,7 +140,7 @@ def test_levels_trade_time_for_size(name: str, fast: int, small: int) -> None:
 
 
 @pytest.mark.parametrize("name", ["none", "snappy"])
-def test_codecs_without_levels(name: str) -> None:
+def test_codecs_without_levels_compress_as_usual(name: str) -> None:
     assert compress_at(name, None, TEXT) == compress(name, TEXT)
 
 

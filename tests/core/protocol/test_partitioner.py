@@ -22,7 +22,7 @@ from moldau.core.protocol.partitioner import murmur2, partition_of
         (b"abc", 479470107),
     ],
 )
-def test_known_hashes(key: bytes, hashed: int) -> None:
+def test_murmur2_gives_the_known_hashes(key: bytes, hashed: int) -> None:
     assert murmur2(key) == hashed & 0xFFFF_FFFF
 
 
@@ -31,7 +31,7 @@ def test_another_client_has_the_same(key: bytes) -> None:
     assert murmur2(key) == other_murmur2(key) & 0xFFFF_FFFF
 
 
-def test_partitions() -> None:
+def test_the_partition_is_the_positive_hash_modulo_the_count() -> None:
     assert partition_of(b"abc", 1) == 0
     assert partition_of(b"abc", 10) == 479470107 % 10
     assert partition_of(b"21", 10) == (-973932308 & 0x7FFF_FFFF) % 10

@@ -27,7 +27,7 @@ from moldau.core.protocol.primitives import (
     ("value", "encoded"),
     [(0, "00"), (1, "01"), (127, "7f"), (128, "8001"), (300, "ac02"), (16_384, "808001"), (0xFFFFFFFF, "ffffffff0f")],
 )
-def test_unsigned_varints(value: int, encoded: str) -> None:
+def test_unsigned_varints_have_their_known_encodings(value: int, encoded: str) -> None:
     assert uvarint(value).hex() == encoded
     assert read_uvarint(bytes.fromhex("ee" + encoded), 1) == (value, 1 + len(encoded) // 2)
 
@@ -35,7 +35,7 @@ def test_unsigned_varints(value: int, encoded: str) -> None:
 @pytest.mark.parametrize(
     ("value", "encoded"), [(0, "00"), (-1, "01"), (1, "02"), (-2, "03"), (63, "7e"), (-65, "8101")]
 )
-def test_zigzag_varints(value: int, encoded: str) -> None:
+def test_zigzag_varints_have_their_known_encodings(value: int, encoded: str) -> None:
     assert zigzag(value).hex() == encoded
     assert read_zigzag(bytes.fromhex(encoded), 0) == (value, len(encoded) // 2)
 

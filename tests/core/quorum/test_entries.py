@@ -33,7 +33,7 @@ def test_control_records_of_others_say_nothing_here() -> None:
     assert (entry.last_offset, entry.values, list(entry.control)) == (0, (), [])
 
 
-def test_several_batches() -> None:
+def test_each_batch_becomes_an_entry_with_its_epoch() -> None:
     stored = data_batch([b"a"], 0, 1, 5) + data_batch([b"b"], 1, 2, 6)
     assert [entry.epoch for entry in read_entries(stored)] == [1, 2]
 

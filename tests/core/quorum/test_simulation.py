@@ -39,7 +39,7 @@ def test_nothing_that_must_hold_is_broken(first: int, result: Result) -> None:
 
 
 @pytest.mark.parametrize("first", DISK_SEEDS.pieces())
-def test_nor_on_real_logs(first: int, result: Result) -> None:
+def test_the_quorum_keeps_its_guarantees_on_real_logs_with_power_cuts(first: int, result: Result) -> None:
     """Segments, checkpoints and recovery, in files that a loss of power tears."""
     DISK_SEEDS.run(first, partial(run, disks=RealDisk), result)
 

@@ -26,7 +26,7 @@ def test_names_sort_by_offset_then_epoch() -> None:
     assert SnapshotId(9, 9) < SnapshotId(10, 1) < SnapshotId(10, 2)
 
 
-def test_header_values_footer() -> None:
+def test_a_snapshot_has_a_header_its_values_and_a_footer() -> None:
     header, values, footer = decode(content(), "x")
     assert [kind for kind, _ in header.control] == [
         ControlType.SNAPSHOT_HEADER,
@@ -46,7 +46,7 @@ def test_static_voters_are_not_written() -> None:
     assert footer.last_offset == 1
 
 
-def test_batches_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_snapshot_batches_have_a_bounded_record_count(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshot, "BATCH_RECORDS", 2)
     assert [len(entry.values) for entry in decode(content(5), "x")] == [0, 2, 2, 1, 0]
     assert [len(entry.values) for entry in decode(content(4), "x")] == [0, 2, 2, 0]

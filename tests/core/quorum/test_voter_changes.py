@@ -118,7 +118,7 @@ def test_who_does_not_follow_yet_is_not_added() -> None:
     assert leader_of(world).quorum.voters.ids == (1, 2)
 
 
-def test_refusals_say_why() -> None:
+def test_invalid_voter_changes_get_their_error_codes() -> None:
     world = cluster(3, logged=2)
     quorum = leader_of(world).quorum
     listeners = [Listener("CONTROLLER", "node3", 3)]

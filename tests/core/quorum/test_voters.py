@@ -23,11 +23,11 @@ def voters(count: int) -> VoterSet:
 
 
 @pytest.mark.parametrize(("count", "majority"), [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3)])
-def test_majorities(count: int, majority: int) -> None:
+def test_a_majority_is_more_than_half_of_the_voters(count: int, majority: int) -> None:
     assert voters(count).majority == majority
 
 
-def test_only_voters_count() -> None:
+def test_only_voters_count_towards_a_majority() -> None:
     assert voters(3).is_majority({1, 3})
     assert not voters(3).is_majority({1, 9})
     assert voters(1).is_majority({1})

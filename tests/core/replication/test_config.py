@@ -6,7 +6,7 @@ from moldau.core.base.options import parse, table
 from moldau.core.replication.config import ReplicationConfig
 
 
-def test_names_and_defaults() -> None:
+def test_replication_settings_have_their_names_and_defaults() -> None:
     assert {key: row.default for key, row in table(ReplicationConfig).items()} == {
         "replica.lag.time.max.ms": 30_000,
         "moldau.replica.silence.max.ms": 2000,

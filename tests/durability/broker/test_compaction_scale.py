@@ -131,7 +131,7 @@ def segments(broker: MoldauBroker) -> list[Path]:
     return sorted((broker.data_dir / f"{TOPIC}-0").glob("*.log"))
 
 
-def test_ten_million_records(tmp_path: Path, result: Result) -> None:
+def test_compacting_many_records_stays_within_memory_and_latency_bounds(tmp_path: Path, result: Result) -> None:
     segment_bytes = max(1 << 20, min(128 << 20, RECORDS * 10))
     configs = {"cleanup.policy": "compact", "segment.bytes": str(segment_bytes), "min.cleanable.dirty.ratio": "0.1"}
     broker = MoldauBroker(tmp_path, {**OFF})

@@ -70,7 +70,7 @@ def test_many_partitions_with_a_sparse_load(tmp_path: Path, result: Result) -> N
         assert each <= 4 * KIB
 
 
-def test_a_long_topic(tmp_path: Path, result: Result) -> None:
+def test_a_broker_with_a_long_topic_stays_within_its_memory_bound(tmp_path: Path, result: Result) -> None:
     """Many segments: the start does not read them, old and new offsets are served at once."""
     total = amount("topic_mib", test=128, prove=20 * 1024) * MIB
     batch = make_batch([b"x" * 1000] * 1000)

@@ -34,5 +34,5 @@ def test_copies_in_later_epochs_are_excused(copies: list[tuple[int, int]]) -> No
     [[(7, 0), (7, 0)], [(7, 2), (7, 3)], [(7, 3), (7, 4)], [(7, 4), (7, 5)], [(8, 0), (8, 1)], [(7, 0), (8, 1)]],
     ids=["the same epoch", "another node too", "another node", "nobody's answer", "another producer", "two producers"],
 )
-def test_others_are_not(copies: list[tuple[int, int]]) -> None:
+def test_duplicates_without_an_epoch_bump_are_not_explained(copies: list[tuple[int, int]]) -> None:
     assert not explains(ENDED, KAFKAS, [Copy(*each) for each in copies])

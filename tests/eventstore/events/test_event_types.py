@@ -129,7 +129,7 @@ def test_all_kinds_of_classes_read_back_equal_from_one_store() -> None:
         (Row(1), b'{"type":"row","moldau.fields":[1]}'),
     ],
 )
-def test_the_stored_form(event: Any, data: bytes) -> None:
+def test_events_are_stored_in_their_known_json_form(event: Any, data: bytes) -> None:
     assert EventCodec(TYPES, {}).encode(event).data == data
 
 

@@ -89,7 +89,7 @@ def test_a_broker_that_takes_any_version_is_found_out(broker: InProcessBroker) -
     asyncio.run(case())
 
 
-def test_no_broker() -> None:
+def test_opening_without_a_broker_raises_unreachable() -> None:
     async def case() -> None:
         settings = {"bootstrap.servers": "127.0.0.1:1"}
         with pytest.raises(Unreachable, match=r"no broker answers at 127\.0\.0\.1:1"):

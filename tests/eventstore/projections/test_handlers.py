@@ -45,7 +45,9 @@ def asyncio_url(url: str) -> str:
 
 
 @pytest.mark.parametrize("driver", [str, asyncio_url], ids=["blocking", "asyncio"])
-def test_async_handlers(empty_database: Callable[[], str], driver: Callable[[str], str]) -> None:
+def test_async_handlers_work_with_blocking_and_asyncio_drivers(
+    empty_database: Callable[[], str], driver: Callable[[str], str]
+) -> None:
     url = empty_database()
 
     async def case(store: Store) -> None:

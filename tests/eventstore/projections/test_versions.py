@@ -269,7 +269,7 @@ def test_a_view_of_a_release_without_versions(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("version", [0, True, "2", 10**7])
-def test_invalid_versions(version: Any) -> None:
+def test_an_invalid_version_is_rejected(version: Any) -> None:
     with pytest.raises(ValueError, match="version must be an integer"):
         Projection("view", [], version=version)
 

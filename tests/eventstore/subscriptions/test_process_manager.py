@@ -69,7 +69,7 @@ def test_handlers_run_without_a_store() -> None:
     assert manager.reject(process, sent, Refused("no")) == [Sent(accounts, "refusals", Deposit(1))]
 
 
-def test_mistakes_are_rejected() -> None:
+def test_invalid_states_handlers_and_timeouts_are_rejected() -> None:
     class Needy(msgspec.Struct):
         field: int
 

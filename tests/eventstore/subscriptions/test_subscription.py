@@ -361,7 +361,7 @@ def test_no_personal_value_is_parked_or_logged(tmp_path: Path, caplog: pytest.Lo
 
 
 @in_memory
-async def test_mistakes_are_rejected(store: Store) -> None:
+async def test_invalid_options_names_and_handlers_are_rejected(store: Store) -> None:
     bad: list[dict[str, Any]] = [{"start": "now"}, {"concurrency": 0}, {"timeout": 0}, {"backoff": float("nan")}]
     for options in bad:
         with pytest.raises(ValueError, match=next(iter(options))):

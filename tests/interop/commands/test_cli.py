@@ -116,7 +116,7 @@ def test_keys_headers_and_nulls_survive_a_pipe_from_topic_to_topic(moldau: Shell
     assert sorted(shown) == [b"a 1 from=here 1", b"b -1 from=here ", b"c 1 from=here \xff"]
 
 
-def test_reading_by_time(moldau: Shell, topic: str) -> None:
+def test_consume_starts_at_a_given_time(moldau: Shell, topic: str) -> None:
     moldau("produce", topic, "-p", "0", stdin=b"one\n")
     (first,) = moldau.json("consume", topic, "--exit")
     moldau("produce", topic, "-p", "0", stdin=b"two\n")

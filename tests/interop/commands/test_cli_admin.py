@@ -12,7 +12,7 @@ from tests.support.clients.group_members import wait_until
 __all__ = ["cluster", "moldau", "topic"]
 
 
-def test_topics_are_changed(moldau: Shell, topic: str) -> None:
+def test_topic_configs_and_partition_counts_are_altered(moldau: Shell, topic: str) -> None:
     changed = moldau.json("topic", "alter", topic, "-X", "retention.bytes=1000000", "--reset", "retention.ms")
     assert changed == [{"topic": topic, "name": "retention.bytes", "value": "1000000"}]
     moldau.any("topic", "alter", topic, "-X", "retention.bytes=much")
@@ -86,13 +86,13 @@ def test_the_cluster_is_looked_at(moldau: Shell) -> None:
     assert settings["log.segment.bytes"] == "1073741824"
 
 
-def test_filters(moldau: Shell, topic: str) -> None:
+def test_consume_filters_by_key_and_value(moldau: Shell, topic: str) -> None:
     moldau("produce", topic, "-K", ":", stdin=b"user-1:ok\nuser-2:failed\nother:failed\n")
     shown = moldau("consume", topic, "--exit", "--filter-key", "user-*", "--filter-value", "*fail*", "-f", "%k ")
     assert shown == b"user-2 "
 
 
-def test_bench(moldau: Shell, topic: str) -> None:
+def test_bench_counts_its_records_and_removes_its_own_topic(moldau: Shell, topic: str) -> None:
     produced = moldau.json("bench", "produce", topic, "-n", "5000", "-s", "50")
     assert (produced["records"], produced["failed"]) == (5000, 0)
     consumed = moldau.json("bench", "consume", topic)

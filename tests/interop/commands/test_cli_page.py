@@ -88,7 +88,7 @@ class Terminal:
 
 
 @pytest.mark.interop
-def test_the_examples_run(tmp_path: Path) -> None:
+def test_the_commands_of_the_cli_page_run_as_shown(tmp_path: Path) -> None:
     port, metrics = free_port(), free_port()
     text = PAGE.read_text()
     for there, here in {

@@ -50,7 +50,7 @@ def wait_for(broker: BrokerProcess, topic: str, key: str, value: str) -> None:
         time.sleep(0.05)
 
 
-def test_confluent_kafka(broker: BrokerProcess, new_topic: NewTopic) -> None:
+def test_confluent_kafka_alters_and_describes_configs(broker: BrokerProcess, new_topic: NewTopic) -> None:
     topic = new_topic(1, **{"retention.ms": "7"})
     admin = admin_client(broker.bootstrap)
     changed = ConfigResource(
@@ -82,7 +82,7 @@ def test_confluent_kafka(broker: BrokerProcess, new_topic: NewTopic) -> None:
     assert confluent_value(broker, ResourceType.BROKER, "1", "log.retention.hours") == ("168", 5)
 
 
-def test_kafka_python(broker: BrokerProcess, new_topic: NewTopic) -> None:
+def test_kafka_python_alters_and_describes_configs(broker: BrokerProcess, new_topic: NewTopic) -> None:
     topic = new_topic()
     admin = kafka.admin.KafkaAdminClient(bootstrap_servers=broker.bootstrap)
     try:

@@ -45,7 +45,7 @@ def rows(lines: list[str], first: str) -> list[list[str]]:
     return [line.split() for line in lines if line.startswith(first)]
 
 
-def test_topics_grow(run: Tools, new_topic) -> None:
+def test_the_java_topic_command_adds_partitions(run: Tools, new_topic) -> None:
     topic = new_topic(1)
     assert run("TopicCommand", "--alter", "--topic", topic, "--partitions", "3") == []
     head, *parts = run("TopicCommand", "--describe", "--topic", topic)
@@ -57,7 +57,9 @@ def test_topics_grow(run: Tools, new_topic) -> None:
     ]
 
 
-def test_records_are_deleted(broker: BrokerProcess, run: Tools, new_topic, tmp_path: Path) -> None:
+def test_the_java_tools_delete_records_and_show_log_sizes(
+    broker: BrokerProcess, run: Tools, new_topic, tmp_path: Path
+) -> None:
     topic = new_topic(3)
     Confluent(broker.bootstrap).produce(topic, [b"%d" % number for number in range(10)], "none")
     plan = {

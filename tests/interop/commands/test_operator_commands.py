@@ -73,7 +73,9 @@ def throttle(moldau: Commands) -> tuple[object, set[int]]:
         return replica_lists(brokers), rates(brokers)
 
 
-def test_operator_commands(cluster: Nodes[Any], moldau: Commands, tmp_path: Path) -> None:
+def test_operator_commands_change_settings_move_replicas_and_elect_leaders(
+    cluster: Nodes[Any], moldau: Commands, tmp_path: Path
+) -> None:
     """One test, because the steps share a cluster and the last one stops its nodes."""
     check_broker_settings(moldau)
     check_features(moldau)

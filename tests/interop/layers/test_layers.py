@@ -79,5 +79,7 @@ def test_every_layer_logs_in(login: list[str], capsys: pytest.CaptureFixture[str
 
 
 @pytest.mark.peer
-def test_on_apache_kafka(directory: Path, apache_kafka: BrokerProcess, capsys: pytest.CaptureFixture[str]) -> None:
+def test_connectors_and_a_stream_program_run_on_apache_kafka(
+    directory: Path, apache_kafka: BrokerProcess, capsys: pytest.CaptureFixture[str]
+) -> None:
     carry_and_count(["-b", apache_kafka.bootstrap], capsys)

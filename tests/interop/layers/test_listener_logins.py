@@ -130,7 +130,7 @@ def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
         yield Cluster(sasl, root, Site(directory / "site"), directory)
 
 
-def test_a_connect_worker(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_connect_worker_checks_logins_and_acls(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
     port, ask = free_port(), cluster.ask
     source = {"connector.class": "FileStreamSource", "file": "absent.log"}
     sink = {"connector.class": "JdbcSink", "topics": "shared", "connection.url": "jdbc:sqlite:/absent/a.db"}
@@ -223,7 +223,7 @@ def test_the_processes_of_a_stream_program(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("cluster", ["moldau"], indirect=True)  # the event store needs Moldau brokers
-def test_a_projection(cluster: Cluster) -> None:
+def test_the_status_of_a_projection_needs_an_authorized_login(cluster: Cluster) -> None:
     port, ask = free_port(), cluster.ask
     (cluster.directory / "views.py").write_text(PROJECTION)
     command = ["eventstore", "project", "views:view", "views:store", "--database", "sqlite:///view.db"]

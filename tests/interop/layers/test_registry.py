@@ -59,7 +59,9 @@ def topic() -> str:
     return f"topic-{uuid.uuid4().hex[:8]}"
 
 
-def test_pythons_avro_serializer(registry: RegistryProcess, client: SchemaRegistryClient, topic: str) -> None:
+def test_the_confluent_avro_serializer_works_with_the_registry(
+    registry: RegistryProcess, client: SchemaRegistryClient, topic: str
+) -> None:
     context = SerializationContext(topic, MessageField.VALUE)
     written = AvroSerializer(client, AVRO)(USER, context)
     assert written is not None
@@ -73,7 +75,9 @@ def test_pythons_avro_serializer(registry: RegistryProcess, client: SchemaRegist
     assert (refused.value.http_status_code, refused.value.error_code) == (409, 40901)
 
 
-def test_pythons_json_serializer(registry: RegistryProcess, client: SchemaRegistryClient, topic: str) -> None:
+def test_the_confluent_json_serializer_works_with_references(
+    registry: RegistryProcess, client: SchemaRegistryClient, topic: str
+) -> None:
     """Also with a schema that refers to another one."""
     name = '{"$id":"http://x/name.json","type":"string","minLength":1}'
     client.register_schema(f"{topic}-name", ConfluentSchema(name, "JSON"))
@@ -90,7 +94,9 @@ def test_pythons_json_serializer(registry: RegistryProcess, client: SchemaRegist
     assert (shown.value, shown.problem) == (USER, "")
 
 
-def test_pythons_protobuf_serializer(registry: RegistryProcess, client: SchemaRegistryClient, topic: str) -> None:
+def test_the_confluent_protobuf_serializer_works_with_imports(
+    registry: RegistryProcess, client: SchemaRegistryClient, topic: str
+) -> None:
     """A nested message of a file that imports two others, one of them Google's."""
     message = message_of_two_files(topic.replace("-", "_"))
     context = SerializationContext(topic, MessageField.VALUE)
@@ -154,7 +160,7 @@ def test_the_command_line_speaks_with_serializers(
     assert [json.loads(line) for line in shown.splitlines()] == [USER, {**USER, "id": 8}]
 
 
-def test_pythons_client(client: SchemaRegistryClient, topic: str) -> None:
+def test_the_confluent_registry_client_can_use_every_supported_call(client: SchemaRegistryClient, topic: str) -> None:
     """Everything it can ask for that we serve."""
     inner, outer = f"{topic}-inner", f"{topic}-outer"
     schema = ConfluentSchema('{"type":"record","name":"Inner","fields":[]}', "AVRO")

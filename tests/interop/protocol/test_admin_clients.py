@@ -79,7 +79,7 @@ def test_confluent_elects_and_describes_the_cluster(broker: BrokerProcess, topic
     assert [(node.id, node.port) for node in cluster.nodes] == [(1, broker.port)]
 
 
-def test_confluent_groups(broker: BrokerProcess, topic: str, group: str) -> None:
+def test_confluent_lists_describes_and_deletes_groups(broker: BrokerProcess, topic: str, group: str) -> None:
     admin = admin_client(broker.bootstrap)
     stable = admin.list_consumer_groups(states={ConsumerGroupState.STABLE}).result(PATIENCE_S)
     assert stable.errors == []
@@ -97,7 +97,7 @@ def test_confluent_groups(broker: BrokerProcess, topic: str, group: str) -> None
     assert codes == {group: 68, "nobody": 69}
 
 
-def test_kafka_python(broker: BrokerProcess, topic: str, group: str) -> None:
+def test_kafka_python_administers_the_cluster_and_its_groups(broker: BrokerProcess, topic: str, group: str) -> None:
     admin = kafka.KafkaAdminClient(bootstrap_servers=broker.bootstrap)
     try:
         assert broker.port in [each["port"] for each in admin.describe_cluster()["brokers"]]
@@ -129,7 +129,7 @@ def test_kafka_python_describes_the_quorum(broker: BrokerProcess) -> None:
         admin.close()
 
 
-def test_aiokafka(broker: BrokerProcess, topic: str, group: str) -> None:
+def test_aiokafka_administers_the_cluster_and_its_groups(broker: BrokerProcess, topic: str, group: str) -> None:
     async def ask() -> None:
         admin = AIOKafkaAdminClient(bootstrap_servers=broker.bootstrap)
         await admin.start()

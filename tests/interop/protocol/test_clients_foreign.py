@@ -52,6 +52,6 @@ def test_javas_client_with_each_assignor(name: str, broker: BrokerProcess) -> No
 
 
 @pytest.mark.prove
-def test_rusts_client(broker: BrokerProcess) -> None:
+def test_rskafka_sees_the_expected_end_offsets(broker: BrokerProcess) -> None:
     story, _ = told("rskafka", broker)
     assert story == {"ends": [0, COUNT]}

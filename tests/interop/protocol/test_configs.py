@@ -131,7 +131,7 @@ def test_a_brokers_setting_reaches_topics_that_are_open(wire: Wire, topic: Topic
     eventually(lambda: described(wire, BROKER, "1", "message.max.bytes").config_source == 5)
 
 
-def test_lists(wire: Wire, topic: Topic) -> None:
+def test_list_configs_support_append_and_subtract(wire: Wire, topic: Topic) -> None:
     for op, value, result in (
         (APPEND, "compact", "delete,compact"),
         (APPEND, "compact", "delete,compact"),
@@ -163,7 +163,7 @@ def test_all_settings_at_once(wire: Wire, topic: Topic) -> None:
     assert replace(("retention.ms", "1"), ("retention.ms", "1")) == (42, "Error due to duplicate config keys")
 
 
-def test_validation_changes_nothing(wire: Wire, topic: Topic) -> None:
+def test_validate_only_checks_a_config_without_changing_it(wire: Wire, topic: Topic) -> None:
     asked = Asked(TOPIC, topic.name, (("retention.ms", SET, "77"),))
     assert alter(wire, asked, validate_only=True) == [(0, None)]
     wrong = Asked(TOPIC, topic.name, (("retention.ms", SET, "x"),))
@@ -256,7 +256,7 @@ def test_refusals_are_kafkas_word_by_word(wire: Wire) -> None:
     assert alter(wire) == []
 
 
-def test_resources_are_listed(wire: Wire, topic: Topic) -> None:
+def test_config_resources_are_listed_by_type(wire: Wire, topic: Topic) -> None:
     named = {METRICS: simple_requests.new_name(), GROUP: simple_requests.new_name()}
     assert set_one(wire, METRICS, named[METRICS], "interval.ms", "5000") == (0, None)
     assert set_one(wire, GROUP, named[GROUP], "consumer.session.timeout.ms", "50000") == (0, None)
@@ -329,7 +329,7 @@ def test_tables_have_kafkas_types_defaults_and_modes(
     assert wrong == {}
 
 
-def test_levels_of_loggers(wire: Wire) -> None:
+def test_a_logger_level_can_be_changed(wire: Wire) -> None:
     before = described(wire, LOGGER, "1", "root")
     assert (before.config_source, before.read_only, before.documentation) == (6, False, "")
     assert set_one(wire, LOGGER, "1", "root", "WARN") == (0, None)

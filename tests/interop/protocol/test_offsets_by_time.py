@@ -104,7 +104,9 @@ def test_the_first_record_at_or_after_a_moment(
     ("spec", "expected"),
     [("earliest", 0), ("latest", COUNT), ("max_timestamp", COUNT - 1)],
 )
-def test_the_special_times(spec: str, expected: int, broker: BrokerProcess, timed_topic: str) -> None:
+def test_earliest_latest_and_max_timestamp_find_their_offsets(
+    spec: str, expected: int, broker: BrokerProcess, timed_topic: str
+) -> None:
     admin = admin_client(broker.bootstrap)
     part = confluent_kafka.TopicPartition(timed_topic, 0)
     assert admin.list_offsets({part: getattr(OffsetSpec, spec)()})[part].result(30).offset == expected

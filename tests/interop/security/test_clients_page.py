@@ -146,7 +146,7 @@ def commands(text: str) -> str:
 
 @pytest.mark.interop
 @pytest.mark.peer
-def test_the_examples_run(tmp_path: Path) -> None:
+def test_each_example_of_the_clients_page_writes_its_record(tmp_path: Path) -> None:
     requirements.need("kcat")
     requirements.need_peer()
     site = Site(tmp_path)

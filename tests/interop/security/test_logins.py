@@ -238,7 +238,9 @@ ONLY_IN_PROVE = {*foreign.RARELY_NEEDED, "java-4.3.1", "platformatic", "kafka-go
 @pytest.mark.parametrize(
     "name", [pytest.param(name, marks=pytest.mark.prove if name in ONLY_IN_PROVE else ()) for name in CLIENTS]
 )
-def test_every_way_in(name: str, ways: dict[str, Way], tmp_path: Path) -> None:
+def test_each_client_logs_in_with_every_mechanism_that_it_supports(
+    name: str, ways: dict[str, Way], tmp_path: Path
+) -> None:
     mine = [way for mechanism, way in ways.items() if (name, mechanism) not in CANNOT]
     with ThreadPoolExecutor(len(mine)) as pool:
         tries = {

@@ -67,7 +67,9 @@ def tenant(admin: Connection) -> Callable[..., Connection]:
     return made
 
 
-def test_connectors(tenant: Callable[..., Connection], admin: Connection, tmp_path: Path) -> None:
+def test_connectors_run_with_the_documented_acls(
+    tenant: Callable[..., Connection], admin: Connection, tmp_path: Path
+) -> None:
     Admin(admin).create_topic("lines", 1, 1, {})
     source = ConnectRig(tmp_path, tenant("source", "source connector NAME", TOPIC="lines", NAME="lines"))
     sink = ConnectRig(tmp_path, tenant("sink", "sink connector NAME", TOPIC="lines", NAME="out"))
@@ -104,7 +106,7 @@ def test_a_source_whose_transactional_id_is_denied(tenant: Callable[..., Connect
         assert "requires write on transactional-id connect-lines-0" in str(task.failure)
 
 
-def test_a_stream_program(tenant: Callable[..., Connection], admin: Connection) -> None:
+def test_a_stream_program_runs_with_the_documented_acls(tenant: Callable[..., Connection], admin: Connection) -> None:
     for topic in ("words", "counts"):
         Admin(admin).create_topic(topic, 1, 1, {})
 
@@ -132,7 +134,7 @@ def test_a_stream_program_whose_group_is_denied(tenant: Callable[..., Connection
         streams.StreamWorker(app.plan(), connection, ShutdownFlag(), once=True).run()
 
 
-def test_an_event_store(tenant: Callable[..., Connection]) -> None:
+def test_an_event_store_works_with_the_documented_acls(tenant: Callable[..., Connection]) -> None:
     connection = tenant("store", "event store", TOPIC="accounts")
 
     async def case(version: int) -> None:

@@ -67,7 +67,7 @@ def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessBroke
         yield broker
 
 
-def test_confluent_kafka(secured: InProcessBroker) -> None:
+def test_confluent_kafka_produces_and_consumes_with_scram(secured: InProcessBroker) -> None:
     topic = f"t-{uuid.uuid4().hex[:12]}"
     settings = of_librdkafka(secured, SCRAM)
     producer = Producer(settings)
@@ -81,7 +81,7 @@ def test_confluent_kafka(secured: InProcessBroker) -> None:
     consumer.close()
 
 
-def test_kafka_python(secured: InProcessBroker) -> None:
+def test_kafka_python_produces_and_consumes_with_scram(secured: InProcessBroker) -> None:
     topic = f"t-{uuid.uuid4().hex[:12]}"
     producer = kafka.KafkaProducer(**of_python(secured, SCRAM))
     producer.send(topic, b"v").get(PATIENCE_S)
@@ -93,7 +93,7 @@ def test_kafka_python(secured: InProcessBroker) -> None:
     consumer.close()
 
 
-def test_aiokafka(secured: InProcessBroker) -> None:
+def test_aiokafka_produces_and_consumes_with_scram(secured: InProcessBroker) -> None:
     async def both_ways() -> bytes:
         topic = f"t-{uuid.uuid4().hex[:12]}"
         settings = of_python(secured, SCRAM)

@@ -36,7 +36,7 @@ def both_ways(settings: dict[str, Any]) -> None:
     assert got == sent
 
 
-def test_by_certificate(tmp_path: Path) -> None:
+def test_a_client_with_a_certificate_produces_and_consumes(tmp_path: Path) -> None:
     site = Site(tmp_path)
     with InProcessBroker(tmp_path / "data", site.settings(**{"ssl.client.auth": "required"})) as broker:
         both_ways(
@@ -50,7 +50,7 @@ def test_by_certificate(tmp_path: Path) -> None:
         )
 
 
-def test_by_password(tmp_path: Path) -> None:
+def test_a_client_with_a_password_produces_and_consumes_over_tls(tmp_path: Path) -> None:
     site = Site(tmp_path)
     settings = site.settings(
         "SASL_SSL",

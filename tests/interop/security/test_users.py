@@ -79,7 +79,7 @@ def test_a_token_from_its_making_to_its_end(place: Place) -> None:
 
 @pytest.mark.peer
 @pytest.mark.parametrize("cluster", ["broker"], indirect=True)
-def test_kafkas_tools(place: Place) -> None:
+def test_the_java_tools_manage_users_and_delegation_tokens(place: Place) -> None:
     """ConfigCommand makes a user, who makes a token with DelegationTokenCommand."""
     requirements.need_peer()
     listener, directory = place.listener, place.directory

@@ -68,7 +68,7 @@ def files_of(broker: BrokerProcess, topic: Topic) -> list[str]:
     return sorted(path.name for path in Path(broker.data_dir, f"{topic.name}-0").glob("*.log*"))
 
 
-def test_by_size(broker: BrokerProcess, wire: Wire) -> None:
+def test_retention_by_size_deletes_segments_and_moves_the_start(broker: BrokerProcess, wire: Wire) -> None:
     topic = new_topic(wire, segment_bytes=str(SEGMENT), retention_bytes=str(2_500_000), retention_ms="-1")
     fill(wire, topic)
     wait(lambda: earliest(wire, topic) == 30)

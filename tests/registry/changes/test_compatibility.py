@@ -68,7 +68,7 @@ def test_optional_properties_may_come_and_go_by_policy(topic: MemoryTopic) -> No
     assert register(topic, "s", more, kind="JSON").version == 2
 
 
-def test_reserved_names(topic: MemoryTopic) -> None:
+def test_reserved_field_names_cannot_be_used_or_dropped(topic: MemoryTopic) -> None:
     reserved = {"properties": {"confluent:reserved": "y, z"}}
     done(topic, config_changes.set_level(topic.state, "s", {"validateFields": True}))
     with refused(40901) as error:

@@ -6,7 +6,7 @@ from moldau.registry.changes import compatibility_messages
 from moldau.serialization.compatibility import plain_lines
 
 
-def test_there_and_back() -> None:
+def test_reasons_are_formatted_as_messages_and_read_back() -> None:
     reason = 'TYPE_MISMATCH at /fields/0/type: the data has "int", this schema reads string'
     avro = compatibility_messages.format_reason("AVRO", reason, reader="new", writer="old")
     assert avro == (

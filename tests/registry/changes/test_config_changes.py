@@ -9,7 +9,7 @@ from moldau.registry.store.records import KeyType, SchemasKey
 from tests.support.registry.memory_registry import MemoryTopic, done, refused, register
 
 
-def test_modes(topic: MemoryTopic) -> None:
+def test_only_import_mode_accepts_given_ids(topic: MemoryTopic) -> None:
     with refused(42205):
         register(topic, "s", '"int"', id=7)
     done(topic, config_changes.set_mode(topic.state, "s", "import", force=False))

@@ -15,7 +15,7 @@ from moldau.serialization.registry_client import SchemaReference
 from tests.support.registry.memory_registry import MemoryTopic, done, record, refused, register
 
 
-def test_ids_and_versions(topic: MemoryTopic) -> None:
+def test_equal_schemas_share_an_id_and_versions_count_per_subject(topic: MemoryTopic) -> None:
     first = register(topic, "a-value", record("x"))
     assert (first.id, first.version) == (1, 1)
     assert topic.records[0].key == SchemasKey(KeyType.SCHEMA, "a-value", 1).encode()
@@ -63,7 +63,7 @@ def test_normalized_texts_are_the_same_schema(topic: MemoryTopic) -> None:
     assert register(topic, "t", other).id == 1
 
 
-def test_references(topic: MemoryTopic) -> None:
+def test_references_are_resolved_when_a_schema_is_registered(topic: MemoryTopic) -> None:
     register(topic, "inner", '{"type":"record","name":"Inner","fields":[]}')
     outer = '{"type":"record","name":"Outer","fields":[{"name":"i","type":"Inner"}]}'
     made = register(topic, "outer", outer, references=(SchemaReference("Inner", "inner", -1),))
@@ -188,7 +188,7 @@ def test_new_contexts_are_said_first(topic: MemoryTopic) -> None:
         (lambda topic: config_changes.delete_mode(topic.state, "s"), 40401),
     ],
 )
-def test_refusals(topic: MemoryTopic, attempt: Any, code: int) -> None:
+def test_invalid_changes_get_their_error_codes_and_write_nothing(topic: MemoryTopic, attempt: Any, code: int) -> None:
     with refused(code):
         attempt(topic)
     assert topic.records == []
@@ -209,7 +209,7 @@ def test_a_subject_keeps_the_invalid_namespace_that_it_already_has(topic: Memory
         register(topic, "a", order({"name": "state", "type": state, "default": "A"}))
 
 
-def test_validate_new_schemas(topic: MemoryTopic) -> None:
+def test_validation_of_new_schemas_can_be_turned_off_for_a_subject(topic: MemoryTopic) -> None:
     text = json.dumps({"type": "enum", "name": "E", "namespace": "my-shop", "symbols": ["A"]})
     with pytest.raises(RegistryError, match="namespace"):
         register(topic, "a", text)

@@ -184,7 +184,7 @@ def test_a_listener_that_wants_certificates_too(tmp_path: Path) -> None:
         access.caller(basic("bob", "b")).require(AclOperation.READ, "s-value")
 
 
-def test_tokens(tmp_path: Path) -> None:
+def test_only_a_valid_bearer_token_identifies_a_caller(tmp_path: Path) -> None:
     """The registry's own login is one too; a caller's password has nowhere to be checked then."""
     (tmp_path / "keys.json").write_bytes(key_set())
     settings = {

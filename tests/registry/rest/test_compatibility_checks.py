@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.support.registry.registry_api import Api
 
 
-def test_compatibility(api: Api) -> None:
+def test_compatibility_is_checked_against_stored_versions(api: Api) -> None:
     api.register("s", '"int"')
     path = "/compatibility/subjects/s/versions"
     assert api.ask("POST", path, {"schema": '"long"'}) == (200, {"is_compatible": True})

@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.support.registry.registry_api import Api
 
 
-def test_levels_and_modes(api: Api) -> None:
+def test_levels_and_modes_are_set_read_and_deleted(api: Api) -> None:
     assert api.get("/config") == {"compatibilityLevel": "BACKWARD"}
     assert api.ask("GET", "/config/s") == (404, 40408)
     assert api.get("/config/s?defaultToGlobal=true") == {"compatibilityLevel": "BACKWARD"}

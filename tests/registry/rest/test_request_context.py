@@ -33,6 +33,8 @@ from tests.support.registry.registry_api import Api
         ("GET", "/associations/resources/x/y", None, 404),
     ],
 )
-def test_refusals(api: Api, method: str, path: str, body: Any, code: int) -> None:
+def test_invalid_requests_get_their_error_codes_and_write_nothing(
+    api: Api, method: str, path: str, body: Any, code: int
+) -> None:
     assert api.ask(method, path, body)[1] == code
     assert api.topic.records == []

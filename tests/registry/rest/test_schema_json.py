@@ -26,7 +26,7 @@ def test_references_can_be_asked_for_with_their_context(api: Api) -> None:
         assert api.get(f"{path}?{name}=qualified")["references"][0]["subject"] == ":.lab:inner"
 
 
-def test_forms(api: Api) -> None:
+def test_the_format_parameter_serializes_protobuf_and_ignores_unknown_values(api: Api) -> None:
     api.register("s", '"int"')
     assert api.get("/schemas/ids/1?format=unheard-of") == {"schema": '"int"'}
     api.register("p", 'syntax = "proto3"; message M {}', schemaType="PROTOBUF")

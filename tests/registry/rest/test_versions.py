@@ -44,7 +44,7 @@ def test_versions_found_by_their_metadata(api: Api) -> None:
     assert api.ask("GET", "/subjects/s/metadata?key=x&value=z") == (404, 40403)
 
 
-def test_prefixes_and_pages(api: Api) -> None:
+def test_subjects_are_filtered_by_prefix_and_paged(api: Api) -> None:
     for subject in ("a", "ab", ":.lab:a"):
         api.register(subject, '"int"')
     assert api.get("/subjects") == [":.lab:a", "a", "ab"]
@@ -74,7 +74,7 @@ def test_types_instead_of_references(api: Api) -> None:
     assert api.register("outer", outer % inner) == 2
 
 
-def test_aliases(api: Api) -> None:
+def test_an_alias_reads_and_writes_its_target_subject(api: Api) -> None:
     api.register("orders", '"int"')
     assert api.ask("PUT", "/config/bestellungen", {"alias": "orders"}) == (200, {"alias": "orders"})
     assert api.get("/subjects/bestellungen/versions/1")["subject"] == "orders"

@@ -26,7 +26,7 @@ KEYS = [
 
 
 @pytest.mark.parametrize(("key", "data"), KEYS)
-def test_keys(key: SchemasKey, data: bytes) -> None:
+def test_keys_round_trip_in_their_stored_form(key: SchemasKey, data: bytes) -> None:
     assert key.encode() == data
     assert parse_key(data) == key
 

@@ -25,7 +25,7 @@ def kinds(events: list[bytes]) -> list[str]:
     return [json.loads(event)["type"].rpartition(".")[2] for event in events]
 
 
-def test_levels() -> None:
+def test_audit_levels_select_the_queued_events() -> None:
     some, woken = trail(authentication="failures", authorization="off")
     some.authenticated("h", WHO, failed=False)
     assert woken == []

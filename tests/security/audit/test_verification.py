@@ -86,7 +86,7 @@ def cut_a_file(log: Log, random: Random) -> None:
 
 
 @pytest.mark.parametrize("forge", [change, change_with_a_new_hash, remove, add, move, take_a_file, cut_a_file])
-def test_forgeries_show(forge: object) -> None:
+def test_every_kind_of_tampering_is_detected(forge: object) -> None:
     assert callable(forge)
     for seed in range(30):
         log = written()

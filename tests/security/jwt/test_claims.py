@@ -16,7 +16,7 @@ NOW_MS = NOW_S * 1000
 WANTED = ExpectedClaims(ISSUER, (AUDIENCE, "other"))
 
 
-def test_a_good_one() -> None:
+def test_valid_claims_give_the_subject_and_expiry() -> None:
     found = parse(token(claims(NOW_S)))
     assert (found.algorithm, found.key_id) == ("RS256", "rsa")
     assert validate_claims(found.claims, WANTED, NOW_MS) == ValidatedToken("alice", NOW_MS + HOUR_S * 1000)

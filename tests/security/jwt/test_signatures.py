@@ -31,14 +31,14 @@ def now_s() -> int:
     return int(time.time())
 
 
-def test_good_ones() -> None:
+def test_rsa_and_ec_signatures_are_accepted() -> None:
     keys = keys_from(key_set())
     signed = token(claims(now_s())), token(claims(now_s()), {"alg": "ES256", "kid": "ec"}, es256)
     assert [verify(each, keys, WANTED, now_s() * 1000).subject for each in signed] == ["alice", "alice"]
 
 
 @pytest.mark.parametrize("what", REFUSED)
-def test_refused(what: str) -> None:
+def test_an_invalid_token_is_rejected_without_quoting_it(what: str) -> None:
     made = REFUSED[what](now_s())
     with pytest.raises(InvalidToken) as caught:
         verify(made, keys_from(key_set()), WANTED, now_s() * 1000)
@@ -61,7 +61,7 @@ def test_the_library_alone_would_take_them(what: str) -> None:
     assert jwt.decode(REFUSED[what](now_s()), keys, algorithms=None, audience=AUDIENCE)["sub"] == "alice"
 
 
-def test_keys_that_count() -> None:
+def test_weak_ambiguous_and_malformed_keys_are_skipped() -> None:
     weak = rsa_entry("weak", rsa_key("weak", 1024))
     more = [
         weak,
@@ -80,6 +80,6 @@ def test_keys_that_count() -> None:
 
 
 @pytest.mark.parametrize("text", [b"", b"[]", b"{}", b'{"keys": {}}', b'{"keys": []}', b'{"keys": [1]}', b"\xff"])
-def test_sets_without_keys(text: bytes) -> None:
+def test_a_key_set_without_keys_is_rejected(text: bytes) -> None:
     with pytest.raises(ValueError, match="key set"):
         keys_from(text)

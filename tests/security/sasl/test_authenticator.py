@@ -18,7 +18,7 @@ def dialogue() -> SaslServerAuthenticator:
     return SaslServerAuthenticator({"PLAIN": lambda: PlainSaslServer({"alice": "secret", "bob": "other"})}, 100)
 
 
-def test_once_and_again() -> None:
+def test_a_client_can_authenticate_again() -> None:
     one = dialogue()
     assert one.names == ["PLAIN"]
     for _ in range(2):
@@ -44,7 +44,7 @@ def test_a_mechanism_that_is_not_enabled() -> None:
         one.handshake("PLAIN")
 
 
-def test_out_of_turn() -> None:
+def test_a_step_out_of_order_is_an_illegal_state() -> None:
     one = dialogue()
     with pytest.raises(IllegalSaslState):
         one.step(GOOD)

@@ -6,7 +6,7 @@ from moldau.security.sasl import failed_logins
 from moldau.security.sasl.failed_logins import MINUTE_MS, FailedLoginLimiter, network
 
 
-def test_so_many_in_a_minute() -> None:
+def test_failed_logins_are_limited_per_address_and_minute() -> None:
     logins = FailedLoginLimiter(6)
     for number in range(6):
         assert not logins.too_many("10.0.0.1", number)
@@ -18,14 +18,14 @@ def test_so_many_in_a_minute() -> None:
     assert logins.too_many("10.0.0.1", MINUTE_MS // 6 + 10)
 
 
-def test_no_limit() -> None:
+def test_a_limit_of_zero_allows_any_number_of_failures() -> None:
     logins = FailedLoginLimiter(0)
     for _ in range(100):
         logins.failed("10.0.0.1", 0)
     assert not logins.too_many("10.0.0.1", 0)
 
 
-def test_memory_is_bounded() -> None:
+def test_the_number_of_tracked_addresses_is_bounded() -> None:
     logins = FailedLoginLimiter(1)
     for number in range(failed_logins.ADDRESSES_MAX + 10):
         logins.failed(f"host-{number}", 0)

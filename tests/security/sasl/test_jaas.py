@@ -26,12 +26,12 @@ def test_users_and_their_passwords() -> None:
         ("", ""),
     ],
 )
-def test_javas_escapes(written: str, value: str) -> None:
+def test_quoted_values_are_unescaped_as_in_java(written: str, value: str) -> None:
     """As a StreamTokenizer reads them."""
     assert plain_users(f'{PLAIN} required user_a="{written}" user_b="b";') == {"a": value, "b": "b"}
 
 
-def test_comments() -> None:
+def test_comments_are_skipped() -> None:
     text = f"""// user_a="old";
         {PLAIN} /* one; or
         two */ required user_a=x// user_a="y;
@@ -45,7 +45,7 @@ def test_clients_need_no_more_than_options() -> None:
         jaas_options('username="u')
 
 
-def test_over_several_lines() -> None:
+def test_an_entry_may_span_several_lines() -> None:
     assert parse_jaas(f"{PLAIN} required\n  user_a=b\n;").options == {"user_a": "b"}
 
 

@@ -34,13 +34,13 @@ def test_the_example_of_the_rfc() -> None:
     )
 
 
-def test_a_good_token() -> None:
+def test_a_valid_token_sets_the_user_and_expiry() -> None:
     one = exchange(ValidatedToken("alice", 5))
     assert said(one, b"n,a=alice,\x01auth=bearer  a.b.c\x01trace=1\x01\x01") == b""
     assert (one.user, one.expires_ms) == ("alice", 5)
 
 
-def test_for_somebody_else() -> None:
+def test_an_authorization_id_of_another_user_is_rejected() -> None:
     one = exchange(ValidatedToken("alice", 5))
     assert isinstance(said(one, b"n,a=bob,\x01auth=Bearer a.b.c\x01\x01"), AuthenticationFailed)
     assert one.user is None

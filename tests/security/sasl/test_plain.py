@@ -13,7 +13,7 @@ USERS = {"alice": "secret", "bob": "\u00fcber"}
 
 
 @pytest.mark.parametrize("token", [b"\0alice\0secret", b"alice\0alice\0secret"])
-def test_let_in(token: bytes) -> None:
+def test_a_correct_password_logs_the_user_in(token: bytes) -> None:
     exchange = PlainSaslServer(USERS)
     assert exchange.step(token) == b""
     assert exchange.user == "alice"
@@ -32,7 +32,7 @@ def test_let_in(token: bytes) -> None:
         (b"\0alice\0\xff", "not UTF-8"),
     ],
 )
-def test_refused(token: bytes, words: str) -> None:
+def test_a_wrong_or_malformed_token_is_rejected_with_a_reason(token: bytes, words: str) -> None:
     exchange = PlainSaslServer(USERS)
     with pytest.raises(AuthenticationFailed, match=words):
         exchange.step(token)

@@ -168,7 +168,7 @@ def test_older_librdkafka_says_its_nonce_twice() -> None:
     assert server.user == "user"
 
 
-def test_names() -> None:
+def test_sasl_names_are_decoded_and_the_repr_hides_the_salt() -> None:
     assert saslname_decoded("a=2Cb=3Dc") == "a,b=c"
     assert [each.sasl_name for each in ScramMechanism] == ["SCRAM-SHA-256", "SCRAM-SHA-512"]
     assert "salt" not in repr(made(SHA256, "pencil"))

@@ -32,7 +32,7 @@ def test_names_that_could_overlap_are_invalid(name: str) -> None:
     assert tenant_name_problem(name)
 
 
-def test_settings() -> None:
+def test_settings_become_limits_and_shared_topics() -> None:
     blue = tenant_from("blue", {"max.partitions": "5", "topic.max.retention.ms": "9", "share.theirs": "red.orders"})
     assert (blue.limits.partitions, blue.limits.groups) == (5, None)
     assert blue.limits.topic_bounds == {"retention.ms": (None, 9)}

@@ -13,7 +13,7 @@ from moldau.security.tls import certificates, x509
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 
 
-def test_what_is_issued(tmp_path: Path) -> None:
+def test_an_issued_certificate_has_its_names_and_expiry_and_loads_in_tls(tmp_path: Path) -> None:
     root = certificates.authority("our authority", NOW, 3650)
     made = certificates.issue(root, "broker", ["localhost", "bücher.example", "10.0.0.1"], NOW, 90)
     (read,) = x509.in_pem(made.certificate)

@@ -27,7 +27,7 @@ def certificate(subject: oracle.Name, ends: datetime = ENDS) -> bytes:
 
 
 @pytest.mark.parametrize("ends", [ENDS, ENDS + timedelta(seconds=1), ENDS + timedelta(days=40000)])
-def test_when_it_ends(ends: datetime) -> None:
+def test_the_expiry_time_is_read_from_a_certificate(ends: datetime) -> None:
     name = oracle.Name([oracle.NameAttribute(NameOID.COMMON_NAME, "x")])
     assert x509.certificate(certificate(name, ends)).ends_at == int(ends.timestamp())
 
@@ -42,7 +42,9 @@ def test_when_it_ends(ends: datetime) -> None:
         ([(NameOID.USER_ID, "ü"), (NameOID.DOMAIN_COMPONENT, "org")], "DC=org,UID=ü"),
     ],
 )  # fmt: skip
-def test_whose_it_is(values: list[tuple[oracle.ObjectIdentifier, str]], name: str) -> None:
+def test_the_subject_name_is_read_from_a_certificate(
+    values: list[tuple[oracle.ObjectIdentifier, str]], name: str
+) -> None:
     subject = oracle.Name([oracle.NameAttribute(kind, value) for kind, value in values])
     assert x509.certificate(certificate(subject)).subject == name
 
@@ -60,7 +62,7 @@ def test_damaged_input_raises_nothing_but_value_error(noise: bytes, at: int) -> 
             pass
 
 
-def test_pem_holds_several() -> None:
+def test_a_pem_file_may_hold_several_certificates() -> None:
     pem = oracle.load_der_x509_certificate(WHOLE).public_bytes(serialization.Encoding.PEM)
     assert [each.subject for each in x509.in_pem(b"noise\n" + pem + b"\n" + pem)] == ["CN=x", "CN=x"]
 

@@ -46,7 +46,7 @@ def test_random_avro_schemas_have_an_example_unless_they_are_endless() -> None:
             schema.decode(schema.encode(value))
 
 
-def test_random_protobuf_schemas() -> None:
+def test_random_protobuf_schemas_have_an_example() -> None:
     for seed in SEEDS:
         assert isinstance(example("PROTOBUF", protobuf_schemas.text(protobuf_schemas.schema(Random(seed)))), dict), seed
 
@@ -80,7 +80,7 @@ def test_random_json_schemas_have_an_example_whenever_guessing_finds_one() -> No
         ({"type": "long"}, "unknown", 1),
     ],
 )
-def test_avro_logical_types(base: dict[str, Any], logical: str, expected: Any) -> None:
+def test_avro_logical_types_get_fitting_examples(base: dict[str, Any], logical: str, expected: Any) -> None:
     assert example("AVRO", base | {"logicalType": logical}) == expected
 
 

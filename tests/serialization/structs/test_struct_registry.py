@@ -132,7 +132,7 @@ def test_all_types_come_back_and_the_schema_is_the_same_at_each_start(form: str)
 
 @each_format
 @pytest.mark.parametrize("value", ["é", "", 0, -(1 << 63), 1.5, True, b"\xff\0"])
-def test_plain_values(form: str, value: Any) -> None:
+def test_plain_values_round_trip(form: str, value: Any) -> None:
     subject = Subject(form)
     assert subject.read(subject.write(value), type(value)) == value
 

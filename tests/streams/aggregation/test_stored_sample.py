@@ -38,7 +38,7 @@ def earlier_input(driver):
     driver.run()
 
 
-def test_the_sample_continues():
+def test_a_program_resumes_from_the_stored_sample_of_its_state():
     app = program()
     driver = TestDriver(app)
     for topic, records in json.loads(SAMPLE.read_text()).items():

@@ -54,7 +54,7 @@ def test_integers_are_right_or_an_error(name: str, a: int, b: int) -> None:
         (col("t").str.len_chars(), 4),
     ],
 )
-def test_operations(expr: Expr, expected: Any) -> None:
+def test_expressions_compute_the_expected_values(expr: Expr, expected: Any) -> None:
     assert compute(expr, a=-7, b=0, t="A+bü") == expected
 
 

@@ -34,7 +34,7 @@ def test_a_batch_is_what_its_values_are(values: list[bytes]) -> None:
     assert FORMAT.decode(values) == expected
 
 
-def test_plain_values() -> None:
+def test_strings_bytes_and_numbers_are_encoded_and_decoded() -> None:
     text, octets, number = (ValueSerde(value_type(kind)) for kind in (str, bytes, int))
     assert text.decode([b"a\nb", "ü".encode()]) == ["a\nb", "ü"]
     assert text.encode("ü") == "ü".encode()
@@ -44,7 +44,7 @@ def test_plain_values() -> None:
         text.decode([b"\xff"])
 
 
-def test_keys_of_groups() -> None:
+def test_group_keys_are_text_or_a_json_list() -> None:
     assert key_of(["ü"]) == "ü".encode()
     assert key_of([7]) == b"7"
     assert key_of(["a", 7]) == b'["a",7]'

@@ -11,7 +11,7 @@ from moldau.streams.dsl.values.schema import FieldType
 SCHEMA = {"name": FieldType.STR, "size": FieldType.INT}
 
 
-def test_kinds_of_results() -> None:
+def test_each_aggregate_has_its_result_type() -> None:
     assert aggregates.count().result(SCHEMA) is FieldType.INT
     assert aggregates.sum("size").result(SCHEMA) is FieldType.INT
     assert aggregates.sum(col("size") / 2).result(SCHEMA) is FieldType.FLOAT

@@ -17,14 +17,14 @@ def program() -> App:
     return app
 
 
-def test_text() -> None:
+def test_the_text_drawing_shows_branches_and_merges() -> None:
     text = as_text(program().plan())
     assert text.count("for both ──> [1]") == 2
     assert "[1] merge both\n│ (input 1: a)\n│ (input 2: b)\n" in text
     assert text.endswith("└─ write c")
 
 
-def test_mermaid_and_dot() -> None:
+def test_mermaid_and_dot_drawings_have_the_edges_of_the_plan() -> None:
     plan = program().plan()
     assert {"  n2 --> n3", "  n6 --> n3", '  n3["merge both"]'} <= set(as_mermaid(plan).splitlines())
     assert "#62; '#34;'" in as_mermaid(plan)

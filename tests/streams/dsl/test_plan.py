@@ -11,7 +11,7 @@ class View(msgspec.Struct):
     page: str
 
 
-def test_topics_and_description() -> None:
+def test_a_plan_lists_its_topics_and_describes_its_steps() -> None:
     app = App("pages")
     views = app.stream("views", value=View).filter(col("page") != "/")
     views.group_by("page").aggregate("by-page", n=count()).to("counts")

@@ -133,7 +133,7 @@ def test_a_join_keeps_field_names_and_an_inner_one_counts_what_it_drops() -> Non
 
 
 @pytest.mark.parametrize(("number", "text"), [(math.nan, "NaN"), (math.inf, "Infinity"), (-math.inf, "-Infinity")])
-def test_every_float_survives(number: float, text: str) -> None:
+def test_nan_and_infinity_survive_a_restart(number: float, text: str) -> None:
     app = App("test")
     numbers = app.stream("in", value=str).map(float, value=float).group_by_key()
     numbers.aggregate("summed", total=sum("value")).to("summed")

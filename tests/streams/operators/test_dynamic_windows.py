@@ -282,7 +282,7 @@ def test_stored_parts_of_another_type_stop_a_program_that_skips_errors():
         driver.send("numbers", 1, key="k")
 
 
-def test_the_stored_format():
+def test_session_state_has_its_known_stored_bytes():
     driver = TestDriver(counting(session(ms(10)))[0])
     driver.send("bids", Bid("a", 1, 5))
     stored = {each.key: each.value for each in driver.read("app-t-changelog")}

@@ -61,7 +61,7 @@ def some_city(random_):
 
 
 @pytest.mark.parametrize("seed", range(amount("table_seeds", test=1, prove=40)))
-def test_joins_by_key(seed):
+def test_table_joins_match_a_model_on_random_updates(seed):
     app = App("app")
     users, cities = app.table("users", value=User), app.table("cities", value=City)
     for how in ("inner", "left", "outer"):

@@ -72,7 +72,7 @@ def results(driver, kind):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_merge(seed):
+def test_merge_emits_records_in_timestamp_order(seed):
     app = App("app")
     first, second = streams(app)
     first.merge(second).to("out")
@@ -81,7 +81,7 @@ def test_merge(seed):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_deduplicate_after_merge(seed):
+def test_deduplicate_after_merge_matches_a_model(seed):
     app = App("app")
     first, second = streams(app)
     first.merge(second).deduplicate("user", within=timedelta(milliseconds=7)).to("out")
@@ -158,7 +158,7 @@ def modelled(ordered, ttl=None):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_process(seed):
+def test_process_sees_events_and_timers_in_timestamp_order(seed):
     app, ttl = App("app"), 4 if seed % 2 else None
     first, second = (each.group_by("user") for each in streams(app))
     options = {"state": list[int], "value": Seen, "ttl": ttl and timedelta(milliseconds=ttl)}

@@ -34,7 +34,7 @@ def read(files: MemoryFiles) -> tuple[int, list[int]]:
     return header.offset, [number for each in frames for number in each["\0window"]]
 
 
-def test_rows_come_back(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_snapshot_round_trips_its_header_and_rows(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshot_file, "_BLOCK_BYTES", 100)
     files = files_with_old()
     frames = [frame(), frame(1), frame(2, 3), frame(*range(4, 100))]

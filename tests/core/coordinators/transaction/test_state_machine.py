@@ -60,7 +60,7 @@ def initial(outcome: TransactionMetadata | ErrorCode) -> TransactionMetadata:
     return outcome
 
 
-def test_the_first_init() -> None:
+def test_the_first_init_allocates_a_new_id_with_epoch_zero() -> None:
     assert state_machine.needs_id(None, ProducerIdAndEpoch())
     new = initial(init(None))
     assert (new.producer_id, new.epoch, new.state, new.timeout_ms) == (FRESH, 0, S.EMPTY, 2000)
@@ -108,7 +108,7 @@ def test_a_fenced_producer_can_do_nothing() -> None:
         state_machine.fence(done, 50)
 
 
-def test_partitions_come_in() -> None:
+def test_adding_partitions_begins_or_extends_a_transaction() -> None:
     old = rested(S.EMPTY)
     new = state_machine.add(old, me(old), P0, 1, 10)
     assert isinstance(new, TransactionMetadata)
@@ -123,7 +123,7 @@ def test_partitions_come_in() -> None:
     assert state_machine.add(rested(S.PREPARE_ABORT), me(old), P0, 1, 10) is ErrorCode.CONCURRENT_TRANSACTIONS
 
 
-def test_partitions_are_verified() -> None:
+def test_only_added_partitions_pass_verification() -> None:
     old = begun()
     both = state_machine.verify(old, me(old), P0 | P1)
     assert both == {("orders", 0): ErrorCode.NONE, ("orders", 1): ErrorCode.TRANSACTION_ABORTABLE}
@@ -277,7 +277,7 @@ class Walk:
 
 
 @pytest.mark.parametrize("seed", range(50))
-def test_random_walks(seed: int) -> None:
+def test_invariants_hold_on_random_request_sequences(seed: int) -> None:
     walk = Walk(seed)
     for _ in range(100):
         walk.step()

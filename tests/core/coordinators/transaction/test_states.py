@@ -25,7 +25,7 @@ def test_at_rest_nothing_can_be_committed() -> None:
     assert all(TransactionState.PREPARE_COMMIT not in TRANSITIONS[state] for state in IDLE_STATES)
 
 
-def test_names_are_kafkas() -> None:
+def test_states_have_their_kafka_names() -> None:
     assert [state.shown for state in TransactionState] == [
         *("Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit", "CompleteAbort"),
         *("Dead", "PrepareEpochFence"),

@@ -54,7 +54,7 @@ def test_every_record_is_found(
     ]
 
 
-def test_no_record() -> None:
+def test_empty_data_has_no_records() -> None:
     assert list(scan_records(b"", 0)) == []
 
 

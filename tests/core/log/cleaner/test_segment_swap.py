@@ -178,6 +178,6 @@ def test_no_file_stays_of_a_segment_that_retention_takes_between_the_renames() -
     assert [name for name in case.names() if name.startswith(segment_file(0, ""))] == []
 
 
-def test_names() -> None:
+def test_a_cleaned_segment_has_the_cleaned_suffix() -> None:
     segment = LogSegment(LogRig().disk, DIRECTORY, 4, CLEANED_SUFFIX)
     assert segment.path() == segment_paths(DIRECTORY, 4)[0] + CLEANED_SUFFIX

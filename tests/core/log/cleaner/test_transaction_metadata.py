@@ -57,7 +57,7 @@ def test_the_oldest_transaction_that_is_open() -> None:
     assert state.first_open is None
 
 
-def test_the_index_file() -> None:
+def test_the_aborted_index_round_trips_and_rejects_damage() -> None:
     entries = [FIRST, AbortedTransaction(30, 8, 40, 30)]
     content = encode_aborted(entries)
     assert len(content) == 2 * 34
@@ -69,7 +69,7 @@ def test_the_index_file() -> None:
         decode_aborted(b"\0\1" + content[2:])
 
 
-def test_kinds_of_markers() -> None:
+def test_commit_and_abort_markers_are_told_apart() -> None:
     assert marker_type(marker(ABORT)) == ABORT
     assert marker_type(marker(COMMIT)) == COMMIT
     assert marker_type(b"") is None

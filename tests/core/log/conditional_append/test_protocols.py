@@ -11,7 +11,7 @@ SCHEDULES = amount("schedules", test=300, prove=3000)
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_promises_are_kept(protocol: str) -> None:
+def test_each_protocol_keeps_its_guarantees_on_random_schedules(protocol: str) -> None:
     assert {seed: found for seed in range(SCHEDULES) if (found := problems(protocol, seed))} == {}
 
 

@@ -22,12 +22,12 @@ def run(seed: int) -> None:
         lives.live(TURNS)
 
 
-def test_some_lives() -> None:
+def test_directories_keep_their_invariants_on_a_few_random_runs() -> None:
     for seed in range(QUICK):
         run(seed)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", SEEDS.pieces())
-def test_more_lives(first: int, result: Result) -> None:
+def test_directories_keep_their_invariants_on_many_random_runs(first: int, result: Result) -> None:
     SEEDS.run(first, lambda seed: run(QUICK + seed), result)

@@ -78,7 +78,7 @@ def test_a_step_that_fails_is_taken_back(call: int) -> None:
     assert (files.list("/a"), files.list("/b")) == (["t-0"], ["t-0.x-future"])
 
 
-def test_and_if_it_cannot_be_taken_back() -> None:
+def test_a_move_that_cannot_be_rolled_back_raises_rollback_failed() -> None:
     files = disk()
     names = iter(["moved", "future"])
 

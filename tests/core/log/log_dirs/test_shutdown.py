@@ -45,7 +45,7 @@ def test_a_flush_that_fails_leaves_no_marker(call: str) -> None:
     assert not rig.disk.exists(f"{ROOT}/{file_names.CLEAN_SHUTDOWN_FILE}")
 
 
-def test_two_checkpoints() -> None:
+def test_start_offsets_and_high_watermarks_are_written_to_their_files() -> None:
     files = MemoryFiles()
     write_offset_checkpoints(files, "", b"starts", b"marks")
     assert files.read_file(f"/{file_names.START_OFFSETS_FILE}") == b"starts"

@@ -26,7 +26,7 @@ from tests.support.faults.memory_files import FaultyFiles, MemoryFiles
 UNIQUE = "0" * 32
 
 
-def test_whose_it_is() -> None:
+def test_meta_properties_are_read_and_an_unknown_version_rejected() -> None:
     files = MemoryFiles()
     files.make_directory("/d")
     assert read_meta(files, "/d") is None
@@ -38,7 +38,7 @@ def test_whose_it_is() -> None:
         read_meta(files, "/d")
 
 
-def test_checkpoints(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_missing_or_damaged_checkpoint_reads_as_empty(caplog: pytest.LogCaptureFixture) -> None:
     files = MemoryFiles()
     files.make_directory("/d")
     assert read_offsets(files, "/d", "points") == {}

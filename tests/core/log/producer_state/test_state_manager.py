@@ -262,7 +262,7 @@ def test_a_transaction_is_unstable_until_its_marker_is_committed() -> None:
     assert states.transactions[7] == ProducerTxnState(0, 3, -1, 1001)
 
 
-def test_what_transactions_refuse() -> None:
+def test_writes_that_conflict_with_an_open_transaction_are_rejected() -> None:
     states = ProducerStateManager()
     states.admit_transactional(7, 2, 0, 0, 10, 1000)
     assert refused(states.admit_non_transactional(7, 2, 1, 0, 11, 1000)) == ErrorCode.INVALID_TXN_STATE

@@ -28,7 +28,7 @@ def test_what_ends_behind_an_offset() -> None:
     assert index.since(99) == []
 
 
-def test_flush_load_cut() -> None:
+def test_the_index_reloads_what_was_flushed_and_not_truncated() -> None:
     files, index = an_index()
     content = index.unflushed(25)
     assert content == encode_aborted(ENTRIES[:2])

@@ -13,7 +13,7 @@ from tests.support.faults.memory_files import MemoryFiles
 ID = bytes(range(16))
 
 
-def test_offsets() -> None:
+def test_offset_checkpoints_round_trip_in_the_kafka_format() -> None:
     offsets = {("orders", 0): 4711, ("a.b", 12): 0}
     content = checkpoint_files.encode_offsets(offsets)
     assert content == b"0\n2\norders 0 4711\na.b 12 0\n"
@@ -25,19 +25,19 @@ def test_offsets() -> None:
     "content",
     [b"", b"0", b"x\n0\n", b"1\n0\n", b"0\n2\norders 0 1\n", b"0\n1\norders 0\n", b"0\n1\na b c\n", b"\xff\n0\n"],
 )
-def test_broken_offsets(content: bytes) -> None:
+def test_a_damaged_offset_checkpoint_raises_corrupt_data(content: bytes) -> None:
     with pytest.raises(CorruptData):
         checkpoint_files.decode_offsets(content)
 
 
-def test_epochs() -> None:
+def test_epoch_checkpoints_round_trip_in_the_kafka_format() -> None:
     assert checkpoint_files.encode_epochs([(0, 0), (3, 17)]) == b"0\n2\n0 0\n3 17\n"
     assert checkpoint_files.decode_epochs(b"0\n2\n0 0\n3 17\n") == [(0, 0), (3, 17)]
     with pytest.raises(CorruptData):
         checkpoint_files.decode_epochs(b"0\n1\n3\n")
 
 
-def test_partition_metadata() -> None:
+def test_partition_metadata_round_trips_and_rejects_damage() -> None:
     content = checkpoint_files.encode_partition_metadata(ID)
     assert content == b"version: 0\ntopic_id: AAECAwQFBgcICQoLDA0ODw"
     assert checkpoint_files.decode_partition_metadata(content) == ID
@@ -46,7 +46,7 @@ def test_partition_metadata() -> None:
             checkpoint_files.decode_partition_metadata(broken)
 
 
-def test_meta_properties() -> None:
+def test_meta_properties_round_trip_in_the_kafka_format() -> None:
     meta = MetaProperties("some-cluster", 3, ID)
     content = checkpoint_files.encode_meta_properties(meta)
     assert content.decode().splitlines() == [
@@ -72,7 +72,7 @@ def test_meta_properties_as_java_writes_them() -> None:
             checkpoint_files.decode_meta_properties(broken)
 
 
-def test_clean_shutdown() -> None:
+def test_the_clean_shutdown_file_gives_its_epoch_or_minus_one() -> None:
     assert checkpoint_files.encode_clean_shutdown(17) == b'{"version":0,"brokerEpoch":17}'
     assert checkpoint_files.decode_clean_shutdown(checkpoint_files.encode_clean_shutdown(17)) == 17
     for content in (b"", b"[]", b"{}", b'{"brokerEpoch":"x"}'):

@@ -91,7 +91,7 @@ def test_written_points_are_only_believed_beside_their_recovery_points() -> None
 @pytest.mark.parametrize(
     "content", [b"", b"0\n0\n", b"0\n1\nboot-0\n", b"0\n1\nboot-0 x\n", b"0\n2\nboot-0 0\norders 0\n"]
 )
-def test_broken_written_points(content: bytes) -> None:
+def test_damaged_written_points_are_ignored(content: bytes) -> None:
     files = MemoryFiles()
     files.write_file(f"/{WRITTEN_POINTS_FILE}", content)
     assert read_written_points(files, "") == {}

@@ -21,7 +21,7 @@ def scan(content: bytes, *, start: int = 0, check: bool = True, next_offset: int
     return found, [header[0] for _, _, header in found]
 
 
-def test_whole_batches() -> None:
+def test_a_scan_of_intact_batches_reaches_the_end() -> None:
     content = batch_at(0, [b"a", b"b"]) + batch_at(2) + batch_at(9)
     result, offsets = scan(content)
     assert offsets == [0, 2, 9]
@@ -30,7 +30,7 @@ def test_whole_batches() -> None:
     assert result.next_offset == 10
 
 
-def test_an_empty_range() -> None:
+def test_a_scan_of_nothing_finds_no_batch_and_no_problem() -> None:
     result, offsets = scan(b"")
     assert offsets == []
     assert (result.position, result.next_offset, result.problem) == (0, 0, None)

@@ -99,7 +99,7 @@ def test_what_is_not_written_yet_is_not_flushed() -> None:
 
 
 @pytest.mark.parametrize("flushed", [0, 2, 5])
-def test_cutting(flushed: int) -> None:
+def test_truncating_an_index_also_shortens_its_file(flushed: int) -> None:
     index = offsets(5)
     flush(index, BASE + 10 * flushed)
     assert index.count_while(BASE + 30, 0) == 3
@@ -117,7 +117,7 @@ def test_cutting(flushed: int) -> None:
     assert index._files.read_file(index.path) == b""
 
 
-def test_loading() -> None:
+def test_a_flushed_index_is_loaded_and_a_missing_one_is_not() -> None:
     files = MemoryFiles()
     assert not offsets(0, files).load()
     flush(offsets(3, files))

@@ -23,7 +23,7 @@ def segment_with(files: MemoryFiles, base: int, count: int, step: int = 1) -> tu
     return segment, positions
 
 
-def test_names() -> None:
+def test_segment_files_are_named_by_their_base_offset() -> None:
     segment = LogSegment(MemoryFiles(), "/d", 42)
     assert segment.path() == "/d/00000000000000000042.log"
     assert segment.path(".index") == segment.offsets.path
@@ -45,7 +45,7 @@ def test_a_file_closes_when_the_last_holder_lets_go() -> None:
     assert files.open_handles() == []
 
 
-def test_references_are_counted() -> None:
+def test_a_file_closes_when_its_last_reference_is_released() -> None:
     files = MemoryFiles()
     file = OpenFile(files, files.open_append("/f"))
     file.retain()
@@ -124,7 +124,7 @@ def test_only_what_is_written_is_looked_at() -> None:
     assert segment.find(4, positions[4]) is None
 
 
-def test_the_first_timestamp() -> None:
+def test_the_first_timestamp_is_reloaded_from_the_file() -> None:
     segment, _ = segment_with(MemoryFiles(), 0, 2)
     segment.reload_first_timestamp()
     assert segment.first_timestamp == TIMESTAMP

@@ -133,7 +133,7 @@ def test_batches_in_the_wrong_order_are_found_by_replays_too() -> None:
         list(log.batches(0, log.end_offset))
 
 
-def test_ranges_grow_together() -> None:
+def test_verified_ranges_merge_and_their_number_is_bounded() -> None:
     proof = SegmentVerification(1000)
     proof.add(VerifiedRange(0, 100, 5))
     proof.add(VerifiedRange(200, 300, 15))

@@ -54,11 +54,11 @@ def with_length(length: int) -> bytes:
         (make_batch(sender=Sender(-1, 0, -1)), len(GOOD)),
     ],
 )
-def test_answers(batch: bytes, answer: object) -> None:
+def test_a_batch_gets_its_size_or_the_matching_error(batch: bytes, answer: object) -> None:
     assert code(batch) == answer
 
 
-def test_sizes() -> None:
+def test_a_batch_over_the_message_or_segment_size_is_rejected() -> None:
     assert code(GOOD, max_bytes=len(GOOD) - 1) == "MESSAGE_TOO_LARGE"
     assert code(GOOD, segment_bytes=len(GOOD) - 1) == "RECORD_LIST_TOO_LARGE"
     assert code(GOOD, max_bytes=len(GOOD), segment_bytes=len(GOOD)) == len(GOOD)

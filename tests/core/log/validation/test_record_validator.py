@@ -204,7 +204,7 @@ GOOD = build_batch([record(0), record(1)])
     ids=["tail", "count 3", "count 1", "count 2^30", "length -1", "varint"],
 )
 @pytest.mark.parametrize("rules", [KEYED, PACKED])
-def test_broken_records(batch: bytes, rules: RecordRules) -> None:
+def test_malformed_records_get_invalid_record(batch: bytes, rules: RecordRules) -> None:
     assert record_validator.validate_records(rules, batch, NOW, "t-0") == Refusal(ErrorCode.INVALID_RECORD)
 
 

@@ -31,7 +31,9 @@ BOUNDED = LogConfig(message_timestamp_before_max_ms=HOUR, message_timestamp_afte
         (APPENDED, APPEND_TIME, TIMESTAMP, TIMESTAMP, False),
     ],
 )
-def test_what_is_taken(config: LogConfig, attributes: int, base: int, newest: int, taken: bool) -> None:
+def test_timestamps_are_accepted_only_within_the_configured_rules(
+    config: LogConfig, attributes: int, base: int, newest: int, taken: bool
+) -> None:
     found = timestamp_validator.check_timestamps(config, ManualClock(TIMESTAMP), attributes, base, newest, make_batch())
     if taken:
         assert found is None

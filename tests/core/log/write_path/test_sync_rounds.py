@@ -119,7 +119,7 @@ def test_few_files_are_synced_one_by_one() -> None:
 @pytest.mark.parametrize(
     ("method", "reports", "many"), [("fdatasync", True, False), ("syncfs", True, True), ("auto", False, False)]
 )
-def test_methods(method: str, reports: bool, many: bool) -> None:
+def test_the_configured_sync_method_decides_whether_syncfs_is_used(method: str, reports: bool, many: bool) -> None:
     files = MemoryFiles()
     files.filesystem_sync_reports_errors = lambda: reports  # type: ignore[method-assign]
     assert (sync_method(files, DirectoryConfig(sync_method=method), "/").files_max < 5) == many

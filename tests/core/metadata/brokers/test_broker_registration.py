@@ -68,7 +68,7 @@ def after(
         ({"is_migrating_zk_broker": True}, ErrorCode.BROKER_ID_NOT_REGISTERED),
     ],
 )
-def test_what_is_refused(change: dict[str, Any], code: ErrorCode | None) -> None:
+def test_an_invalid_registration_gets_its_error_code(change: dict[str, Any], code: ErrorCode | None) -> None:
     image = replayed(EMPTY, [FeatureLevelRecord(name="metadata.version", feature_level=30)])
     assert refused(image, request(**change)) == code
 

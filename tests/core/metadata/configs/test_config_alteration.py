@@ -52,7 +52,7 @@ def refusal(alteration: ConfigAlteration) -> Refusal:
     return outcome
 
 
-def test_set_and_delete() -> None:
+def test_set_stores_a_value_and_delete_removes_it() -> None:
     assert settings(("retention.ms", AlterConfigOp.SET, "7"), ("segment.ms", AlterConfigOp.SET, "1")) == {
         "retention.ms": "7",
         "segment.ms": "1",
@@ -127,13 +127,15 @@ def test_a_refused_resource_changes_as_little_as_it_stops_others() -> None:
         ),
     ],
 )
-def test_refusals(alteration: ConfigAlteration, code: int, text: str) -> None:
+def test_an_invalid_alteration_gets_its_error_code_and_message(
+    alteration: ConfigAlteration, code: int, text: str
+) -> None:
     found = refusal(alteration)
     assert found.code == code
     assert (found.message or "").startswith(text)
 
 
-def test_form() -> None:
+def test_duplicate_resources_and_keys_are_rejected() -> None:
     one, two = (
         topic(("a", AlterConfigOp.SET, "1")),
         topic(("a", AlterConfigOp.SET, None), ("b", AlterConfigOp.APPEND, None), ("c", AlterConfigOp.DELETE, None)),

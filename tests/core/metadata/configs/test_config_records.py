@@ -19,7 +19,7 @@ from tests.support.metadata.images import EMPTY, replayed
         {"segment.bytes": "1048576", "flush.messages": "1", "max.message.bytes": "0"},
     ],
 )
-def test_allowed(settings: dict[str, str]) -> None:
+def test_valid_topic_configs_are_accepted(settings: dict[str, str]) -> None:
     assert config_records.topic_config_problem(settings) is None
 
 

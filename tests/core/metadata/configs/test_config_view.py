@@ -139,7 +139,7 @@ def test_all_topic_settings_are_shown_and_internal_ones_where_they_are_set() -> 
     assert row(view(), image_with((2, "t", "internal.segment.bytes", "1000")), "internal.segment.bytes").value == "1000"
 
 
-def test_broker_rows() -> None:
+def test_broker_configs_are_described_with_sources_and_hidden_secrets() -> None:
     image = image_with(
         (4, "1", "log.retention.ms", "9"), (4, "1", "x.y", "secret"), (4, "", "log.segment.bytes", "1048576")
     )
@@ -169,7 +169,7 @@ def test_cluster_rows_are_what_was_set() -> None:
     ]
 
 
-def test_types_and_texts() -> None:
+def test_options_are_described_with_kafka_types_and_documentation() -> None:
     options = table(LogConfig)
     kinds = {
         "cleanup.policy": ConfigType.LIST,

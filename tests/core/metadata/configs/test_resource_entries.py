@@ -40,7 +40,7 @@ def test_subscriptions_have_no_synonyms_of_defaults() -> None:
     ]
 
 
-def test_loggers() -> None:
+def test_loggers_are_described_as_config_entries() -> None:
     assert logger_entries({"root": "INFO"}) == [
         ("root", "INFO", ConfigSource.LOGGER, False, ConfigType.UNKNOWN, [], "", False)
     ]

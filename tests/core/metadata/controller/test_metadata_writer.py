@@ -25,7 +25,7 @@ from tests.core.metadata.controller.test_quorum_controller import committed, sta
 from tests.support.metadata.manual_log import Node
 
 
-def test_another_leader_decides() -> None:
+def test_losing_leadership_rolls_back_uncommitted_changes() -> None:
     """What was not committed is taken back; what the other leader committed is published; then this one leads again."""
     node, other = started(), started()
     committed(other, other.controller.create_topics([NewTopic("theirs")]))

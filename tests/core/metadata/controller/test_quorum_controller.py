@@ -44,7 +44,7 @@ def committed(node: Node, pending: Pending[Any]) -> Any:
     return pending.value
 
 
-def test_a_first_start() -> None:
+def test_a_first_start_publishes_its_image_after_the_log_is_synced() -> None:
     node = Node()
     pending = node.controller.start(registration())
     assert node.controller.image.offset == -1
@@ -99,7 +99,7 @@ def test_answers_come_in_order_and_only_up_to_what_is_synced() -> None:
     assert second.done
 
 
-def test_validation_makes_nothing() -> None:
+def test_validate_only_creates_no_topic() -> None:
     node = started()
     end = node.log.end_offset
     pending = node.controller.create_topics([NewTopic("a")], validate_only=True)
@@ -161,7 +161,7 @@ def test_internal_topics_are_not_on_one_machine_twice(side_by_side: bool, copies
     assert {len(partition.replicas) for partition in partitions} == {copies}
 
 
-def test_producer_ids() -> None:
+def test_producer_id_blocks_are_not_reused_after_a_restart() -> None:
     node = started()
     assert committed(node, node.controller.allocate_producer_ids()) == range(1000)
     again = started(node.again())

@@ -32,7 +32,7 @@ def test_a_later_record_replaces_an_earlier_one() -> None:
     assert [record.iterations for record in verbatim_records.dump(image)] == [8192]
 
 
-def test_removals() -> None:
+def test_removal_records_drop_credentials_and_tokens() -> None:
     removals = [
         RemoveUserScramCredentialRecord(name="alice", mechanism=1),
         RemoveDelegationTokenRecord(token_id="t"),

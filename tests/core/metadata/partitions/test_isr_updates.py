@@ -49,7 +49,7 @@ def test_the_leader_shrinks_and_expands_the_in_sync_replicas() -> None:
     assert image.topics_by_name["t"].partitions[0].isr == (1, 2, 3)
 
 
-def test_the_same_once_more_changes_nothing() -> None:
+def test_an_unchanged_isr_writes_nothing() -> None:
     image, told = ask(CLUSTER, states(CLUSTER, 1, 2, 3))
     assert image is CLUSTER
     assert told == PartitionData(0, 0, 1, 0, [1, 2, 3], 0, 0)
@@ -73,7 +73,7 @@ def test_the_same_once_more_changes_nothing() -> None:
         ((1,), {"leader_recovery_state": 1}, ErrorCode.INVALID_REQUEST),
     ],
 )
-def test_what_is_refused(isr: tuple[int, ...], more: dict[str, Any], code: ErrorCode) -> None:
+def test_an_invalid_isr_update_gets_its_error_code(isr: tuple[int, ...], more: dict[str, Any], code: ErrorCode) -> None:
     image, told = ask(CLUSTER, states(CLUSTER, *isr), **more)
     assert image is CLUSTER
     assert told.error_code == code

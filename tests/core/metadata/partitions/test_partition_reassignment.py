@@ -111,7 +111,9 @@ def after(image: MetadataImage, replicas: list[int]) -> MetadataImage:
         (cluster(adding_replicas=[3], isr=[3], leader=3), None, 39, "it would require an unclean leader election"),
     ],
 )
-def test_what_is_refused(image: MetadataImage, replicas: list[int] | None, code: int, text: str) -> None:
+def test_an_invalid_reassignment_is_rejected_with_a_reason(
+    image: MetadataImage, replicas: list[int] | None, code: int, text: str
+) -> None:
     decision = decide_reassignments(image, [ReassignmentTarget("t", 0, replicas)])
     (refusal,) = decision.answer
     assert refusal is not None
@@ -139,7 +141,7 @@ def test_the_last_that_was_in_sync_stays_so() -> None:
     assert (partition(after).isr, partition(after).leader) == ((2,), -1)
 
 
-def test_nobody_forgets_itself() -> None:
+def test_a_node_cannot_unregister_itself() -> None:
     refusal = decide_unregistration(cluster(), 1, own_id=1).answer
     assert refusal is not None
     assert refusal.code == 42

@@ -38,7 +38,7 @@ def created(image: MetadataImage, *wanted: AclBinding) -> MetadataImage:
     return replayed(image, decision.records)
 
 
-def test_the_same_entry_stands_once() -> None:
+def test_a_duplicate_acl_is_stored_once() -> None:
     image = created(EMPTY, READ, WRITE, READ)
     assert list(image.acls.values()) == [READ, WRITE]
     assert acls.decide_creation(image, [WRITE], RANDOM).records == []
@@ -49,7 +49,7 @@ def test_a_snapshot_gives_them_back() -> None:
     assert replayed(EMPTY, list(acls.dump(image))).acls == image.acls
 
 
-def test_deleting_by_filters() -> None:
+def test_each_filter_reports_its_matches_and_each_acl_is_deleted_once() -> None:
     image = created(EMPTY, READ, WRITE, GROUP)
     filters = [AclFilter(resource=AclResourceType.TOPIC), AclFilter(operation=AclOperation.READ), AclFilter(name="no")]
     decision = acls.decide_deletion(image, filters)
@@ -70,7 +70,7 @@ def test_deleting_by_filters() -> None:
         ({"principal": "alice"}, "Could not parse principal from `alice`"),
     ],
 )
-def test_what_cannot_be(change: dict[str, object], text: str) -> None:
+def test_an_invalid_acl_is_rejected_without_the_others(change: dict[str, object], text: str) -> None:
     decision = acls.decide_creation(EMPTY, [READ._replace(**change), WRITE], RANDOM)  # type: ignore[arg-type]
     refusal, other = decision.answer
     assert isinstance(refusal, Refusal)

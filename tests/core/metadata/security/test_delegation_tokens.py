@@ -47,7 +47,7 @@ def test_no_record_has_the_secret() -> None:
     assert "master" not in repr(TERMS)
 
 
-def test_renewers_are_users() -> None:
+def test_a_renewer_must_be_a_user_principal() -> None:
     decision = delegation_tokens.decide_creation(NewToken(ALICE, ALICE, ["Group:x"], -1), TERMS, 0, Random())
     assert (decision.records, decision.answer) == ([], Refusal(ErrorCode.INVALID_PRINCIPAL_TYPE))
 
@@ -69,7 +69,7 @@ def test_renewed_and_ended_by_who_may() -> None:
 
 
 @pytest.mark.parametrize("decide", [delegation_tokens.decide_renewal, delegation_tokens.decide_expiry])
-def test_refusals(decide: object) -> None:
+def test_unknown_foreign_and_expired_tokens_cannot_be_changed(decide: object) -> None:
     image, token = made()
     secret = token_hmac("master", token.token_id)
 

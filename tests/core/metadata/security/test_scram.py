@@ -35,7 +35,7 @@ def test_set_found_and_removed() -> None:
     assert scram.users(replayed(image, gone.records)) == {"bob": [(2, 8192)]}
 
 
-def test_refusals() -> None:
+def test_invalid_credential_changes_get_their_error_codes() -> None:
     assert codes([ScramDeletion("alice", 1)], []) == {"alice": ErrorCode.RESOURCE_NOT_FOUND}
     assert codes([], [upsertion("")]) == {"": ErrorCode.UNACCEPTABLE_CREDENTIAL}
     assert codes([], [upsertion(mechanism=0)]) == {"alice": ErrorCode.UNSUPPORTED_SASL_MECHANISM}

@@ -48,7 +48,7 @@ def test_new_partitions_stand_behind_the_old_ones() -> None:
         (NewPartitions("t", 2**31 - 1), 44, "Excessively large number of partitions per request."),
     ],
 )
-def test_refusals(growth: NewPartitions, code: int, text: str | None) -> None:
+def test_invalid_growth_gets_its_error_code_and_message(growth: NewPartitions, code: int, text: str | None) -> None:
     decision = decide_partition_creation(IMAGE, [growth], Random())
     assert (decision.records, decision.answer) == ([], {growth.name: Refusal(ErrorCode(code), text)})
 

@@ -32,7 +32,7 @@ def replicas(node: Node, topic: str) -> set[int]:
     return {replica for partition in partitions for replica in partition.replicas}
 
 
-def test_who_is_who(node: Node) -> None:
+def test_moldau_brokers_are_told_from_kafka_brokers(node: Node) -> None:
     brokers = node.controller.image.brokers
     assert [id for id, broker in sorted(brokers.items()) if placement_constraints.is_moldau_broker(broker)] == [1]
 

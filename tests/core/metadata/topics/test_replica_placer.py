@@ -24,19 +24,19 @@ def test_one_broker_leads_everything() -> None:
     assert place(brokers(1), 3, 1, 17) == [[1], [1], [1]]
 
 
-def test_leaders_go_round() -> None:
+def test_leaders_are_placed_round_robin() -> None:
     placed = place(brokers(3), 4, 1, 1)
     assert placed == [[2], [3], [1], [2]]
 
 
-def test_nobody_is_unfenced() -> None:
+def test_placement_fails_if_all_brokers_are_fenced() -> None:
     refused = place(brokers(2, frozenset({1, 2})), 1, 1, 0)
     assert isinstance(refused, Refusal)
     assert refused.code == ErrorCode.INVALID_REPLICATION_FACTOR
     assert refused.message == "All brokers are currently fenced, or have all their log directories cordoned."
 
 
-def test_too_few_brokers() -> None:
+def test_placement_fails_with_fewer_brokers_than_replicas() -> None:
     refused = place(brokers(2), 1, 3, 0)
     assert isinstance(refused, Refusal)
     assert refused.message == (

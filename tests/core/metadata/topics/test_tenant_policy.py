@@ -67,7 +67,9 @@ def test_the_partition_limit_is_exact(seed: int) -> None:
         ({"topic.min.min.insync.replicas": "2"}, {}, {"min.insync.replicas": "2"}),
     ],
 )
-def test_bounds_at_creation(bound: dict[str, str], given: dict[str, str], stored: dict[str, str] | None) -> None:
+def test_tenant_bounds_supply_defaults_or_reject_a_new_topic(
+    bound: dict[str, str], given: dict[str, str], stored: dict[str, str] | None
+) -> None:
     made = created(with_red(bound), NewTopic("red.t", 1, 1, configs=list(given.items())))[1]["red.t"]
     if isinstance(made, Refusal):
         assert (stored, made.code) == (None, ErrorCode.POLICY_VIOLATION)

@@ -90,7 +90,7 @@ def test_settings_are_kept_as_given_and_the_last_of_one_key_counts() -> None:
         ),
     ],
 )
-def test_refusals(topic: NewTopic, code: int, text: str) -> None:
+def test_an_invalid_topic_gets_its_error_code_and_message(topic: NewTopic, code: int, text: str) -> None:
     assert refusal(topic) == (code, text)
 
 
@@ -106,7 +106,7 @@ def test_refusals(topic: NewTopic, code: int, text: str) -> None:
         ([(0, [9])], "The manual partition assignment includes broker 9, but no such broker is registered."),
     ],
 )
-def test_refused_assignments(assignments: list[tuple[int, list[int]]], text: str) -> None:
+def test_invalid_replica_assignments_are_rejected(assignments: list[tuple[int, list[int]]], text: str) -> None:
     assert refusal(NewTopic("z", assignments=assignments)) == (ErrorCode.INVALID_REPLICA_ASSIGNMENT, text)
 
 

@@ -8,7 +8,7 @@ from moldau.core.metadata.topics.topic_names import collision_key, topic_name_pr
 
 
 @pytest.mark.parametrize("name", ["a", "a.b", "a_b-C9", "a" * 249, "...", "__consumer_offsets"])
-def test_good_names(name: str) -> None:
+def test_valid_topic_names_are_accepted(name: str) -> None:
     assert topic_name_problem(name) is None
 
 

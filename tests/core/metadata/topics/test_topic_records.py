@@ -67,7 +67,7 @@ def test_a_name_and_its_id_in_one_request() -> None:
     assert decision.answer == [TopicDeletionResult("a", A, Refusal(INVALID, text))]
 
 
-def test_neither_and_both() -> None:
+def test_a_deletion_needs_either_a_name_or_an_id() -> None:
     assert deletions(TopicToDelete(None), TopicToDelete("a", A)) == {
         (None, bytes(16)): Refusal(INVALID, "Neither topic name nor id were specified."),
         ("a", A): Refusal(INVALID, "You may not specify both topic name and topic id."),

@@ -56,7 +56,7 @@ def test_what_follows_a_refused_batch_waits_for_it(first: int, later: int) -> No
 
 
 @pytest.mark.parametrize("other", [batch(1, producer_id=8), batch(1, epoch=1), batch(0)[:40]])
-def test_nobody_else_waits(other: bytes) -> None:
+def test_a_rejected_batch_does_not_hold_back_other_producers_or_epochs(other: bytes) -> None:
     assert verdict(refused(0), other) is NONE
 
 

@@ -25,7 +25,9 @@ from moldau.core.replication.fetcher.truncation import (
         ([], 0, (1, 7), 0),
     ],
 )
-def test_where_to_cut(entries: list[tuple[int, int]], end: int, leader: tuple[int, int], cut: int) -> None:
+def test_the_log_is_truncated_where_it_diverges_from_the_leader(
+    entries: list[tuple[int, int]], end: int, leader: tuple[int, int], cut: int
+) -> None:
     assert truncation_offset(LeaderEpochCache(entries), end, *leader) == cut
 
 

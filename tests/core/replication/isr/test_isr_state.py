@@ -126,7 +126,9 @@ def test_a_follower_that_is_always_a_little_behind_is_in_sync() -> None:
         (-1, IsrChangeRetry.AGAIN, True),
     ],
 )
-def test_refused_changes(code: int, verdict: IsrChangeRetry, pending: bool) -> None:
+def test_the_error_of_an_isr_change_decides_whether_it_is_retried(
+    code: int, verdict: IsrChangeRetry, pending: bool
+) -> None:
     replicas = in_sync(STATE._replace(isr=(1, 2)))
     fetched(replicas, 3, 9, 9)
     change = replicas.expansion(0)

@@ -36,7 +36,9 @@ SETTINGS = {
         ("node", "INSIDE", 1, True),
     ],
 )
-def test_which_connections_close(user: str, listener: str, brokers: int, closed: bool) -> None:
+def test_a_deleted_user_is_disconnected_unless_it_links_the_brokers(
+    user: str, listener: str, brokers: int, closed: bool
+) -> None:
     configs = parse_node_config(SETTINGS)
     services = SimpleNamespace(
         logins=SimpleNamespace(node_principals=node_principals(configs.given, configs.broker, configs.cluster)),

@@ -14,14 +14,16 @@ from tests.support.security.jwks_server import KeyServer
 from tests.support.security.tls import strict_context
 
 
-def test_a_file(tmp_path: Path) -> None:
+def test_a_key_set_is_read_from_a_file_url(tmp_path: Path) -> None:
     (tmp_path / "my keys").write_bytes(b"{}")
     assert fetch_jwks(f"file://{tmp_path}/my%20keys", 1000) == b"{}"
     with pytest.raises(JwksFetchError, match="No such file"):
         fetch_jwks(f"file://{tmp_path}/other", 1000)
 
 
-def test_over_tls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_key_set_over_tls_needs_a_trusted_server_and_a_bounded_size(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with KeyServer(tmp_path, b'{"keys": []}') as server:
         assert fetch_jwks(server.url, 60_000, server.ca_path) == b'{"keys": []}'
         with pytest.raises(JwksFetchError, match=r"(?i)cert"):

@@ -24,7 +24,7 @@ def logins(threads: list[str], **more: str) -> LoginServices:
     return LoginServices(configs, cast(Any, None), ManualClock(), bytes, worker)
 
 
-def test_nothing() -> None:
+def test_no_login_service_starts_without_settings() -> None:
     threads: list[str] = []
     one = logins(threads)
     assert (one.tokens, one.bearers, threads) == (None, {}, [])

@@ -74,7 +74,9 @@ def test_a_good_token_lets_in_for_as_long_as_it_lasts(broker: InProcessBroker) -
 
 
 @pytest.mark.parametrize("what", REFUSED)
-def test_refused(broker: InProcessBroker, what: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_an_invalid_token_fails_the_login_and_is_not_logged(
+    broker: InProcessBroker, what: str, caplog: pytest.LogCaptureFixture
+) -> None:
     made = REFUSED[what](now_s())
     with broker.connect() as wire:
         answer = by_bearer(wire, made)

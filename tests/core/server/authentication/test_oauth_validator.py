@@ -137,7 +137,7 @@ def test_made_up_keys_keep_nobody_out_whose_key_we_have(tmp_path: Path, monkeypa
     assert isinstance(rig.check().value, ValidatedToken)
 
 
-def test_without_signatures(tmp_path: Path) -> None:
+def test_the_unsigned_handler_accepts_only_unsigned_tokens(tmp_path: Path) -> None:
     rig = Rig(tmp_path, **{CALLBACK_HANDLER_KEY: UNSIGNED_HANDLER})
     rig.one.tick(0)
     assert rig.fetches.held == []

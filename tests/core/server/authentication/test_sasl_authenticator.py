@@ -121,7 +121,7 @@ def test_again_too_soon_or_in_the_old_way() -> None:
     assert rig.gate == ["open", "shut", "open"]
 
 
-def test_a_refusal_waits() -> None:
+def test_a_failed_login_is_delayed() -> None:
     rig = Rig()
     rig.one.later(rig.gate.clear)
     assert rig.timers == [(0.25, rig.gate.clear)]

@@ -254,7 +254,7 @@ DENSE = [(120, 20)] * amount("acl_worlds", test=1, prove=50)
 
 
 @pytest.mark.parametrize("worlds", [SPARSE, DENSE], ids=["few", "thousands"])
-def test_the_same_entries_decide_the_same(pair: Pair, worlds: list[tuple[int, int]]) -> None:
+def test_the_same_acls_give_the_same_decisions_as_kafka(pair: Pair, worlds: list[tuple[int, int]]) -> None:
     """Both brokers answer alike, in every decision, error and text; and what may be done is what a short model says."""
     seed = random.Random(6)
     for addresses, each in worlds:

@@ -20,7 +20,7 @@ from tests.support.security.authorized_broker import STRANGER, TOPIC_DENIED, all
 from tests.support.wire.connection import Wire
 
 
-def test_groups(me: Wire, stranger: Wire) -> None:
+def test_group_requests_need_access_to_the_group(me: Wire, stranger: Wire) -> None:
     allow(me, STRANGER, AclResourceType.GROUP, "mine", AclOperation.READ)
     assert stranger.call(HeartbeatRequest("theirs", 1, "m"), HeartbeatResponse, 4).error_code == 30
     assert stranger.call(HeartbeatRequest("mine", 1, "m"), HeartbeatResponse, 4).error_code != 30

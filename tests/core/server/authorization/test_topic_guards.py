@@ -34,7 +34,7 @@ from tests.support.wire.batches import build
 from tests.support.wire.connection import Closed, Wire
 
 
-def test_producing(me: Wire, stranger: Wire) -> None:
+def test_producing_needs_write_access_to_the_topic(me: Wire, stranger: Wire) -> None:
     def produce(wire: Wire, *names: str, acks: int = -1) -> dict[str, Any]:
         rows = [TopicProduceData(name, partition_data=[PartitionProduceData(0, build([b"v"]))]) for name in names]
         answer = wire.call(ProduceRequest(None, acks, 1000, rows), ProduceResponse, 12)

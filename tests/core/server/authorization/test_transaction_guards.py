@@ -17,7 +17,7 @@ from tests.support.wire.transactional_producer import Producer, errors
 ID_DENIED, GROUP_DENIED, NOT_ATTEMPTED = 53, 30, 55
 
 
-def test_another_ones_transaction(me: Wire, stranger: Wire) -> None:
+def test_an_unauthorized_user_cannot_use_or_list_a_transaction(me: Wire, stranger: Wire) -> None:
     mine, theirs = Producer(me.call, "mine"), Producer(stranger.call, "mine")
     mine.begin()
     theirs.id, theirs.epoch = mine.id, mine.epoch

@@ -18,7 +18,7 @@ from moldau.core.protocol.messages.alter_user_scram_credentials import (
 from tests.support.wire.connection import Wire
 
 
-def test_credentials(me: Wire, stranger: Wire) -> None:
+def test_only_an_authorized_user_can_alter_credentials(me: Wire, stranger: Wire) -> None:
     wanted = [ScramCredentialUpsertion(name, 1, 4096, b"salt", b"salted") for name in ("a", "b")]
     request = AlterUserScramCredentialsRequest([ScramCredentialDeletion("a", 1)], wanted)
     refused = stranger.call(request, AlterUserScramCredentialsResponse, 0).results
@@ -27,7 +27,7 @@ def test_credentials(me: Wire, stranger: Wire) -> None:
     assert [each.error_code for each in me.call(request, AlterUserScramCredentialsResponse, 0).results] == [0, 0]
 
 
-def test_quotas(me: Wire, stranger: Wire) -> None:
+def test_only_an_authorized_user_can_alter_quotas(me: Wire, stranger: Wire) -> None:
     entries = [AlterEntryData([AlterEntityData("user", name)], [OpData("producer_byte_rate", 1e9)]) for name in "ab"]
     request = AlterClientQuotasRequest(entries)
     refused = stranger.call(request, AlterClientQuotasResponse, 1).entries

@@ -52,7 +52,7 @@ def test_until_the_metadata_has_this_process() -> None:
     assert not channel.sent
 
 
-def test_not_where_there_is_nobody_else() -> None:
+def test_a_single_node_does_not_send_a_registration() -> None:
     one, channel, _waiting = introduction(alone=True)
     one.image_changed(EMPTY, EMPTY)
     assert not channel.sent

@@ -40,7 +40,7 @@ def configs(given: dict[str, str]) -> tuple[BrokerConfig, ClusterConfig]:
     return parse(BrokerConfig, pick(table(BrokerConfig))), parse(ClusterConfig, pick(table(ClusterConfig)))
 
 
-def test_voters() -> None:
+def test_voters_are_parsed_with_ipv6_addresses() -> None:
     assert parse_voters(["1@a:9093", "2@[::1]:1"]) == (ConfiguredVoter(1, "a", 9093), ConfiguredVoter(2, "::1", 1))
 
 

@@ -98,7 +98,9 @@ def test_what_may_be_altered(asked: ConfigAlteration) -> None:
         ),
     ],
 )
-def test_what_may_not(asked: ConfigAlteration, code: int, text: str) -> None:
+def test_invalid_dynamic_changes_get_their_error_code_and_message(
+    asked: ConfigAlteration, code: int, text: str
+) -> None:
     found = alteration_problem(EMPTY, asked, OPTIONS, 1)
     assert found is not None
     assert (found.code, found.message) == (code, text)
@@ -136,7 +138,7 @@ def test_what_is_kept_without_an_effect_is_said() -> None:
     ]
 
 
-def test_node_names() -> None:
+def test_a_resource_name_must_be_exactly_the_node_id() -> None:
     assert node_problem("1", 1) is None
     assert node_problem("01", 1) == "Unexpected broker id, expected 1, but received 01"
     assert node_problem("-1", 1) == "Unexpected broker id, expected 1, but received -1"

@@ -34,7 +34,7 @@ def test_a_file_as_people_save_it(tmp_path: Path) -> None:
         assert settings_in(str(path), "INSIDE://:1") == plain, form
 
 
-def test_which_file() -> None:
+def test_the_jaas_file_is_found_in_kafka_opts() -> None:
     assert path_in({"KAFKA_OPTS": "-Xmx1g -Djava.security.auth.login.config=/etc/kafka/server_jaas.conf"}) == (
         "/etc/kafka/server_jaas.conf"
     )

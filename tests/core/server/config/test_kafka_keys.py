@@ -29,7 +29,7 @@ def test_names_stand_in_one_set_only() -> None:
         ("no.such.key", False),
     ],
 )
-def test_known(key: str, known: bool) -> None:
+def test_kafka_settings_are_recognized(key: str, known: bool) -> None:
     assert kafka_keys.is_kafka_setting(key) is known
 
 

@@ -52,7 +52,7 @@ def test_the_most_particular_one_counts() -> None:
         ({JAAS: f'{MODULE} ssl.truststore.location="/ca.jks";'}, "must be a PEM file"),
     ],
 )
-def test_what_cannot_be(changed: dict[str, str], words: str) -> None:
+def test_invalid_oauth_settings_are_rejected_without_showing_secrets(changed: dict[str, str], words: str) -> None:
     with pytest.raises(ConfigError, match=words) as caught:
         sasl_settings({**BASE, **changed}, "INSIDE")
     assert "hidden" not in str(caught.value)

@@ -46,7 +46,7 @@ def test_the_most_particular_one_counts() -> None:
         ({"connections.max.reauth.ms": "x", "listener.name.inside.connections.max.reauth.ms": None}, "Not a number"),
     ],
 )
-def test_what_cannot_be(change: dict[str, str | None], words: str) -> None:
+def test_invalid_sasl_settings_are_rejected_without_showing_secrets(change: dict[str, str | None], words: str) -> None:
     given = {key: text for key, text in {**GIVEN, **change}.items() if text is not None}
     with pytest.raises(ConfigError, match=words) as caught:
         sasl_settings(given, "INSIDE")
@@ -64,7 +64,7 @@ def test_a_start_checks_the_listeners_that_ask() -> None:
         parse_node_config(texts)
 
 
-def test_secrets() -> None:
+def test_jaas_configs_passwords_and_keys_are_secret() -> None:
     assert is_secret("listener.name.inside.plain.sasl.jaas.config")
     assert is_secret("ssl.key.password")
     assert is_secret("ssl.keystore.key")

@@ -152,7 +152,7 @@ def test_variables_of_the_image_and_unknown_ones() -> None:
     assert settings.warnings == ["variable KAFKA_NO_SUCH ignored: neither Kafka nor Moldau has a setting no.such"]
 
 
-def test_other_spellings() -> None:
+def test_aliases_of_settings_map_to_their_main_names() -> None:
     assert loaded({"log.dir": "/a", "broker.id": "7"}).values == {"log.dirs": "/a", "node.id": "7"}
     assert loaded({"log.dir": "/flag"}, {"KAFKA_LOG_DIRS": "/variable"}).values == {"log.dirs": "/flag"}
 

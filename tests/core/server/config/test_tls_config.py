@@ -56,7 +56,7 @@ def test_keys_as_text_are_shown_nowhere() -> None:
         ({"ssl.protocol": "TLSv1.2", "ssl.enabled.protocols": "TLSv1.3"}, "no TLS version in common"),
     ],
 )
-def test_what_cannot_be(change: dict[str, str | None], words: str) -> None:
+def test_invalid_tls_settings_are_rejected_without_showing_secrets(change: dict[str, str | None], words: str) -> None:
     given = {key: text for key, text in {**GIVEN, **change}.items() if text is not None}
     with pytest.raises(ConfigError, match=words) as caught:
         tls_settings(given, "S", sasl=False)

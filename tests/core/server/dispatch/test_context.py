@@ -44,7 +44,9 @@ def test_quotas_remember_names_of_a_bounded_length() -> None:
         ("absent", bytes(16), 0, (-1, -1)),
     ],
 )
-def test_who_leads(topic: str, topic_id: bytes, index: int, leader: tuple[int, int]) -> None:
+def test_leader_of_finds_a_partition_by_topic_name_or_id(
+    topic: str, topic_id: bytes, index: int, leader: tuple[int, int]
+) -> None:
     assert context().leader_of(topic, topic_id, index) == leader
 
 

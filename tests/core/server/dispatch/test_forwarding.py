@@ -195,7 +195,7 @@ def test_a_client_hears_of_a_controller_that_cannot_be_reached() -> None:
     assert [(each.name, each.error_code) for each in told.topics] == [("t", ErrorCode.REQUEST_TIMED_OUT)]
 
 
-def test_addresses_and_errors() -> None:
+def test_client_addresses_are_packed_and_a_message_may_have_no_error() -> None:
     assert [pack_address(host) for host in ("::1", "fe80::1%eth0", "")] == [
         bytes(15) + b"\x01",
         b"\xfe\x80" + bytes(13) + b"\x01",

@@ -7,7 +7,7 @@ from moldau.core.server.handlers.allocate_producer_ids import allocate_producer_
 from tests.support.metadata.handler_context import answer, context, started
 
 
-def test_a_block() -> None:
+def test_a_broker_gets_a_block_of_a_thousand_ids() -> None:
     node = started()
     request = AllocateProducerIdsRequest(1, node.controller.broker_epoch)
     told = answer(node, allocate_producer_ids(context(node), request, 0))

@@ -27,7 +27,7 @@ def upsertion(name: str) -> ScramCredentialUpsertion:
     return ScramCredentialUpsertion(name, 1, 4096, b"salt", b"x" * 32)
 
 
-def test_set_and_removed() -> None:
+def test_credentials_are_set_and_removed() -> None:
     node = started()
     request = AlterUserScramCredentialsRequest([ScramCredentialDeletion("bob", 1)], [upsertion("alice")])
     assert asked(node, request) == {"bob": ErrorCode.RESOURCE_NOT_FOUND, "alice": 0}
@@ -36,5 +36,5 @@ def test_set_and_removed() -> None:
     assert scram.users(node.controller.image) == {}
 
 
-def test_nothing_asked() -> None:
+def test_an_empty_request_has_no_results() -> None:
     assert asked(started(), AlterUserScramCredentialsRequest()) == {}

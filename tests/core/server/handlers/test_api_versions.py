@@ -79,7 +79,7 @@ def test_names_that_are_no_softwares_are_refused_and_the_connection_goes_on(wire
 
 
 @pytest.mark.parametrize("name", ["a", "a.b-c", "x" * 300, "Moldau-1.0"])
-def test_names_of_software(wire: Wire, name: str) -> None:
+def test_valid_client_software_names_are_accepted(wire: Wire, name: str) -> None:
     assert ask(wire, 3, name=name, software=name).error_code == 0
 
 

@@ -69,7 +69,7 @@ def test_version_0_gives_members_their_ids() -> None:
         ({"member_epoch": -3}, "MemberEpoch is invalid."),
     ],
 )
-def test_impossible_requests(how: dict[str, Any], message: str) -> None:
+def test_malformed_heartbeats_get_invalid_request(how: dict[str, Any], message: str) -> None:
     answer = ask(made(), **how)
     assert (answer.error_code, answer.error_message) == (ErrorCode.INVALID_REQUEST, message)
 

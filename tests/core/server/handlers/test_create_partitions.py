@@ -75,7 +75,7 @@ def test_chosen_replicas_and_a_dry_run(wire: Wire) -> None:
     assert partitions(wire, topic.name, 3) == 2
 
 
-def test_refusals(wire: Wire) -> None:
+def test_invalid_growth_is_rejected_and_adds_no_partition(wire: Wire) -> None:
     name = new_topic(wire, 2).name
     nothing = new_name()
     includes = "The manual partition assignment includes"

@@ -47,7 +47,7 @@ def test_refusals_carry_kafkas_numbers() -> None:
     assert bad.error_message.startswith("Topic name is invalid")
 
 
-def test_assignments() -> None:
+def test_manual_assignments_set_the_partition_count() -> None:
     node = started()
     topic = wanted("m")
     topic.assignments = [CreatableReplicaAssignment(1, [1]), CreatableReplicaAssignment(0, [1])]

@@ -68,7 +68,7 @@ def test_records_go_from_the_beginning(wire: Wire, version: int) -> None:
     assert produce(wire, topic, make_batch([b"v"])).base_offset == 10
 
 
-def test_refusals(wire: Wire) -> None:
+def test_invalid_offsets_and_topics_are_rejected_and_delete_nothing(wire: Wire) -> None:
     topic = filled(wire, 2)
     compacted = new_topic(wire, cleanup_policy="compact")
     nothing = new_name()

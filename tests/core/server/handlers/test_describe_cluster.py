@@ -19,7 +19,7 @@ NOT_ASKED = -(1 << 31)
 
 
 @pytest.mark.parametrize("version", range(3))
-def test_the_cluster(shared: Reachable, wire: Wire, version: int) -> None:
+def test_the_description_agrees_with_metadata(shared: Reachable, wire: Wire, version: int) -> None:
     answer = wire.call(DescribeClusterRequest(True), DescribeClusterResponse, version)
     metadata = wire.call(MetadataRequest([]), MetadataResponse, 12)
     assert (answer.error_code, answer.error_message, answer.endpoint_type) == (0, None, 1)

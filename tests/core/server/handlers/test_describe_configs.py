@@ -97,7 +97,9 @@ def test_settings_of_all_brokers_at_once(node: Node) -> None:
         (32, "", 42, "Group name must not be empty"),
     ],
 )
-def test_refusals(node: Node, kind: int, name: str, code: int, message: str) -> None:
+def test_unknown_and_invalid_resources_get_their_error_codes(
+    node: Node, kind: int, name: str, code: int, message: str
+) -> None:
     result = described(node, kind, name)
     assert (result.error_code, result.error_message, result.configs) == (code, message, [])
 

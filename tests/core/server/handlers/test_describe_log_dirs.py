@@ -73,7 +73,7 @@ def test_a_directory_that_failed(held: Held) -> None:
         failing.offline = False
 
 
-def test_several_directories(tmp_path: Path) -> None:
+def test_each_directory_reports_its_own_partitions(tmp_path: Path) -> None:
     paths = [tmp_path / "one", tmp_path / "two"]
     with InProcessBroker(tmp_path, {"log.dirs": ",".join(map(str, paths))}) as broker, broker.connect() as wire:
         topic = new_topic(wire, 4)

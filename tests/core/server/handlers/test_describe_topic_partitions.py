@@ -46,7 +46,7 @@ def two(wire: Wire) -> tuple[Topic, Topic]:
     return new_topic(wire, 1, f"{stem}-a"), new_topic(wire, 4, f"{stem}-b")
 
 
-def test_a_topic(wire: Wire) -> None:
+def test_a_topic_is_described_with_its_partitions(wire: Wire) -> None:
     topic = new_topic(wire, 2)
     request = DescribeTopicPartitionsRequest([TopicRequest(topic.name)])
     answer = wire.call(request, DescribeTopicPartitionsResponse, 0)
@@ -60,7 +60,7 @@ def test_a_topic(wire: Wire) -> None:
     assert answer.next_cursor is None
 
 
-def test_pages(wire: Wire, two: tuple[Topic, Topic]) -> None:
+def test_the_partition_limit_splits_the_response_into_pages(wire: Wire, two: tuple[Topic, Topic]) -> None:
     a, b = (topic.name for topic in two)
     assert ask(wire, b, a, b) == ([(a, 0, [0]), (b, 0, [0, 1, 2, 3])], None)
     assert ask(wire, b, a, limit=2) == ([(a, 0, [0]), (b, 0, [0])], (b, 1))
@@ -74,7 +74,7 @@ def test_pages(wire: Wire, two: tuple[Topic, Topic]) -> None:
     assert ask(wire, b, last, limit=4) == ([(b, 0, [0, 1, 2, 3])], (last, 0))
 
 
-def test_cursors(wire: Wire, two: tuple[Topic, Topic]) -> None:
+def test_a_cursor_resumes_at_its_partition_or_is_rejected(wire: Wire, two: tuple[Topic, Topic]) -> None:
     a, b = (topic.name for topic in two)
     assert ask(wire, a, b, cursor=(b, 2)) == ([(b, 0, [2, 3])], None)
     for beyond in (4, 9):
@@ -95,14 +95,14 @@ def test_names_that_are_none(wire: Wire, two: tuple[Topic, Topic]) -> None:
     assert cursor is None
 
 
-def test_an_empty_name(wire: Wire, two: tuple[Topic, Topic], oracle: bool) -> None:
+def test_an_empty_name_fails_only_its_own_topic(wire: Wire, two: tuple[Topic, Topic], oracle: bool) -> None:
     if oracle:
         pytest.skip("the oracle fails the whole request")
     a = two[0].name
     assert ask(wire, "", a) == ([("", 17, []), (a, 0, [0])], None)
 
 
-def test_all_topics(wire: Wire, two: tuple[Topic, Topic]) -> None:
+def test_an_empty_request_pages_through_all_topics(wire: Wire, two: tuple[Topic, Topic]) -> None:
     a, b = (topic.name for topic in two)
     told, cursor = ask(wire)
     assert (a, 0, [0]) in told

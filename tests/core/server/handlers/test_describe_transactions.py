@@ -27,7 +27,7 @@ def test_what_is_known_of_an_id(wire: Wire) -> None:
     assert abs(state.transaction_start_time_ms - time.time() * 1000) < 60_000
 
 
-def test_what_nobody_knows(wire: Wire) -> None:
+def test_unknown_and_empty_transactional_ids_get_errors(wire: Wire) -> None:
     unknown = Producer(wire.call, new_name())
     unknown.ready()
     answer = wire.call(DescribeTransactionsRequest([unknown.name, ""]), DescribeTransactionsResponse, 0)

@@ -28,13 +28,13 @@ def described(names: list[str] | None) -> DescribeUserScramCredentialsResponse:
     return got
 
 
-def test_all() -> None:
+def test_all_users_are_described_without_names() -> None:
     for names in (None, []):
         found = described(names).results
         shown = [(each.user, [(info.mechanism, info.iterations) for info in each.credential_infos]) for each in found]
         assert shown == [("alice", [(1, 4096)]), ("bob", [(2, 8192)])]
 
 
-def test_some() -> None:
+def test_unknown_and_repeated_users_get_their_error_codes() -> None:
     codes = {each.user: each.error_code for each in described(["bob", "carol", "alice", "alice"]).results}
     assert codes == {"bob": 0, "carol": ErrorCode.RESOURCE_NOT_FOUND, "alice": ErrorCode.DUPLICATE_RESOURCE}

@@ -47,7 +47,7 @@ def test_on_one_node_nothing_is_to_be_elected(wire: Wire, version: int, kind: in
     )
 
 
-def test_all_partitions(wire: Wire) -> None:
+def test_an_election_for_all_partitions_omits_those_that_need_none(wire: Wire) -> None:
     topic = new_topic(wire, 2).name
     code, told = ask(wire, None)
     assert code == 0

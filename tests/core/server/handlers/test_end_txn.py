@@ -22,7 +22,7 @@ def seen(wire: Wire, topic: Topic) -> tuple[int, int, int]:
 
 @pytest.mark.parametrize("commit", [True, False])
 @pytest.mark.parametrize("version", range(6))
-def test_a_transaction(wire: Wire, version: int, *, commit: bool) -> None:
+def test_a_transaction_ends_with_its_commit_or_abort_marker(wire: Wire, version: int, *, commit: bool) -> None:
     topic, me = new_topic(wire), Producer(wire.call, new_name())
     me.begin()
     before = me.id, me.epoch
@@ -38,7 +38,7 @@ def test_a_transaction(wire: Wire, version: int, *, commit: bool) -> None:
 
 
 @pytest.mark.parametrize("version", range(5))
-def test_nothing_to_end(wire: Wire, version: int) -> None:
+def test_ending_without_an_open_transaction_is_rejected(wire: Wire, version: int) -> None:
     me = Producer(wire.call, new_name())
     me.begin()
     assert me.end(version=version).error_code == ErrorCode.INVALID_TXN_STATE

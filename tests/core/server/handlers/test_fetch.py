@@ -289,7 +289,7 @@ def test_offsets_that_are_not_there(wire: Wire, topic: Topic, offset: int) -> No
     assert part.last_stable_offset == -1
 
 
-def test_unknown_places(wire: Wire, topic: Topic) -> None:
+def test_unknown_topics_and_partitions_get_their_error_codes(wire: Wire, topic: Topic) -> None:
     assert seen(fetch_one(wire, Topic("no topic's name"))) == refused(0, 3, [])
     for index in (3, -1):
         assert [seen(part) for part in fetch(wire, topic, fetch_partition(index, 0))] == [refused(index, 3, [])]

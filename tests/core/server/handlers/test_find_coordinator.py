@@ -30,7 +30,7 @@ def told(answer: Any) -> list[tuple[str, int, tuple[int, str, int], str | None]]
 
 @pytest.mark.parametrize("version", range(4))
 @pytest.mark.parametrize("key_type", [0, 1])
-def test_one_key(version: int, key_type: int) -> None:
+def test_old_versions_find_the_coordinator_of_one_key(version: int, key_type: int) -> None:
     if version == 0 and key_type:
         return
     answer = made().ask(find_coordinator, FindCoordinatorRequest("g", key_type), version)
@@ -39,7 +39,7 @@ def test_one_key(version: int, key_type: int) -> None:
 
 
 @pytest.mark.parametrize("version", range(4, 7))
-def test_several_keys(version: int) -> None:
+def test_new_versions_find_the_coordinator_of_each_key(version: int) -> None:
     request = FindCoordinatorRequest(key_type=0, coordinator_keys=["a", "", "b"])
     assert told(made().ask(find_coordinator, request, version)) == [(key, 0, HERE, "") for key in ("a", "", "b")]
 

@@ -35,7 +35,7 @@ def altered(node: Node, *resources: AlterConfigsResource) -> IncrementalAlterCon
     return response
 
 
-def test_each_operation(node: Node) -> None:
+def test_set_delete_append_and_subtract_change_the_config(node: Node) -> None:
     changes = [
         AlterableConfig("segment.ms", 0, "9"),
         AlterableConfig("retention.ms", 1, None),

@@ -75,7 +75,7 @@ def test_what_was_under_way_is_aborted_first(wire: Wire) -> None:
 
 
 @pytest.mark.parametrize("timeout_ms", [0, -1, 900_001])
-def test_timeouts_have_bounds(wire: Wire, timeout_ms: int) -> None:
+def test_a_transaction_timeout_out_of_range_is_rejected(wire: Wire, timeout_ms: int) -> None:
     me = Producer(wire.call, new_name())
     me.ready()
     assert me.init(timeout_ms=timeout_ms).error_code == ErrorCode.INVALID_TRANSACTION_TIMEOUT

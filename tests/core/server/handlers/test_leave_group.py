@@ -12,7 +12,7 @@ from tests.support.coordinators.group_context import Broker
 
 
 @pytest.mark.parametrize("version", range(3))
-def test_one_member_goes(version: int) -> None:
+def test_old_versions_remove_one_member(version: int) -> None:
     broker = Broker()
     [member] = broker.groups.stable(1)
     request = LeaveGroupRequest("g", member)
@@ -22,7 +22,7 @@ def test_one_member_goes(version: int) -> None:
 
 
 @pytest.mark.parametrize("version", range(3, 6))
-def test_several_members_go(version: int) -> None:
+def test_new_versions_report_a_result_for_each_member(version: int) -> None:
     broker = Broker()
     [member] = broker.groups.stable(1)
     leavers = [MemberIdentity(member), MemberIdentity("stranger"), MemberIdentity("", "i")]

@@ -40,7 +40,9 @@ def node() -> Node:
         ([16, 99], 1, 35, []),
     ],
 )
-def test_listed(node: Node, kinds: list[int], version: int, code: int, found: list[tuple[int, str]]) -> None:
+def test_resources_are_listed_by_type(
+    node: Node, kinds: list[int], version: int, code: int, found: list[tuple[int, str]]
+) -> None:
     response = list_config_resources(context(node), ListConfigResourcesRequest(kinds), version)
     assert response.error_code == code
     assert [(each.resource_type, each.resource_name) for each in response.config_resources] == found

@@ -40,7 +40,7 @@ def test_all_groups_of_all_shards(version: int) -> None:
         (["Empty"], ["consumer", "classic"], ["simple"]),
     ],
 )
-def test_filters(states: list[str], types: list[str], names: list[str]) -> None:
+def test_groups_are_filtered_by_state_and_type(states: list[str], types: list[str], names: list[str]) -> None:
     answer = made().ask(list_groups, ListGroupsRequest(states, types), 5)
     assert sorted(group.group_id for group in answer.groups) == names
 

@@ -81,7 +81,7 @@ def topic(wire: Wire) -> Topic:
 
 
 @pytest.mark.parametrize("isolation", [0, 1])
-def test_special_offsets(wire: Wire, topic: Topic, isolation: int) -> None:
+def test_special_timestamps_find_their_offsets(wire: Wire, topic: Topic, isolation: int) -> None:
     wanted = {
         LATEST: Seen(7, -1, 0),
         EARLIEST: Seen(0, -1, 0),
@@ -147,7 +147,7 @@ def test_no_record_is_that_new(wire: Wire, topic: Topic) -> None:
 # -- refusals
 
 
-def test_unknown_places(wire: Wire, topic: Topic) -> None:
+def test_unknown_topics_and_partitions_get_their_error_code(wire: Wire, topic: Topic) -> None:
     missing = refused(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
     assert offset_at(wire, Topic("absent"), LATEST) == missing
     assert offset_at(wire, Topic("no topic's name"), LATEST) == missing

@@ -20,7 +20,7 @@ from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import new_topic
 
 
-def test_nothing_moves(wire: Wire) -> None:
+def test_the_list_is_empty_without_reassignments(wire: Wire) -> None:
     topic = new_topic(wire, 2)
     for asked in (
         None,

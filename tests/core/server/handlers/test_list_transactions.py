@@ -11,7 +11,7 @@ from tests.support.wire.simple_requests import new_name, new_topic
 from tests.support.wire.transactional_producer import Producer
 
 
-def test_filters(wire: Wire) -> None:
+def test_transactions_are_listed_by_each_filter(wire: Wire) -> None:
     topic = new_topic(wire)
     resting, busy = (Producer(wire.call, new_name()) for _ in range(2))
     resting.begin()

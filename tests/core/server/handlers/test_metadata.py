@@ -139,7 +139,7 @@ def test_operations_are_told_when_asked_for(wire: Wire, topic: Topic) -> None:
 
 
 @pytest.mark.parametrize("version", [12, 13])
-def test_topics_by_id(wire: Wire, topic: Topic, version: int) -> None:
+def test_topics_are_looked_up_by_id(wire: Wire, topic: Topic, version: int) -> None:
     found, unknown = Seen(0, topic.name, topic.id, 2), bytes(range(16))
     assert ask(wire, [by_id(topic.id)], version) == [found]
     assert ask(wire, [by_id(topic.id, "absent")], version) == [found], "the id counts"
@@ -169,7 +169,7 @@ def test_ids_are_no_question_before_version_12(wire: Wire, topic: Topic, version
 
 
 @pytest.mark.parametrize("version", [12, 13])
-def test_neither_name_nor_id_is_no_question(wire: Wire, topic: Topic, version: int) -> None:
+def test_a_topic_without_name_or_id_fails_the_whole_request(wire: Wire, topic: Topic, version: int) -> None:
     answer = whole(wire, [*named(topic.name), by_id(bytes(16))], version)
     assert_refused_as_a_whole(answer, ErrorCode.UNKNOWN_SERVER_ERROR)
     assert [each.name for each in answer.topics] == [topic.name, ""]
@@ -239,7 +239,7 @@ def test_topics_of_what_is_not_served_are_not_made(held: Held) -> None:
         assert found.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
 
-def test_so_many_topics_at_once(held: Held, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_one_request_auto_creates_a_limited_number_of_topics(held: Held, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(handler, "CREATED_MAX", 3)
     names = [new_name() for _ in range(5)]
     codes = [found.code for found in ask(held.wire, named(*names), allow_auto_topic_creation=True)]

@@ -45,7 +45,7 @@ def parts(topics: Any) -> list[tuple[str, list[tuple[int, int, str, int]]]]:
 
 
 @pytest.mark.parametrize("version", range(1, 8))
-def test_one_group(version: int) -> None:
+def test_old_versions_return_the_offsets_of_one_group(version: int) -> None:
     answer = made().ask(offset_fetch, one("g", ("t", [0, 1]), ("nowhere", [0])), version)
     assert parts(answer.topics) == [
         ("t", [(0, 5, "m", 0), (1, -1, "", 0)]),

@@ -57,7 +57,7 @@ def test_the_leaders_epoch_is_checked(wire: Wire, topic: Topic) -> None:
     assert ask(wire, topic, 0, current=-5) == (ErrorCode.FENCED_LEADER_EPOCH, -1, -1)
 
 
-def test_unknown_places(wire: Wire, topic: Topic) -> None:
+def test_unknown_topics_and_partitions_get_their_error_code(wire: Wire, topic: Topic) -> None:
     missing = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, -1, -1)
     assert ask(wire, Topic("absent"), 0) == missing
     assert [ask(wire, topic, 0, index=index) for index in (1, -1)] == [missing] * 2
@@ -70,7 +70,7 @@ def test_every_mention_is_answered(wire: Wire, topic: Topic) -> None:
     assert [(part.leader_epoch, part.end_offset) for part in answer.partitions] == [(0, 2), (-1, -1), (0, 2)]
 
 
-def test_epochs_across_restarts(tmp_path: Path, oracle: bool) -> None:
+def test_epoch_end_offsets_are_kept_across_a_restart(tmp_path: Path, oracle: bool) -> None:
     if oracle:
         pytest.skip("restarts a broker of ours")
     with InProcessBroker(tmp_path) as broker, broker.connect() as wire:

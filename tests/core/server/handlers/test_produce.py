@@ -113,7 +113,7 @@ def test_nothing_asked_nothing_answered(wire: Wire) -> None:
 # -- refusals
 
 
-def test_unknown_places(wire: Wire) -> None:
+def test_unknown_topics_and_partitions_get_their_error_codes(wire: Wire) -> None:
     topic = new_topic(wire)
     assert sent(wire, Topic("absent"), BATCH).code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     assert sent(wire, Topic("no topic's name"), BATCH).code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION

@@ -14,7 +14,7 @@ from tests.support.metadata.handler_context import context, started
 from tests.support.wire.connection import Wire
 
 
-def test_a_vote() -> None:
+def test_a_candidate_with_a_shorter_log_gets_no_vote() -> None:
     node = started()
     asked = RaftRequest(RaftRequestType.VOTE, Voter(node.me), 7)
     request = raft_messages.election_request(asked, None, ReplicaKey(2, b"x" * 16), LogEnd(0, 0), ())

@@ -16,7 +16,7 @@ def answered(wire: Wire, secret: bytes, period_ms: int, version: int = 2) -> Ren
     return wire.call(RenewDelegationTokenRequest(secret, period_ms), RenewDelegationTokenResponse, version)
 
 
-def test_by_who_may(tokens_broker: InProcessBroker) -> None:
+def test_only_a_renewer_may_renew_the_token_of_another_user(tokens_broker: InProcessBroker) -> None:
     with tokens_broker.connect() as alice, tokens_broker.connect() as bob:
         by_password(alice, "alice", "secret")
         by_password(bob, "bob", "b")

@@ -8,7 +8,7 @@ from moldau.core.server.handlers.sasl_authenticate import sasl_authenticate
 from tests.support.metadata.handler_context import context, started
 
 
-def test_nobody_asked() -> None:
+def test_authenticate_without_a_handshake_is_an_illegal_state() -> None:
     got = sasl_authenticate(context(started()), SaslAuthenticateRequest(b"\0alice\0secret"), 2)
     assert isinstance(got, SaslAuthenticateResponse)
     assert got.error_code == ErrorCode.ILLEGAL_SASL_STATE

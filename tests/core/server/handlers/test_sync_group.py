@@ -36,7 +36,7 @@ def test_version_5_must_name_type_and_protocol_before_all_else(version: int, err
     assert (answer.error_code, answer.assignment) == (error, b"")
 
 
-def test_a_follower_waits() -> None:
+def test_a_follower_waits_for_the_assignment_of_the_leader() -> None:
     broker = Broker()
     leader, follower = broker.groups.stable(2)
     broker.groups.join(leader)

@@ -77,7 +77,7 @@ def test_a_partition_that_is_not_there_of_a_topic_that_is() -> None:
     assert counts.failed_unknown == 0
 
 
-def test_a_timed_answer() -> None:
+def test_response_times_are_recorded_and_summed_up_as_quantiles() -> None:
     times: deque[int] = deque()
     clock = iter([1_000_000, 3_500_000])
     assert timing(encode, times, lambda: next(clock))(HeartbeatResponse()) == b"encoded"

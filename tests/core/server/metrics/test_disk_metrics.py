@@ -16,7 +16,7 @@ def test_room_of_each_directory(tmp_path: Path) -> None:
     assert 0 < page.get("moldau_log_directory_free_bytes", directory=str(tmp_path)) <= size
 
 
-def test_compaction() -> None:
+def test_cleaner_statistics_are_exported_under_kafka_names() -> None:
     stats = CleanerStats(rounds=3, failures=1, uncleanable=1, last_ms=2500, last_map_used=0.5, last_recopy=0.123456)
     stats.dirtiest, stats.looked_ms = 0.75, 1000
     page = Samples("".join(compaction(stats, 4000)))

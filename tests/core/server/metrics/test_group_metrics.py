@@ -35,7 +35,7 @@ def coordinator(wire: Wire) -> None:
     assert wire.call(FindCoordinatorRequest(key="g"), FindCoordinatorResponse, 3).error_code == 0
 
 
-def test_positions_and_lag(tmp_path: Path) -> None:
+def test_committed_offsets_and_lag_are_exported(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path, SETTINGS) as broker, broker.connect() as wire:
         topic = new_topic(wire, partitions=2)
         for _ in range(5):

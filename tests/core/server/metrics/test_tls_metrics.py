@@ -12,7 +12,7 @@ from tests.support.security.certificates import Site
 from tests.support.security.tls import client_context
 
 
-def test_what_is_counted(tmp_path: Path) -> None:
+def test_handshakes_and_certificate_expiry_are_exported(tmp_path: Path) -> None:
     site = Site(tmp_path)
     with InProcessBroker(tmp_path / "data", site.settings()) as broker:
         client_context().wrap_socket(broker.connect().socket).close()

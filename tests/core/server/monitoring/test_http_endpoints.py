@@ -44,7 +44,7 @@ def get(broker: InProcessBroker, path: str) -> Answer:
 
 
 @pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
-def test_the_three_pages(tmp_path: Path, loop: str) -> None:
+def test_metrics_and_health_pages_are_served_until_the_stop(tmp_path: Path, loop: str) -> None:
     with InProcessBroker(tmp_path, LISTENER, loop=loop) as broker, broker.connect() as wire:
         new_topic(wire)
         page = get(broker, "/metrics")
@@ -98,7 +98,7 @@ def test_who_is_behind_is_not_ready_for_the_next_restart(tmp_path: Path) -> None
         (BEHIND._replace(leader=NO_LEADER), ""),
     ],
 )
-def test_which_replicas_count(partition: PartitionImage, behind: str) -> None:
+def test_only_a_lagging_replica_of_this_broker_counts_as_out_of_sync(partition: PartitionImage, behind: str) -> None:
     assert out_of_sync_replica(MetadataImage(topics_by_name={"orders": topic(partition)}), 1) == behind
 
 

@@ -108,7 +108,7 @@ def running(request: pytest.FixtureRequest) -> Iterator[Running]:
     loop.close()
 
 
-def test_pages(running: Running) -> None:
+def test_get_and_head_are_served_and_other_requests_get_errors(running: Running) -> None:
     assert running.get("/short") == (200, "short\n")
     assert running.get("/short?with=query") == (200, "short\n")
     assert running.get("/none") == (

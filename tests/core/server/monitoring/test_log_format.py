@@ -49,7 +49,7 @@ def test_json_is_one_object_a_line() -> None:
     assert failure["error"].endswith("ValueError: why")
 
 
-def test_lines_for_people() -> None:
+def test_console_lines_have_the_level_logger_message_and_trace() -> None:
     warning, failure, *trace = said("console", "INFO").splitlines()
     assert warning.endswith(" WARN moldau.server: 3 of them")
     assert failure.endswith(" ERROR moldau.server: it failed")

@@ -73,7 +73,7 @@ def test_one_that_cannot_be_stops_all_and_validation_changes_nothing(logger: log
         (ConfigChange("root", 9, "INFO"), 42, "Unknown operations type 9"),
     ],
 )
-def test_refusals(change: ConfigChange, code: int, text: str) -> None:
+def test_invalid_level_changes_get_their_error_code_and_message(change: ConfigChange, code: int, text: str) -> None:
     found = log_levels.alter([change])
     assert isinstance(found, Refusal)
     assert (found.code, found.message) == (code, text)

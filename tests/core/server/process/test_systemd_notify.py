@@ -24,7 +24,7 @@ def manager(tmp_path: Path) -> Iterator[socket.socket]:
         yield listener
 
 
-def test_what_is_told(manager: socket.socket) -> None:
+def test_states_are_sent_to_the_notify_socket_which_children_do_not_inherit(manager: socket.socket) -> None:
     environment = {"NOTIFY_SOCKET": manager.getsockname(), "WATCHDOG_USEC": "4000000", "HOME": "/"}
     notifier = SystemdNotifier.from_environment(environment, 17)
     assert environment == {"HOME": "/"}, "no child speaks in our name"
@@ -35,7 +35,7 @@ def test_what_is_told(manager: socket.socket) -> None:
     notifier.send(READY)
 
 
-def test_an_abstract_socket() -> None:
+def test_an_abstract_notify_socket_is_supported() -> None:
     name = f"moldau-test-{os.getpid()}"
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
         listener.bind(f"\0{name}")
@@ -65,7 +65,7 @@ def test_the_watchdog_hears_of_it_as_long_as_the_loop_turns(manager: socket.sock
         {"WATCHDOG_USEC": "1000000", "WATCHDOG_PID": "18"},
     ],
 )
-def test_nobody_to_tell(environment: dict[str, str]) -> None:
+def test_an_unusable_environment_disables_the_watchdog(environment: dict[str, str]) -> None:
     notifier = SystemdNotifier.from_environment(environment, 17)
     assert notifier.interval_s is None
     notifier.send(READY)

@@ -46,7 +46,7 @@ def held_ms(client: ClientMeters, size: int, lately_ms: int = 0) -> int:
     return 0 if begun is None else begun[0]
 
 
-def test_the_levels() -> None:
+def test_the_most_specific_quota_applies() -> None:
     for first in range(len(LEVELS)):
         quotas = with_quotas({entity: {PRODUCE: float(at)} for at, entity in enumerate(LEVELS) if at >= first})
         limit = quotas.limit(PRODUCE, *WHO)

@@ -83,5 +83,5 @@ def test_topic_names_come_back_unchanged() -> None:
         ("A limit of the tenant red. Retry.", "A limit of the tenant red. Retry."),
     ],
 )
-def test_error_texts(stored: str, own: str) -> None:
+def test_error_messages_lose_the_tenant_prefix(stored: str, own: str) -> None:
     assert ErrorTexts(RED, MetadataImage(), None).own(stored) == own

@@ -41,7 +41,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         yield running
 
 
-def test_list_offsets(site: Site) -> None:
+def test_list_offsets_responds_with_the_names_that_the_tenant_used(site: Site) -> None:
     with site.wire("red/admin") as wire:
         for names in REQUESTS:
             topics = [ListOffsetsTopic(name, [ListOffsetsPartition(0, -1, -1)]) for name in names]
@@ -56,7 +56,7 @@ def commit(wire: Wire, names: list[str]) -> list[tuple[str, int]]:
     return [(each.name, each.partitions[0].error_code) for each in answer.topics]
 
 
-def test_offset_commit(site: Site) -> None:
+def test_offset_commit_responds_with_tenant_names_and_stores_real_ones(site: Site) -> None:
     with site.wire("red/admin") as wire, site.wire("root") as root:
         wire.call(FindCoordinatorRequest("g"), FindCoordinatorResponse, 3)
         wait_until("the coordinator has loaded", lambda: commit(wire, ["orders"]) == [("orders", 0)])

@@ -71,13 +71,13 @@ def test_scram_reauthentication_and_a_delegation_token(site: Site) -> None:
         assert cluster_id(delegate) == expected
 
 
-def test_plain(site: Site) -> None:
+def test_a_plain_login_reaches_the_virtual_cluster(site: Site) -> None:
     with Wire(*site.listeners[0]) as wire:
         assert by_password(wire, "red/plain", PASSWORD).error_code == 0
         assert cluster_id(wire) == id_of(site, "red")
 
 
-def test_a_certificate(site: Site, issuer: certificates.Site) -> None:
+def test_a_client_certificate_reaches_the_virtual_cluster(site: Site, issuer: certificates.Site) -> None:
     assert isinstance(site.server, InProcessBroker)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False

@@ -54,7 +54,7 @@ def test_decimals_keep_their_value(data: bytes, scale: int) -> None:
     )
 
 
-def test_texts() -> None:
+def test_logical_types_convert_to_and_from_text() -> None:
     assert logical("long", "timestamp-millis").show(1) == "1970-01-01T00:00:00.001Z"
     assert logical("long", "timestamp-millis").store("1970-01-01T02:00+02:00") == 0
     assert logical("long", "local-timestamp-micros").show(-1) == "1969-12-31T23:59:59.999999"

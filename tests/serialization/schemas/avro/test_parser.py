@@ -45,7 +45,7 @@ def field(type_: object, **more: object) -> dict:
         (record(field("int"), aliases="x"), '"aliases" is not a list of names'),
     ],
 )
-def test_mistakes_are_named(text: str, message: str) -> None:
+def test_an_invalid_avro_schema_is_rejected_with_a_reason(text: str, message: str) -> None:
     with pytest.raises(SchemaError) as refused:
         parse("AVRO", text)
     assert message in str(refused.value)

@@ -64,7 +64,7 @@ CENTS = logical("bytes", "decimal", precision=4, scale=2)
         (record("A", x=MICROS), {"x": 2**63 - 1}, record("A", y=(CENTS, {"default": "d"})), {"y": Decimal("1.00")}),
     ],
 )
-def test_resolution(writer: Any, value: Any, reader: Any, expected: Any) -> None:
+def test_values_are_resolved_to_the_reader_schema(writer: Any, value: Any, reader: Any, expected: Any) -> None:
     assert repr(read(writer, write(writer, value), reader)) == repr(expected)
 
 
@@ -146,7 +146,7 @@ def test_the_branch_of_a_union() -> None:
     ],
     ids=lambda each: each if isinstance(each, str) else "",
 )
-def test_damaged_data(schema: Any, data: bytes, problem: str) -> None:
+def test_damaged_data_raises_a_schema_error(schema: Any, data: bytes, problem: str) -> None:
     with pytest.raises(SchemaError, match=problem):
         read(schema, data)
 

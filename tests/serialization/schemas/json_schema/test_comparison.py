@@ -91,7 +91,9 @@ INT, TEXT = {"type": "integer"}, {"type": "string"}
         ),
     ],
 )
-def test_the_rules(reader: object, writer: object, reason: str | None) -> None:
+def test_incompatible_changes_are_reported_with_their_reason(
+    reader: object, writer: object, reason: str | None
+) -> None:
     found = differences(reader, writer)
     assert bool(found) == (reason is not None), found
     assert reason is None or any(reason in each for each in found), found

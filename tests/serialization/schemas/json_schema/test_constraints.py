@@ -23,7 +23,7 @@ def test_bounds_of_all_drafts() -> None:
     assert constraints.upper({}) is None
 
 
-def test_members() -> None:
+def test_the_constraints_of_properties_and_items_are_collected() -> None:
     schema = {
         "properties": {"a": {"const": 1}},
         "patternProperties": {"^a": {"const": 2}},

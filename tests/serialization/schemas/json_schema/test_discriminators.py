@@ -29,7 +29,7 @@ def nodes(*schemas: dict) -> list[SchemaNode]:
         ({"type": "string"}, {"$ref": "#/x", "type": "integer"}, False),
     ],
 )
-def test_a_property_tells(data: dict, reader: dict, differs: bool) -> None:
+def test_a_property_with_disjoint_values_tells_branches_apart(data: dict, reader: dict, differs: bool) -> None:
     marks = discriminators.of_writer(nodes({"type": "object", "properties": {"p": data}}))
     assert discriminators.differ(marks, discriminators.of_reader(nodes({"properties": {"p": reader}}))) is differs
 

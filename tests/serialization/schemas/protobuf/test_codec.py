@@ -52,7 +52,7 @@ def test_other_messages_are_named() -> None:
     assert schema.decode(other)["shop.Other"]["order"]["id"] == 7
 
 
-def test_indexes() -> None:
+def test_message_indexes_round_trip() -> None:
     for indexes in ([0], [1], [0, 0], [300, 2, 0]):
         data = write_indexes(indexes)
         assert read_indexes(data + b"rest") == (indexes, len(data))

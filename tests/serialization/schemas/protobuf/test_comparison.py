@@ -54,7 +54,7 @@ def differences(reader: str, writer: str, syntax: str = "proto3") -> list[str]:
         ("message A { map<string, int32> a = 1; }", "message A { map<string, string> a = 1; }", "at #/A.AEntry/2"),
     ],
 )
-def test_the_rules(reader: str, writer: str, reason: str | None) -> None:
+def test_incompatible_changes_are_reported_with_their_reason(reader: str, writer: str, reason: str | None) -> None:
     found = differences(reader, writer)
     assert len(found) == (reason is not None), found
     assert reason is None or reason in found[0]

@@ -39,7 +39,7 @@ PROTO3 = 'syntax = "proto3"; '
         (PROTO3 + "message A { int32 a = " + "9" * 10_000 + "; }", "expected a whole number"),
     ],
 )
-def test_mistakes_are_named(text: str, message: str) -> None:
+def test_an_invalid_protobuf_schema_is_rejected_with_a_reason(text: str, message: str) -> None:
     with pytest.raises(SchemaError) as refused:
         read(text, "a.proto")
     assert message in str(refused.value)

@@ -152,5 +152,5 @@ def test_custom_options_can_be_left_out() -> None:
     assert "[deprecated = true]" in parse("PROTOBUF", text).formatted("ignore_extensions")
 
 
-def test_names_in_json() -> None:
+def test_json_names_are_in_camel_case() -> None:
     assert json_name("by_first_name") == "byFirstName"

@@ -40,7 +40,7 @@ def test_fields_of_structs_and_plain_values() -> None:
         (col("share").is_null() | (col("size") == 1.5), FieldType.BOOL),
     ],
 )
-def test_kinds_of_expressions(expr: Expr, kind: FieldType) -> None:
+def test_the_type_of_an_expression_is_inferred(expr: Expr, kind: FieldType) -> None:
     assert type_of(expr, value_type(Row).schema) is kind
 
 
@@ -55,6 +55,6 @@ def test_kinds_of_expressions(expr: Expr, kind: FieldType) -> None:
         (col("size").str.contains("1"), "needs str, not int"),
     ],
 )
-def test_what_cannot_be(expr: Expr, said: str) -> None:
+def test_unknown_fields_and_wrong_types_are_rejected(expr: Expr, said: str) -> None:
     with pytest.raises((TypeError, ValueError), match=said):
         type_of(expr, value_type(Row).schema)

@@ -38,7 +38,7 @@ def driver() -> TestDriver:
     return found
 
 
-def test_from_python(driver: TestDriver) -> None:
+def test_a_view_returns_windows_and_rows_in_python(driver: TestDriver) -> None:
     view = driver.app.view("by-page")  # type: ignore[attr-defined]
     assert (view.windows(), view.closed()) == ([0, 1000], 0)
     assert view.get("/a") == {"page": "/a", "window_start": 1000, "window_end": 2000, "n": 1}
@@ -98,7 +98,7 @@ def ask(listener: RestServer, path: str) -> tuple[int, Any]:
     return answer.status, json.loads(content) if answer.headers["Content-Type"] == "application/json" else content
 
 
-def test_over_http(listener: RestServer) -> None:
+def test_tables_and_metrics_are_served_over_http(listener: RestServer) -> None:
     assert ask(listener, "/")[1]["tables"] == ["by-page", "all", "largest"]
     status, answer = ask(listener, "/tables/by-page?window=closed&by=n&first=1")
     assert (status, answer["window_start"], answer["windows"]) == (200, 0, [0, 1000])

@@ -67,7 +67,7 @@ def test_a_range_is_in_the_order_of_the_keys(program: tuple[App, TestDriver], ki
     assert items.get(11) is None
 
 
-def test_other_ranges(program: tuple[App, TestDriver]) -> None:
+def test_key_ranges_work_on_each_kind_of_table(program: tuple[App, TestDriver]) -> None:
     app, _ = program
     assert keys(app.view("people").rows(start="b", stop="d", by="item")) == ["c", "b"]
     assert keys(app.view("partial-item").rows(start=3, stop=100, by="item")) == [10, 9]
@@ -86,7 +86,7 @@ def test_a_range_of_windows(program: tuple[App, TestDriver], name: str) -> None:
     assert [(row["name"], row["window_start"]) for row in rows] == [("d", 0), ("d", 5000)]
 
 
-def test_sliding_windows(program: tuple[App, TestDriver]) -> None:
+def test_the_history_of_a_sliding_window_is_filtered_by_time(program: tuple[App, TestDriver]) -> None:
     assert [row["window_end"] for row in program[0].view("sliding").history("a", since=1)] == [5000]
 
 

@@ -56,7 +56,7 @@ def test_the_changelog_rebuilds_the_state() -> None:
     assert form.decode_changes(dict([*records, *closed]))[0].rows() == ROWS[1:]
 
 
-def test_its_bytes() -> None:
+def test_changelog_records_have_their_known_bytes() -> None:
     first = next(iter(ChangelogFormat(aggregator()).rows(state())))
     assert first == (b"\x93\xcd\x03\xe8\xa2\xc3\xbc\xfb", b"\x93\x03\xcb\x7f\xf0\0\0\0\0\0\0\xa1x")
     assert TIMES_KEY == b"\xa5times"

@@ -15,7 +15,7 @@ def test_zero_is_no_number() -> None:
     )
 
 
-def test_a_filter() -> None:
+def test_a_request_filter_becomes_an_acl_filter() -> None:
     assert filter_of(DeleteAclsFilter(2, "t", 4, "User:a", "h", 3, 2), None) == AclFilter(
         2, "t", 4, "User:a", "h", 3, 2
     )

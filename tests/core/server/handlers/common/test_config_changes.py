@@ -63,7 +63,7 @@ def test_nobody_is_warned_of_defaults_and_of_what_is_removed(caplog: pytest.LogC
     assert caplog.records == []
 
 
-def test_validation_changes_nothing() -> None:
+def test_validate_only_changes_no_config() -> None:
     node = started()
     node.controller.create_topics([NewTopic("t")])
     node.log.sync()

@@ -16,7 +16,7 @@ def test_an_answer_and_a_refusal_become_a_response_each() -> None:
     assert respond(ErrorCode.NOT_COORDINATOR) == "NOT_COORDINATOR"
 
 
-def test_so_they_do_later() -> None:
+def test_a_pending_error_code_becomes_a_pending_response() -> None:
     answer: Pending[int | ErrorCode] = Pending()
     response = respond(answer)
     assert isinstance(response, Pending)
@@ -24,7 +24,7 @@ def test_so_they_do_later() -> None:
     assert response.value == "NOT_COORDINATOR"
 
 
-def test_kafkas_forms() -> None:
+def test_client_hosts_and_group_operations_have_their_kafka_form() -> None:
     assert client_host("::1") == "/::1"
     # READ, DELETE, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS
     assert sum(1 << code for code in (3, 6, 8, 10, 11)) == GROUP_OPERATIONS

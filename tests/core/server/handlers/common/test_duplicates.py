@@ -44,7 +44,7 @@ ASKED: dict[str, tuple[Any, Any, int]] = {
 }
 
 
-def test_only_repeats_count() -> None:
+def test_only_repeated_names_count_towards_the_limit() -> None:
     limit_duplicates(range(100_000))
     limit_duplicates(["a"] * (DUPLICATES_MAX + 1))
     with pytest.raises(CloseConnection, match="12 names, 1 distinct"):
