@@ -22,7 +22,7 @@ SUITES = [
     "tests/durability/broker/test_kafka_streams.py",
 ]
 SELECTION = [
-    f"{PROTOCOL}admin_clients.py::test_confluent_groups",
+    f"{PROTOCOL}admin_clients.py::test_confluent_lists_describes_and_deletes_groups",
     f"{PROTOCOL}transactions.py::test_a_client_of_another_language[franz-go/transactions]",
 ]
 

@@ -46,4 +46,4 @@ def test_a_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """Workers that reach the files of partitions that went take the broker down, or mix their records with others."""
     monkeypatch.setattr(FencedFiles, "fence", lambda _self: None)
     with pytest.raises((AssertionError, OSError, MoldauError)):
-        test_some_schedules()
+        test_the_log_keeps_its_invariants_on_a_few_random_schedules()
