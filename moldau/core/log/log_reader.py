@@ -163,13 +163,9 @@ class LogReader:
 
         Raises CorruptData if nothing is left.
         """
+        if proof.broken_at is not None:
+            piece.end_before(proof.broken_at, segment.path())
         start, end = piece.position, piece.position + piece.length
-        if proof.broken_at is not None and end > proof.broken_at:
-            piece.length = max(0, proof.broken_at - start)
-            if not piece.length:
-                piece.release()
-                raise DamagedSegment(f"{segment.path()}: corrupt from byte {proof.broken_at} on")
-            end = proof.broken_at
         if proof.covers(start, end):
             return piece
         next_offset = proof.offset_at(start)
@@ -179,9 +175,7 @@ class LogReader:
             start, next_offset = min(start, entry[1] if entry is not None else 0), segment.base_offset
         last = segment is self.segments[-1]
         limit = self.end_offset if last else self._following(segment).base_offset
-        piece.unverified = UnverifiedRange(
-            proof, segment.path(), start, end, next_offset, limit, segment.aborted, self.start_offset
-        )
+        piece.unverified = UnverifiedRange(proof, segment.path(), start, end, next_offset, limit)
         return piece
 
     def batches(self, from_offset: int, upto: int) -> Iterator[bytes]:
@@ -277,6 +271,9 @@ class LogReader:
         """Replace consecutive closed and synced segments with `new`. The caller deletes their files."""
         first = self.segments.index(old[0])
         self.segments[first : first + len(old)] = [new]
+        if new.size and any(segment.verification is not None for segment in old):
+            # Compaction copies transactions whose markers it does not reach, so those are still to be compared.
+            new.verification = SegmentVerification(new.size, self.mark_damaged)
         following = self.segments[first + 1]
         if self.synced_at[0] in old:
             self.synced_at = (following, 0)

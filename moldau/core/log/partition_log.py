@@ -230,6 +230,19 @@ class PartitionLog(LogReader):
         self.written_at = self.synced_at = (segments[-1], segments[-1].size)
         self._positions.clear()
         self._activate()
+        self._limit_stable_offsets()
+
+    def replace_segments(self, old: list[LogSegment], new: LogSegment) -> None:
+        """Replace consecutive closed and synced segments with `new`. The caller deletes their files."""
+        super().replace_segments(old, new)
+        self._limit_stable_offsets()
+
+    def _limit_stable_offsets(self) -> None:
+        """Bound the last stable offsets in transaction indexes that were just read from files."""
+        first_open = self.producers.first_open()
+        limit = self.end_offset if first_open is None else first_open
+        for segment in reversed(self.segments):
+            limit = segment.aborted.limit_stable_offsets(limit)
 
     def reset_file_state(self) -> None:
         """Reset the file state after a truncation, before the log is reloaded."""

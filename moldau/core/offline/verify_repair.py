@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import pairwise, takewhile
 from operator import attrgetter
 from typing import Any
@@ -25,14 +26,23 @@ from moldau.core.log.file_names import (
     segment_file,
 )
 from moldau.core.log.log_dirs.startup import read_offsets
-from moldau.core.log.producer_state.abort_scan import AbortScan, is_indexed
+from moldau.core.log.producer_state.abort_scan import AbortCheck, AbortScan
 from moldau.core.log.producer_state.transaction_index import ENTRY, AbortedTransaction, decode_aborted, encode_aborted
-from moldau.core.log.segments.batch_scan import BASE_OFFSET, LAST_OFFSET_DELTA, MAX_TIMESTAMP, RECORD_COUNT, BatchScan
+from moldau.core.log.producer_state.transactions import content_at
+from moldau.core.log.segments.batch_scan import (
+    ATTRIBUTES,
+    BASE_OFFSET,
+    LAST_OFFSET_DELTA,
+    MAX_TIMESTAMP,
+    RECORD_COUNT,
+    BatchHeader,
+    BatchScan,
+)
 from moldau.core.log.segments.damage import load_damage
 from moldau.core.log.segments.indexes import OffsetIndex, SparseIndex, TimeIndex
 from moldau.core.log.segments.preallocation import is_preallocated
 from moldau.core.protocol import compression
-from moldau.core.protocol.batch import RecordBatch, read_batches
+from moldau.core.protocol.batch import TRANSACTIONAL, RecordBatch, read_batches
 
 INDEX_INTERVAL = 4096
 DAMAGED_SUFFIX = ".damaged"
@@ -60,8 +70,47 @@ class PartitionReport:
     end: int = 0
     problems: list[FileProblem] = field(default_factory=list)
     cut: tuple[int, int] | None = None  # base offset of a segment, and the position in its file
-    aborts: AbortScan = field(default_factory=AbortScan)
-    rebuilt: dict[str, list[AbortedTransaction]] = field(default_factory=dict)  # for damaged transaction indexes
+    rebuilt: dict[str, list[AbortedTransaction]] = field(default_factory=dict)  # if a transaction index is damaged
+
+
+class _TransactionIndexCheck:
+    """Compares transaction indexes with the markers, up to the recovery point: a start replays the rest."""
+
+    def __init__(self, report: PartitionReport, files: Files) -> None:
+        root, name = os.path.split(os.path.abspath(report.path))
+        self._synced = read_offsets(files, root, RECOVERY_POINTS_FILE).get(
+            parse_partition_directory(name) or ("", 0), 0
+        )
+        self._report = report
+        self._stored = {base: _stored_aborts(self._path(base), files) for base in report.segments}
+        self._entries = AbortCheck(entry for entries in self._stored.values() for entry in entries)
+        self._scan = AbortScan()
+        self._derived: dict[int, list[AbortedTransaction]] = {base: [] for base in report.segments}
+        self._problem: str | None = None
+
+    def add(self, base: int, header: BatchHeader, content: Callable[[], bytes]) -> None:
+        """Take the next transactional batch, which is in the segment `base`."""
+        marker = self._scan.add(header, content)
+        if marker is None:
+            return
+        if marker.is_abort and marker.first_offset is not None:
+            oldest = self._scan.oldest_open
+            stable = marker.offset + 1 if oldest is None else oldest.offset
+            self._derived[base].append(
+                AbortedTransaction(marker.first_offset, marker.producer_id, marker.offset, stable)
+            )
+        if self._problem is None and marker.offset < self._synced:
+            self._problem = self._entries.problem(marker)
+
+    def finish(self) -> None:
+        """After a contradiction, report every index that differs from the log: any of them may be the cause."""
+        for base, derived in self._derived.items():
+            if self._problem is not None and derived != self._stored[base]:
+                self._report.problems.append(FileProblem(self._path(base), self._problem, "rebuilt"))
+                self._report.rebuilt[self._path(base)] = derived
+
+    def _path(self, base: int) -> str:
+        return _file(self._report.path, base, TRANSACTION_INDEX_SUFFIX)
 
 
 def partitions_below(path: str) -> list[str]:
@@ -82,6 +131,7 @@ def partitions_below(path: str) -> list[str]:
 def verify_partition(path: str, files: Files) -> PartitionReport:
     """Verify the checksums, offset order and indexes of a partition. Changes nothing."""
     found = PartitionReport(path, segments_of(path))
+    aborts = _TransactionIndexCheck(found, files)
     next_offset = 0
     for number, base in enumerate(found.segments):
         last = number == len(found.segments) - 1
@@ -89,9 +139,10 @@ def verify_partition(path: str, files: Files) -> PartitionReport:
             found.problems.append(
                 FileProblem(_file(path, base), f"begins below offset {next_offset}, where the previous ends")
             )
-        next_offset = _check_segment(found, base, max(base, next_offset), files, last=last)
+        next_offset = _check_segment(found, base, max(base, next_offset), files, last=last, aborts=aborts)
         if found.cut is not None:
             break
+    aborts.finish()
     damage = load_damage(files, path)
     if damage is not None:
         found.problems.append(FileProblem(f"{path}/{DAMAGE_FILE}", damage.reason, "the loss is accepted"))
@@ -212,14 +263,21 @@ def _file(path: str, base: int, suffix: str = LOG_SUFFIX) -> str:
     return f"{path}/{segment_file(base, suffix)}"
 
 
-def _check_segment(found: PartitionReport, base: int, next_offset: int, files: Files, *, last: bool) -> int:
+def _check_segment(
+    found: PartitionReport,
+    base: int,
+    next_offset: int,
+    files: Files,
+    *,
+    last: bool,
+    aborts: _TransactionIndexCheck | None = None,
+) -> int:
     """Verify one segment and its indexes, and return its end offset."""
     path = _file(found.path, base)
     handle = files.open_read(path)
     positions: dict[int, int] = {}  # position of each batch, and its last offset
     newest: dict[int, int] = {}  # last offset of each batch, and the largest timestamp up to it
     largest = -1
-    aborted: list[AbortedTransaction] = []
     try:
         size = files.size(handle)
         scan = BatchScan(files, handle, 0, size, check=True, next_offset=next_offset)
@@ -230,8 +288,8 @@ def _check_segment(found: PartitionReport, base: int, next_offset: int, files: F
             positions[position] = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
             largest = max(largest, header[MAX_TIMESTAMP])
             newest[header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]] = largest
-            if (transaction := found.aborts.add(files, handle, position, length, header)) is not None:
-                aborted.append(transaction)
+            if aborts is not None and header[ATTRIBUTES] & TRANSACTIONAL:
+                aborts.add(base, header, partial(content_at, files, handle, position, length))
         only_room = scan.problem is not None and last and is_preallocated(files, handle, scan.position, size)
     finally:
         files.close(handle)
@@ -243,27 +301,16 @@ def _check_segment(found: PartitionReport, base: int, next_offset: int, files: F
         found.cut = (base, scan.position)
     _check_index(found, OffsetIndex(files, _file(found.path, base, INDEX_SUFFIX), base), positions, may_miss=last)
     _check_index(found, TimeIndex(files, _file(found.path, base, TIME_INDEX_SUFFIX), base), newest, may_miss=last)
-    _check_aborts(found, base, aborted, files)
     return scan.next_offset
 
 
-def _check_aborts(found: PartitionReport, base: int, aborted: list[AbortedTransaction], files: Files) -> None:
-    """Check the transaction index up to the recovery point. A start rebuilds the entries after it."""
-    if not aborted:
-        return
-    root, name = os.path.split(os.path.abspath(found.path))
-    synced = read_offsets(files, root, RECOVERY_POINTS_FILE).get(parse_partition_directory(name) or ("", 0), 0)
-    path = _file(found.path, base, TRANSACTION_INDEX_SUFFIX)
+def _stored_aborts(path: str, files: Files) -> list[AbortedTransaction]:
+    """The entries of a transaction index; none if it is missing or malformed."""
     content = files.read_file(path) if files.exists(path) else b""
     entries: list[AbortedTransaction] = []
     with suppress(CorruptData):
         entries = decode_aborted(content[: len(content) - len(content) % ENTRY.size])
-    entries = list(takewhile(attrgetter("last_offset"), entries))  # a crash may leave zeros
-    for transaction in aborted:
-        if transaction.last_offset < synced and not is_indexed(transaction, entries):
-            found.problems.append(FileProblem(path, f"lacks the abort at offset {transaction.last_offset}", "rebuilt"))
-            found.rebuilt[path] = aborted
-            return
+    return list(takewhile(attrgetter("last_offset"), entries))  # a crash may leave zeros
 
 
 def _check_index(found: PartitionReport, index: SparseIndex, known: dict[int, int], *, may_miss: bool) -> None:

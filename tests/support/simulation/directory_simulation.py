@@ -15,7 +15,8 @@ from moldau.core.log.cleaner.transaction_metadata import ABORT, COMMIT, marker_t
 from moldau.core.log.config import PAGE_CACHE, SYNCED, LogConfig
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.producer_state.state_manager import DuplicateBatch
-from moldau.core.log.producer_state.transactions import build_marker, collect_aborted_transactions
+from moldau.core.log.producer_state.transactions import build_marker
+from moldau.core.log.read_committed import collect_aborted_transactions
 from moldau.core.log.segments.log_segment import FileSlice
 from moldau.core.protocol.batch import (
     HEADER_SIZE,

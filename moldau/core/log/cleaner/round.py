@@ -8,21 +8,36 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterator
+from functools import partial
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.files import Files
 from moldau.core.base.options import KIB
-from moldau.core.log.cleaner.batch_filter import CleaningParams, clean_batch, index_batch, track_transactions
+from moldau.core.log.cleaner.batch_filter import (
+    CleaningParams,
+    clean_batch,
+    decompressed_records,
+    index_batch,
+    track_transactions,
+)
 from moldau.core.log.cleaner.cleaned_segment import CleanedSegment
 from moldau.core.log.cleaner.job import CleanerJob, CleanerReport, GroupDone, RoundDone
 from moldau.core.log.cleaner.offset_map import OffsetMap
 from moldau.core.log.cleaner.segment_groups import SourceSegment, group_segments_by_size
 from moldau.core.log.cleaner.transaction_metadata import CleanedTransactionMetadata
 from moldau.core.log.file_names import LOG_SUFFIX, TRANSACTION_INDEX_SUFFIX, segment_file
+from moldau.core.log.producer_state.abort_scan import AbortCheck, AbortScan
 from moldau.core.log.producer_state.transaction_index import AbortedTransaction, decode_aborted
-from moldau.core.log.segments.batch_scan import BASE_OFFSET, LAST_OFFSET_DELTA, LENGTH, MAGIC_BYTE, BatchHeader
+from moldau.core.log.segments.batch_scan import (
+    ATTRIBUTES,
+    BASE_OFFSET,
+    LAST_OFFSET_DELTA,
+    LENGTH,
+    MAGIC_BYTE,
+    BatchHeader,
+)
 from moldau.core.log.segments.damage import DamagedSegment
-from moldau.core.protocol.batch import HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC
+from moldau.core.protocol.batch import HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC, TRANSACTIONAL
 from moldau.core.protocol.compression import MAX_DECOMPRESSED
 
 IO_BYTES_MIN = 64 * KIB
@@ -39,6 +54,7 @@ class CleanerRound:
         bases = [segment.base_offset for segment in job.segments]
         self._ends = dict(zip(bases, [*bases[1:], job.upto], strict=False))
         self._aborted: list[AbortedTransaction] = []
+        self._saw_abort = False
         self._read = self._kept = self._before = self._after = 0
 
     def run(self) -> Iterator[CleanerReport]:
@@ -46,6 +62,8 @@ class CleanerRound:
         job = self._job
         self._aborted = self._aborted_transactions()
         upto, found = self._index()
+        if self._aborted or self._saw_abort:
+            self._check_aborted_transactions()
         end_offset = max(found.latest + 1, job.first_dirty)
         if found.latest < 0 and upto > job.first_dirty and found.count:
             raise CorruptData(f"a batch has more than {found.capacity} keys: raise log.cleaner.dedupe.buffer.size")
@@ -75,6 +93,19 @@ class CleanerRound:
                 found += decode_aborted(self._files.read_file(path))
         return found
 
+    def _check_aborted_transactions(self) -> None:
+        """Compare the indexes with the markers: a wrong entry would remove committed records, or keep aborted ones."""
+        start = min([self._job.first_dirty, *(entry.first_offset for entry in self._aborted)])
+        markers, entries = AbortScan(start), AbortCheck(self._aborted)
+        for segment in self._job.segments:
+            if self._ends[segment.base_offset] <= start:
+                continue
+            for batch, header in self._batches(segment):
+                if header[ATTRIBUTES] & TRANSACTIONAL:
+                    marker = markers.add(header, partial(decompressed_records, batch, header, MAX_DECOMPRESSED))
+                    if marker is not None and (problem := entries.problem(marker)):
+                        raise DamagedSegment(f"{self._job.directory}: {problem}; `moldau log repair` rebuilds it")
+
     def _index(self) -> tuple[int, OffsetMap]:
         """Build the offset map. Returns the end of the cleanable range and the map."""
         job, upto = self._job, self._job.upto
@@ -98,7 +129,10 @@ class CleanerRound:
         Once the map is full, later batches are read only to learn how the open transactions end.
         """
         job = self._job
-        transactions = CleanedTransactionMetadata(self._aborted)
+        # An abort that ended before the dirty range would be taken for its producer's next transaction.
+        transactions = CleanedTransactionMetadata(
+            entry for entry in self._aborted if entry.last_offset >= job.first_dirty
+        )
         full = False
         for segment in job.segments:
             following = self._ends[segment.base_offset]
@@ -111,6 +145,7 @@ class CleanerRound:
                     track_transactions(batch, header, transactions, MAX_DECOMPRESSED)
                 else:
                     full = not index_batch(batch, header, found, transactions, job.first_dirty, MAX_DECOMPRESSED)
+                self._saw_abort |= transactions.saw_abort
                 if full and transactions.first_open is None:
                     return None
             if not full:

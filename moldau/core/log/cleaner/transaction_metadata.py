@@ -36,7 +36,7 @@ class CleanedTransactionMetadata:
     `kept` is the new transaction index: aborted transactions whose marker stays because their batches were seen.
     """
 
-    __slots__ = ("_aborted", "_committed", "_heap", "_open", "kept")
+    __slots__ = ("_aborted", "_committed", "_heap", "_open", "kept", "saw_abort")
 
     def __init__(self, aborted: Iterable[AbortedTransaction]) -> None:
         self._heap = list(aborted)
@@ -45,6 +45,7 @@ class CleanedTransactionMetadata:
         self._committed: set[int] = set()
         self._open: dict[int, int] = {}  # first offset by producer id
         self.kept: list[AbortedTransaction] = []
+        self.saw_abort = False
 
     @property
     def first_open(self) -> int | None:
@@ -68,6 +69,7 @@ class CleanedTransactionMetadata:
         if kind is None:
             return True  # emptied by an earlier cleaning
         if kind == ABORT:
+            self.saw_abort = True
             self._open.pop(producer_id, None)
             known = self._aborted.pop(producer_id, None)
             if known is not None and known[1]:

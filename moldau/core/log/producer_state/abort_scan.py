@@ -1,51 +1,104 @@
-"""Derives aborted transactions from a log's batches, to check a transaction index, which has no checksum."""
+"""Derives the outcomes of transactions from a log's batches, to check its transaction indexes, which have no checksum.
+
+No I/O. Fetches, compaction and `moldau log verify` all use it.
+"""
 
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Sequence
-from operator import attrgetter
+from collections.abc import Callable, Iterable
+from operator import attrgetter, itemgetter
+from typing import NamedTuple
 
-from moldau.core.base.files import Files
+from moldau.core.log.cleaner.transaction_metadata import ABORT, COMMIT, marker_type
 from moldau.core.log.producer_state.transaction_index import AbortedTransaction
-from moldau.core.log.segments.batch_scan import ATTRIBUTES, BASE_OFFSET, PRODUCER_ID, RECORD_COUNT, BatchHeader
-from moldau.core.protocol.batch import CONTROL, TRANSACTIONAL, RecordBatch
+from moldau.core.log.segments.batch_scan import (
+    ATTRIBUTES,
+    BASE_OFFSET,
+    LAST_OFFSET_DELTA,
+    PRODUCER_ID,
+    RECORD_COUNT,
+    BatchHeader,
+)
+from moldau.core.protocol.batch import CONTROL
 
-_ABORT_KEY = b"\0\0\0\0"  # version and type
+
+class ScannedMarker(NamedTuple):
+    """A commit or abort marker. `first_offset` is that of its transaction's first scanned record, if there is one."""
+
+    producer_id: int
+    offset: int
+    is_abort: bool
+    first_offset: int | None
+    since: int  # no other marker lies between this offset and its own
+
+
+class OpenTransaction(NamedTuple):
+    """Where the first scanned batch of a transaction is."""
+
+    offset: int
+    position: int
 
 
 class AbortScan:
-    """Takes intact batches in offset order. It knows only transactions with records from `start_offset` on."""
+    """Takes intact transactional batches in offset order. It ignores those that end below `start_offset`."""
 
     def __init__(self, start_offset: int = 0) -> None:
-        self._start_offset = start_offset
-        self._open: dict[int, int] = {}  # first offset by producer id
+        self._since = start_offset
+        self._open: dict[int, OpenTransaction] = {}  # by producer id, oldest first
 
-    def add(
-        self, files: Files, handle: int, position: int, size: int, header: BatchHeader
-    ) -> AbortedTransaction | None:
-        """The transaction that this batch aborts, if any. Raises OSError, CorruptData."""
+    @property
+    def oldest_open(self) -> OpenTransaction | None:
+        """The oldest transaction whose marker is still to come."""
+        return next(iter(self._open.values()), None)
+
+    def add(self, header: BatchHeader, content: Callable[[], bytes], position: int = 0) -> ScannedMarker | None:
+        """Return the batch if it is a marker. `content` reads the bytes after its header. Raises CorruptData."""
         offset, producer_id = header[BASE_OFFSET], header[PRODUCER_ID]
-        if not header[ATTRIBUTES] & TRANSACTIONAL or offset < self._start_offset:
+        if offset + header[LAST_OFFSET_DELTA] < self._since:
             return None
         if not header[ATTRIBUTES] & CONTROL:
-            if header[RECORD_COUNT] > 0:  # compaction leaves empty batches
-                self._open.setdefault(producer_id, offset)
+            if header[RECORD_COUNT] > 0 and producer_id not in self._open:  # compaction leaves empty batches
+                self._open[producer_id] = OpenTransaction(offset, position)
             return None
-        first = self._open.pop(producer_id, None)
-        if first is None:
+        ended, kind = self._open.pop(producer_id, None), marker_type(content())
+        since, self._since = self._since, offset + 1
+        if kind not in (ABORT, COMMIT):
             return None
-        if not any(marker.key == _ABORT_KEY for marker in RecordBatch(files.pread(handle, size, position)).records()):
-            return None
-        return AbortedTransaction(first, producer_id, offset, min(self._open.values(), default=offset + 1))
+        return ScannedMarker(producer_id, offset, kind == ABORT, None if ended is None else ended.offset, since)
 
 
-def is_indexed(aborted: AbortedTransaction, entries: Sequence[AbortedTransaction]) -> bool:
-    """Whether an index hides all of its records. The entry may begin earlier than the scan did."""
-    at = bisect_left(entries, aborted.last_offset, key=attrgetter("last_offset"))
-    return any(
-        entry.last_offset == aborted.last_offset
-        and entry.producer_id == aborted.producer_id
-        and entry.first_offset <= aborted.first_offset
-        for entry in entries[at : at + 1]
-    )
+class AbortCheck:
+    """Compares index entries with markers. An entry may begin before the scan did, or outlive its records."""
+
+    def __init__(self, entries: Iterable[AbortedTransaction]) -> None:
+        ordered = sorted(entries, key=attrgetter("last_offset"))
+        self._by_marker = {entry.last_offset: entry for entry in ordered}
+        self._marker_offsets = list(self._by_marker)
+        # By producer id: each entry's last offset, and the lowest first offset of it and the later ones.
+        self._hidden: dict[int, list[tuple[int, int]]] = {}
+        for entry in reversed(ordered):
+            spans = self._hidden.setdefault(entry.producer_id, [])
+            spans.append((entry.last_offset, min(entry.first_offset, spans[-1][1]) if spans else entry.first_offset))
+        for spans in self._hidden.values():
+            spans.reverse()
+
+    def problem(self, marker: ScannedMarker) -> str | None:
+        """How the entries would mislead a consumer about the transaction that `marker` ends, if they would."""
+        at = bisect_left(self._marker_offsets, marker.since)
+        if at < len(self._marker_offsets) and self._marker_offsets[at] < marker.offset:
+            return f"the transaction index names an abort at offset {self._marker_offsets[at]}, where no marker is"
+        entry = self._by_marker.get(marker.offset)
+        if entry is not None and entry.producer_id != marker.producer_id:
+            return f"the transaction index has the wrong producer for offset {marker.offset}"
+        if marker.first_offset is None:
+            return None
+        if marker.is_abort:
+            if entry is None or entry.first_offset > marker.first_offset:
+                return f"the transaction index lacks the abort at offset {marker.offset}"
+            return None
+        spans = self._hidden.get(marker.producer_id, [])
+        at = bisect_left(spans, marker.first_offset, key=itemgetter(0))
+        if at < len(spans) and spans[at][1] < marker.offset:
+            return f"the transaction index hides the transaction that was committed at offset {marker.offset}"
+        return None

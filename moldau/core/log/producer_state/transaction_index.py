@@ -88,6 +88,18 @@ class TransactionIndex:
         """The entries whose marker is at or after `offset`."""
         return self.entries[bisect_left(self.entries, offset, key=_last_offset) :]
 
+    def limit_stable_offsets(self, limit: int) -> int:
+        """Lower each last stable offset to `limit` and to the first offsets of later entries. Returns the next limit.
+
+        Intact entries are within these limits. A raised offset would end a search before it has found all entries.
+        """
+        for at in reversed(range(len(self.entries))):
+            entry = self.entries[at]
+            if entry.last_stable_offset > limit:
+                self.entries[at] = entry._replace(last_stable_offset=limit)
+            limit = min(limit, entry.first_offset)
+        return limit
+
     def unflushed(self, below: int) -> bytes:
         """The encoded unwritten entries below the offset `below`; they belong at `flushed * layout.size`."""
         return encode_aborted(each for each in self.entries[self.flushed :] if each.last_offset < below)

@@ -1,7 +1,6 @@
 """Applies transactional batches and markers to the producer state and the transaction index.
 
-It covers appends, replication and recovery, and finds the aborted transactions for a Fetch. Whether a partition belongs
-to a transaction is the coordinator's decision.
+It covers appends, replication and recovery. Whether a partition belongs to a transaction is the coordinator's decision.
 """
 
 from __future__ import annotations
@@ -12,11 +11,10 @@ from collections.abc import Callable
 from moldau.core.base.errors import CorruptData, Refusal
 from moldau.core.base.files import Buffer, Files
 from moldau.core.log.cleaner.transaction_metadata import ABORT, COMMIT, marker_type
-from moldau.core.log.log_reader import LogReader
 from moldau.core.log.producer_state.state_manager import DuplicateBatch, EndTxnMarker, ProducerStateManager
 from moldau.core.log.producer_state.transaction_index import AbortedTransaction
 from moldau.core.log.segments.batch_scan import BatchHeader
-from moldau.core.log.segments.log_segment import FileSlice, LogSegment
+from moldau.core.log.segments.log_segment import LogSegment
 from moldau.core.protocol.batch import (
     CONTROL,
     CRC_FROM,
@@ -133,24 +131,3 @@ def _coordinator_epoch(content: bytes) -> int:
     if not content:
         return -1  # emptied by compaction
     return int.from_bytes(content[-5:-1], "big", signed=True)
-
-
-def collect_aborted_transactions(log: LogReader, offset: int, piece: FileSlice, upto: int) -> list[AbortedTransaction]:
-    """The aborted transactions for a Fetch of `piece`, which starts at `offset` and ends below `upto`.
-
-    They are in marker order, and may include some that start later in the same segment.
-    """
-    found: list[AbortedTransaction] = []
-    segments = log.segments
-    start = max(0, next((n for n, each in enumerate(segments) if each.base_offset > offset), len(segments)) - 1)
-    for number in range(start, len(segments) - 1):
-        if segments[number].file is piece.file:
-            upto = min(upto, segments[number + 1].base_offset)
-            break
-    for segment in segments[start:]:
-        for each in segment.aborted.since(offset):
-            if each.first_offset < upto:
-                found.append(each)
-            if each.last_stable_offset >= upto:
-                return found
-    return found

@@ -27,7 +27,7 @@ from moldau.core.log.segments.batch_scan import (
 from moldau.core.log.segments.damage import DamagedSegment
 from moldau.core.log.segments.indexes import OffsetIndex, TimeIndex
 from moldau.core.log.segments.preallocation import Preallocation
-from moldau.core.log.segments.segment_verification import SegmentVerification, UnverifiedRange
+from moldau.core.log.segments.segment_verification import PendingCheck, SegmentVerification
 from moldau.core.protocol.batch import HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC, NO_TIMESTAMP
 
 logger = logging.getLogger(__name__)
@@ -38,7 +38,7 @@ class FileSlice:
 
     __slots__ = ("file", "length", "position", "unverified")
 
-    def __init__(self, file: OpenFile, position: int, length: int, unproven: UnverifiedRange | None = None) -> None:
+    def __init__(self, file: OpenFile, position: int, length: int, unproven: PendingCheck | None = None) -> None:
         file.references += 1
         self.file = file
         self.position = position
@@ -56,6 +56,13 @@ class FileSlice:
         """Verify the bytes that this process has not checked yet. Blocks. Raises CorruptData, OSError."""
         if self.unverified is not None:
             self.unverified.check(self.file._files, self.file.handle)
+
+    def end_before(self, broken_at: int, path: str) -> None:
+        """Shorten it to the bytes before known damage. If there are none, release it and raise CorruptData."""
+        if broken_at <= self.position:
+            self.release()
+            raise DamagedSegment(f"{path}: corrupt from byte {broken_at} on")
+        self.length = min(self.length, broken_at - self.position)
 
     def mark_verified(self) -> None:
         self.unverified = None

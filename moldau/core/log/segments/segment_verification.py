@@ -2,8 +2,7 @@
 
 A batch's CRC does not cover its offset, and disks can flip bits. So the CRCs and the offset order of what a segment
 held at startup are verified once before it is served. What this process wrote is verified only for followers that catch
-up. A corrupt batch and the rest of its segment are never served, and the log is marked as damaged. The same holds for a
-range with a whole aborted transaction that the transaction index lacks.
+up. A corrupt batch and the rest of its segment are never served, and the log is marked as damaged.
 
 Verification blocks and uses CPU, so it runs on the cold-read pool and releases the GIL with each small read.
 """
@@ -12,14 +11,20 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from typing import NamedTuple
+from typing import NamedTuple, NoReturn, Protocol
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.files import Files
 from moldau.core.base.options import INT_MAX, KIB
-from moldau.core.log.producer_state.abort_scan import AbortScan, is_indexed
-from moldau.core.log.producer_state.transaction_index import TransactionIndex
-from moldau.core.log.segments.batch_scan import BASE_OFFSET, LAST_OFFSET_DELTA, LEADER_EPOCH, PREFIX, BatchScan
+from moldau.core.log.segments.batch_scan import (
+    ATTRIBUTES,
+    BASE_OFFSET,
+    LAST_OFFSET_DELTA,
+    LEADER_EPOCH,
+    PREFIX,
+    BatchScan,
+)
+from moldau.core.protocol.batch import TRANSACTIONAL
 
 logger = logging.getLogger(__name__)
 
@@ -38,7 +43,7 @@ class VerifiedRange(NamedTuple):
 class SegmentVerification:
     """The verification state of a segment's first `below` bytes. Updates are atomic, so any thread may read it."""
 
-    __slots__ = ("_ranges", "below", "broken_at", "epoch_max", "on_broken")
+    __slots__ = ("_ranges", "below", "broken_at", "epoch_max", "on_broken", "outcomes")
 
     def __init__(self, below: int, on_broken: Callable[[str, int], None] | None = None) -> None:
         """`on_broken` is called on any thread, with the problem and the offset at which the segment ends."""
@@ -46,6 +51,8 @@ class SegmentVerification:
         self.below = below
         self.epoch_max = INT_MAX  # no batch can have a later leader epoch
         self.broken_at: int | None = None
+        # Where the transaction indexes were compared with the markers; None until a transactional batch is verified.
+        self.outcomes: SegmentVerification | None = None
         self._ranges: tuple[VerifiedRange, ...] = ()
 
     def covers(self, start: int, end: int) -> bool:
@@ -68,12 +75,27 @@ class SegmentVerification:
                 fresh = VerifiedRange(min(each.start, fresh.start), last.end, last.next_offset)
         self._ranges = (*kept[-RANGES_MAX:], fresh)
 
+    def fail(self, path: str, position: int, problem: str, limit: int) -> NoReturn:
+        """Withhold the bytes from `position` on, report damage below the offset `limit`, and raise CorruptData."""
+        self.broken_at = position if self.broken_at is None else min(position, self.broken_at)
+        text = f"{path}: at byte {position}: {problem}"
+        logger.error(
+            "%s: the rest of the segment cannot be read; see `moldau log verify` and `moldau log repair`", text
+        )
+        if self.on_broken is not None:
+            self.on_broken(text, limit)
+        raise CorruptData(text)
+
+
+class PendingCheck(Protocol):
+    """What must be checked before a slice is served."""
+
+    def check(self, files: Files, handle: int) -> None:
+        """Check the slice's file. Blocks. Raises CorruptData, OSError."""
+
 
 class UnverifiedRange(NamedTuple):
-    """A byte range to verify before it is served. Its offsets must be in [next_offset, limit).
-
-    `aborted` is its segment's index, and `start_offset` its log's.
-    """
+    """A byte range to verify before it is served. Its offsets must be in [next_offset, limit)."""
 
     proof: SegmentVerification
     path: str
@@ -81,8 +103,6 @@ class UnverifiedRange(NamedTuple):
     end: int
     next_offset: int
     limit: int
-    aborted: TransactionIndex
-    start_offset: int
 
     def check(self, files: Files, handle: int) -> None:
         """Check whole batches from `start` to `end` or beyond. Blocks. Raises CorruptData, OSError."""
@@ -92,7 +112,6 @@ class UnverifiedRange(NamedTuple):
         problem: str | None = None
         good, next_offset = self.start, self.next_offset
         suspect: tuple[int, int] | None = None  # `good` and `next_offset` before the last batch, if it follows a gap
-        aborts = AbortScan(self.start_offset)
         for position, size, header in scan:
             if header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] >= self.limit:
                 problem = f"offset {header[BASE_OFFSET]} is in a segment that ends below {self.limit}"
@@ -102,11 +121,8 @@ class UnverifiedRange(NamedTuple):
                     f"offset {header[BASE_OFFSET]} has the leader epoch {header[LEADER_EPOCH]}, which has not begun"
                 )
                 break
-            aborted = aborts.add(files, handle, position, size, header)
-            if aborted is not None and not is_indexed(aborted, self.aborted.entries):
-                problem = f"the transaction index lacks the abort at offset {aborted.last_offset}"
-                good = self.start  # its records are somewhere in this range
-                break
+            if header[ATTRIBUTES] & TRANSACTIONAL and proof.outcomes is None:
+                proof.outcomes = SegmentVerification(proof.below, proof.on_broken)
             suspect = (good, next_offset) if header[BASE_OFFSET] > next_offset else None
             good, next_offset = position + size, header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] + 1
             if good >= self.end:
@@ -119,14 +135,7 @@ class UnverifiedRange(NamedTuple):
         if good > self.start and (problem is None or good < proof.below):
             proof.add(VerifiedRange(self.start, good, next_offset))
         if problem is not None:
-            proof.broken_at = good if proof.broken_at is None else min(good, proof.broken_at)
-            text = f"{self.path}: at byte {good}: {problem}"
-            logger.error(
-                "%s: the rest of the segment cannot be read; see `moldau log verify` and `moldau log repair`", text
-            )
-            if proof.on_broken is not None:
-                proof.on_broken(text, self.limit)
-            raise CorruptData(text)
+            proof.fail(self.path, good, problem, self.limit)
 
     def _successor(self, files: Files, handle: int, position: int, next_offset: int) -> str | None:
         """Check that the next batch starts after the previous one, whose offset may be corrupt."""

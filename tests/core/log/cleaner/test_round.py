@@ -235,6 +235,26 @@ def test_aborted_records_go_and_hide_nothing() -> None:
     assert decode_aborted(rig.read(0, TRANSACTION_INDEX_SUFFIX)) == [AbortedTransaction(1, 1, 4, 1)]
 
 
+@pytest.mark.parametrize("entries", [[], [AbortedTransaction(1, 2, 4, 1)], [AbortedTransaction(3, 1, 4, 1)]])
+def test_nothing_is_compacted_while_the_transaction_index_contradicts_the_markers(
+    entries: list[AbortedTransaction],
+) -> None:
+    rig = aborted_log()
+    before = keys(rig)
+    rig.write(4, TRANSACTION_INDEX_SUFFIX, encode_aborted(entries))
+    with pytest.raises(CorruptData, match=r"the transaction index .* offset 4"):
+        rig.clean()
+    assert keys(rig) == before
+
+
+def test_an_abort_in_the_clean_range_does_not_exempt_the_next_commit_of_its_producer_from_compaction() -> None:
+    rig = aborted_log()
+    rig.clean()
+    rig.write(7, LOG_SUFFIX, within(7, b"a", 1) + marker(8, COMMIT, 1))
+    rig.clean(first_dirty=7, upto=9)
+    assert keys(rig) == [(2, b"b"), (6, b"z"), (7, b"a")]
+
+
 def test_markers_go_when_nothing_is_left_of_their_transactions_and_their_time_has_come() -> None:
     rig = aborted_log()
     rig.clean()

@@ -1,31 +1,15 @@
-"""A transaction index that lacks an abort is noticed before its records are served, and can be rebuilt."""
+"""`moldau log verify` finds a transaction index that contradicts the markers, and `moldau log repair` rebuilds it."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
-import pytest
 from confluent_kafka import Producer
 
 from moldau.client.config import Connection
-from moldau.core.base.errors import CorruptData
 from moldau.core.base.files import OsFiles
-from moldau.core.log.producer_state.transaction_index import TransactionIndex
-from moldau.core.log.segments.indexes import OffsetIndex
-from moldau.core.log.segments.segment_verification import SegmentVerification, UnverifiedRange
 from moldau.core.offline.verify_repair import repair_partition, verify_partition
 from tests.support.brokers.in_process import InProcessBroker
-
-
-def verify_for_serving(segment: Path) -> None:
-    files, size = OsFiles(), segment.stat().st_size
-    index = TransactionIndex(files, OffsetIndex(files, str(segment.with_suffix(".index")), 0))
-    index.load()
-    handle = files.open_read(str(segment))
-    try:
-        UnverifiedRange(SegmentVerification(size), str(segment), 0, size, 0, 100, index, 0).check(files, handle)
-    finally:
-        files.close(handle)
 
 
 def test_a_damaged_transaction_index_is_noticed_and_rebuilt(tmp_path: Path) -> None:
@@ -41,12 +25,10 @@ def test_a_damaged_transaction_index_is_noticed_and_rebuilt(tmp_path: Path) -> N
     files, segment = OsFiles(), tmp_path / "orders-0" / f"{0:020}.log"
     index = segment.with_suffix(".txnindex")
     intact = index.read_bytes()
-    verify_for_serving(segment)
     assert not verify_partition(str(segment.parent), files).problems
     other_producer, later_start = (intact[:at] + bytes([intact[at] ^ 4]) + intact[at + 1 :] for at in (9, 17))
-    for damaged in (b"", intact[: len(intact) // 2], other_producer, later_start):
+    hides_a_commit = intact[:17] + bytes(1) + intact[18:]
+    for damaged in (b"", intact[: len(intact) // 2], other_producer, later_start, hides_a_commit):
         index.write_bytes(damaged)
-        with pytest.raises(CorruptData, match="the transaction index lacks the abort"):
-            verify_for_serving(segment)
         repair_partition(verify_partition(str(segment.parent), files), files)
         assert index.read_bytes() == intact

@@ -13,7 +13,8 @@ from moldau.core.log.config import PAGE_CACHE, SYNCED, DirectoryConfig, LogConfi
 from moldau.core.log.file_names import TRANSACTION_INDEX_SUFFIX, WRITTEN_POINTS_FILE, segment_file
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.producer_state.transaction_index import AbortedTransaction
-from moldau.core.log.producer_state.transactions import build_marker, collect_aborted_transactions
+from moldau.core.log.producer_state.transactions import build_marker
+from moldau.core.log.read_committed import collect_aborted_transactions
 from moldau.core.log.segments.log_segment import FileSlice
 from moldau.core.protocol.batch import HEADER_SIZE, RecordBatch
 from tests.support.faults.crash_points import CrashTrigger, Stop

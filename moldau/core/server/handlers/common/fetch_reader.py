@@ -11,8 +11,9 @@ from typing import Any
 
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.log.producer_state.transactions import collect_aborted_transactions
+from moldau.core.log.read_committed import collect_aborted_transactions
 from moldau.core.log.segments.damage import Damage, DamageKind
+from moldau.core.log.segments.log_segment import FileSlice
 from moldau.core.protocol.messages.fetch import (
     AbortedTransaction,
     EpochEndOffset,
@@ -272,6 +273,11 @@ class FetchReader:
             bytes_max = 0
         try:
             found = log.read(part.fetch_offset, bytes_max, upto=upto, at_least_one=not self.size)
+            if isolated and isinstance(found, FileSlice):
+                answer.aborted_transactions = [
+                    AbortedTransaction(entry.producer_id, entry.first_offset)
+                    for entry in collect_aborted_transactions(log, part.fetch_offset, found, upto)
+                ]
         except CorruptData as error:
             logger.error("%s-%d cannot be read: %s", partition.topic, partition.index, error)
             log.mark_damaged(str(error))
@@ -288,11 +294,6 @@ class FetchReader:
         if isinstance(found, Refusal):
             return partition_error(partition.index, found.code)
         answer.records = found
-        if isolated:
-            answer.aborted_transactions = [
-                AbortedTransaction(each.producer_id, each.first_offset)
-                for each in collect_aborted_transactions(log, part.fetch_offset, found, upto)
-            ]
         self.size += len(found)
         return answer
 

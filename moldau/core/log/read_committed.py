@@ -1,0 +1,151 @@
+"""Finds the aborted transactions for a read_committed fetch, and confirms them where they come from an earlier run.
+
+A transaction index has no checksum, and a missing file looks like a segment without aborts. So the rule is: a
+transactional record from an earlier run is sent only after its marker was read and the indexes agree with it. The
+marker may be in any later segment. Like the other verification, this runs once per range, on the cold-read pool.
+"""
+
+from __future__ import annotations
+
+import logging
+from bisect import bisect_right
+from collections.abc import Generator
+from contextlib import closing
+from functools import partial
+from itertools import islice
+from operator import attrgetter
+
+from moldau.core.base.files import Files
+from moldau.core.log.file_fencing import FilesGone
+from moldau.core.log.partition_log import PartitionLog
+from moldau.core.log.producer_state.abort_scan import AbortCheck, AbortScan, ScannedMarker
+from moldau.core.log.producer_state.transaction_index import AbortedTransaction
+from moldau.core.log.producer_state.transactions import content_at
+from moldau.core.log.segments.batch_scan import ATTRIBUTES, BatchScan
+from moldau.core.log.segments.log_segment import FileSlice, LogSegment
+from moldau.core.log.segments.segment_verification import CHUNK, SegmentVerification, VerifiedRange
+from moldau.core.protocol.batch import TRANSACTIONAL
+
+logger = logging.getLogger(__name__)
+
+MARKERS_AT_ONCE = 10_000  # bounds the memory for the markers within a long transaction
+
+_base_offset = attrgetter("base_offset")
+
+
+def collect_aborted_transactions(
+    log: PartitionLog, offset: int, piece: FileSlice, upto: int
+) -> list[AbortedTransaction]:
+    """The aborted transactions for a Fetch of `piece`, from `offset` to below the stable offset `upto`.
+
+    They are in marker order, and may include some that start later in the same segment. If they are not confirmed yet,
+    `piece` becomes unverified. If they are known to be wrong, it is shortened, or released with CorruptData.
+    """
+    segments = log.segments
+    start = number = max(0, bisect_right(segments, offset, key=_base_offset) - 1)
+    while segments[number].file is not piece.file:
+        number += 1
+    if number + 1 < len(segments):
+        upto = min(upto, segments[number + 1].base_offset)
+    proof = segments[number].verification
+    if proof is not None and piece.position < proof.below:
+        outcomes = proof.outcomes
+        if outcomes is not None and outcomes.broken_at is not None:
+            piece.end_before(outcomes.broken_at, segments[number].path())
+        end = piece.position + piece.length
+        if piece.unverified is not None or (outcomes is not None and not outcomes.covers(piece.position, end)):
+            piece.unverified = _OutcomeCheck(log, segments[number:], proof, piece, offset)
+    return _aborted_between(segments[start:], offset, upto)
+
+
+def _aborted_between(segments: list[LogSegment], offset: int, upto: int) -> list[AbortedTransaction]:
+    """The index entries that overlap the offsets [offset, upto)."""
+    aborted: list[AbortedTransaction] = []
+    for segment in segments:
+        for entry in segment.aborted.since(offset):
+            if entry.first_offset < upto:
+                aborted.append(entry)
+            if entry.last_stable_offset >= upto:
+                return aborted
+    return aborted
+
+
+class _OutcomeCheck:
+    """Compares the indexes with the markers of all transactions in a slice of the first of `segments`.
+
+    Positions count from the start of that segment, and continue through the later ones.
+    """
+
+    def __init__(
+        self, log: PartitionLog, segments: list[LogSegment], proof: SegmentVerification, piece: FileSlice, offset: int
+    ) -> None:
+        self._log = log
+        self._files = log.worker_files
+        self._segments = segments
+        self._proof = proof
+        self._offset = offset
+        self._batch_check = piece.unverified
+        self._start = self._confirmed = piece.position
+        self._end = min(piece.position + piece.length, proof.below)
+        self._unreadable: str | None = None
+
+    def check(self, files: Files, handle: int) -> None:
+        """Verify the slice's batches if necessary, and then their outcomes. Blocks. Raises CorruptData, OSError."""
+        if self._batch_check is not None:
+            self._batch_check.check(files, handle)
+        outcomes, path = self._proof.outcomes, self._segments[0].path()
+        if outcomes is None or outcomes.covers(self._start, self._end):
+            return
+        try:
+            problem = self._first_problem()
+        except OSError as error:
+            if not isinstance(error, FilesGone):
+                logger.warning("%s: the markers of its transactions cannot be read: %s", path, error)
+            raise
+        if problem is None:
+            outcomes.add(VerifiedRange(self._start, self._confirmed, 0))
+        elif self._files.gone or not set(self._segments).issubset(self._log.segments):
+            raise FilesGone(f"{path} was truncated or compacted meanwhile")  # no damage: the client fetches again
+        else:
+            outcomes.fail(path, self._start, problem, self._log.end_offset)
+
+    def _first_problem(self) -> str | None:
+        with closing(self._markers()) as scan:
+            while markers := list(islice(scan, MARKERS_AT_ONCE)):
+                first_offsets = [marker.first_offset for marker in markers if marker.first_offset is not None]
+                first = min([markers[0].since, *first_offsets])
+                entries = AbortCheck(_aborted_between(self._segments, first, markers[-1].offset + 1))
+                if problem := next(filter(None, map(entries.problem, markers)), None):
+                    return problem
+        return self._unreadable
+
+    def _markers(self) -> Generator[ScannedMarker, None, None]:
+        """Scan until the slice's transactions have ended, and as far again, which keeps the total work linear."""
+        transactions = AbortScan(self._offset)
+        passed, start, stop = 0, self._start, None
+        for segment in self._segments:
+            if not (size := segment.size):
+                continue
+            handle = self._files.open_read(segment.path())
+            try:
+                scan = BatchScan(self._files, handle, start, size, check=True, next_offset=segment.base_offset)
+                scan.chunk = CHUNK
+                for position, length, header in scan:
+                    if header[ATTRIBUTES] & TRANSACTIONAL:
+                        content = partial(content_at, self._files, handle, position, length)
+                        if marker := transactions.add(header, content, passed + position):
+                            yield marker
+                    scanned, oldest = passed + position + length, transactions.oldest_open
+                    self._confirmed = scanned if oldest is None else oldest.position
+                    if self._confirmed >= self._end:
+                        stop = stop or 2 * scanned - self._end
+                        if scanned >= stop:
+                            return
+            finally:
+                self._files.close(handle)
+            if scan.problem is not None:
+                if self._confirmed < self._end:
+                    self._unreadable = f"a transaction continues past damage in {segment.path()}: {scan.problem}"
+                return
+            passed, start = passed + size, 0
+        self._confirmed = max(self._confirmed, self._end)  # a marker that is not in the log contradicts nothing
