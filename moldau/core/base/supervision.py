@@ -63,8 +63,8 @@ class ChildProcess:
         """Any thread may call this. Does nothing once the process has ended."""
         self._process.send_signal(number)
 
-    async def stop(self, timeout_s: float) -> bool:
-        """SIGTERM, and SIGKILL after the timeout. Returns whether SIGTERM sufficed."""
+    async def stop(self, timeout_s: float | None) -> bool:
+        """SIGTERM, and SIGKILL after the timeout, if there is one. Returns whether SIGTERM sufficed."""
         self._request_stop(signal.SIGTERM)
         self._request_stop(signal.SIGCONT)  # a suspended process handles no signal
         if await self.until(timeout_s=timeout_s):
@@ -107,7 +107,7 @@ class ProcessSupervisor(ABC):
         """Returns at once."""
         self._task = asyncio.create_task(self._keep_running())
 
-    async def stop(self, timeout_s: float) -> bool:
+    async def stop(self, timeout_s: float | None) -> bool:
         """End the restarts and the process. Returns False if it had to be killed after the timeout."""
         if self._task is not None:
             self._task.cancel()

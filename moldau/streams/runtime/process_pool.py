@@ -98,7 +98,7 @@ class _WorkerSupervisor(ProcessSupervisor):
         return ChildReport(ProgramReport()) if process is None else process.latest
 
     async def finish(self) -> None:
-        await self.stop(_STOP_S)
+        await self.stop(None)  # `ProcessPool.close` has the deadline
         self._record_failure()
 
     def _record_failure(self) -> int:
@@ -146,7 +146,6 @@ class ProcessPool:
         self._command = command
         self._workers: list[_WorkerSupervisor] = []
         self._failures: list[PipelineError] = []
-        self._closing = threading.Event()
 
     @property
     def is_ready(self) -> bool:
@@ -175,11 +174,11 @@ class ProcessPool:
     def close(self) -> None:
         """Stop the children and wait for them."""
         self._stopping.request()
-        self._closing.set()
         try:
             self._thread.join(_STOP_S)
         finally:  # also after a second Ctrl-C
-            self._signal(signal.SIGKILL)
+            for process in filter(None, (worker.process for worker in self._workers)):
+                process.send_signal(signal.SIGKILL)
 
     def check(self) -> None:
         """Raises ProcessFailed if a child has failed."""
@@ -193,13 +192,8 @@ class ProcessPool:
         while not await asyncio.to_thread(self._stopping.wait, _REPORT_S):
             if is_done():
                 self._stopping.request()
-        self._signal(signal.SIGTERM)  # all at once, or the last ones would restore the state of the first
-        await asyncio.to_thread(self._closing.wait)
+        # All at once, or the last ones would restore the state of the first.
         await asyncio.gather(*(worker.finish() for worker in self._workers))
-
-    def _signal(self, number: int) -> None:
-        for process in filter(None, (worker.process for worker in self._workers)):
-            process.send_signal(number)
 
 
 class ParentLink:
