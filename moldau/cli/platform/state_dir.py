@@ -27,6 +27,15 @@ _LOCK_WAIT_S = 3.0  # for the parts of a killed `up` to end
 _HINT = 'the key state = "DIRECTORY" at the top of the file selects another directory'
 
 
+def append_log(path: Path, lines: Sequence[str], max_bytes: int) -> None:
+    """Append to a log file, and rename it to NAME.1 when it has `max_bytes`. Raises OSError."""
+    with path.open("a", encoding="utf-8", errors="replace") as file:
+        file.write("\n".join(lines) + "\n")
+        is_full = file.tell() >= max_bytes
+    if is_full:
+        path.replace(path.with_name(f"{path.name}.1"))
+
+
 class StateDirectory:
     """A context manager that holds the lock. Raises CliError."""
 
@@ -68,15 +77,10 @@ class StateDirectory:
 
     def log(self, part: str, lines: Sequence[str]) -> None:
         """A full disk must not stop the supervisor: it is reported once, and the lines are still displayed."""
-        path = self.logs / f"{part}.log"
         try:
             if not self.logs.is_dir():  # someone has cleaned up
                 self._create()
-            with path.open("a", encoding="utf-8", errors="replace") as file:
-                file.write("\n".join(lines) + "\n")
-                is_full = file.tell() >= self._log_file_bytes
-            if is_full:
-                path.replace(path.with_name(f"{path.name}.1"))
+            append_log(self.logs / f"{part}.log", lines, self._log_file_bytes)
             self._is_failing = False
         except OSError as error:
             self._failed(error)

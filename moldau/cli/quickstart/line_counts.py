@@ -49,7 +49,6 @@ class LineCounts:
     counted: int = 0
     caught_up: int = 0
     repeated: int = 0
-    foreign: int = 0
     _began: dict[int, int] = field(default_factory=dict)
     _arrival_ms: int = 0  # of the current record; it gives the year to a timestamp without one
     _times: TimestampParser = field(init=False)
@@ -73,16 +72,15 @@ class LineCounts:
         """Note that only transaction markers and aborted records remain before an offset."""
         self.nexts[partition] = max(offset, self.nexts.get(partition, 0))
 
-    def count(self, partition: int, offset: int, record: LineRecord) -> bool:
-        """Count a record; False for a duplicate. A record without a position header only counts as `foreign`."""
+    def count(self, partition: int, offset: int, record: LineRecord) -> None:
+        """Count a record, unless it is a duplicate, or has no position header and so is another producer's."""
         if offset < self.nexts.get(partition, 0):
             self.repeated += 1
-            return False
+            return
         self.nexts[partition] = offset + 1
         key, value, header, timestamp_ms = record
         if header is None:
-            self.foreign += 1
-            return True
+            return
         self._arrival_ms = timestamp_ms
         own_ms = self._times.find(value[:_TIME_WITHIN].decode("latin-1"))
         minute, severity = (timestamp_ms if own_ms is None else own_ms) // 60_000, severity_of(value)
@@ -96,7 +94,6 @@ class LineCounts:
         else:
             self.counted += 1
             _add(self.run.setdefault(key, {}), severity)
-        return True
 
     def latest_minutes(self) -> Iterator[tuple[str, int, Severities]]:
         """(source, its latest minute, the lines in it)"""

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections import deque
+import time
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Self
 
 from rich.console import Console, Group, RenderableType
 from rich.live import Live
@@ -13,7 +12,11 @@ from rich.panel import Panel
 from rich.table import Table
 from rich.text import Text
 
+from moldau.cli.common.invocation import activation_command
 from moldau.cli.common.output import shorten_path
+from moldau.cli.quickstart.line_counter import GROUP
+from moldau.cli.quickstart.pipeline import LogPipeline
+from moldau.client.pipeline.rates import RateTracker
 from moldau.connect.parsing.severity import CRITICAL, DEBUG, ERROR, INFO, PLAIN, SEVERITIES, WARNING
 
 _STYLES = {CRITICAL: "bold red", ERROR: "red", WARNING: "yellow", INFO: "", DEBUG: "dim", PLAIN: "dim"}
@@ -25,7 +28,7 @@ _DISPENSABLE = (DEBUG, PLAIN, INFO, _MINUTE, CRITICAL, WARNING)
 _SOURCE_WIDTH = 32  # enough to tell files apart
 _GAP = 2
 _PANEL_EDGES = 4
-_RATE_S = 5.0
+_REFRESH_S = 0.25
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,49 +47,62 @@ class LiveViewState:
 
     address: str
     topic: str
-    group: str
-    data_dir: str
     rows: Sequence[SourceRow]
     lines_read: int
     read_rate: float
     count_rate: float
     lag: int
     left_out: int
-    notes: Sequence[str]
+    has_moved: bool
     activation: str = ""  # the command that makes `moldau` available in a new terminal
 
 
-class CounterRate:
-    """The growth rate of a counter over the last few seconds."""
-
-    def __init__(self) -> None:
-        self._samples: deque[tuple[float, int]] = deque()
-
-    def at(self, now_s: float, number: int) -> float:
-        self._samples.append((now_s, number))
-        while now_s - self._samples[0][0] > _RATE_S:
-            self._samples.popleft()
-        began_s, began = self._samples[0]
-        return (number - began) / (now_s - began_s) if now_s > began_s else 0.0
-
-
 class LiveView:
-    """A context manager that shows the view on the terminal."""
+    """Shows a pipeline on the terminal until `close`. `has_moved`: the broker's default port was in use."""
 
-    def __init__(self, console: Console | None = None) -> None:
-        self._console = console or Console()
-        self._live = Live(console=self._console, auto_refresh=False, screen=False, transient=False)
-
-    def __enter__(self) -> Self:
+    def __init__(self, pipeline: LogPipeline, *, has_moved: bool) -> None:
+        self._pipeline = pipeline
+        self._has_moved = has_moved
+        self._activation = activation_command()
+        self._rates = RateTracker()
+        self._due_s = 0.0
+        self._live = Live(console=Console(), auto_refresh=False)
         self._live.start()
-        return self
 
-    def __exit__(self, *_: object) -> None:
+    def close(self) -> None:
         self._live.stop()
 
-    def show(self, picture: LiveViewState) -> None:
-        width, height = self._console.size
+    def refresh(self) -> None:
+        """Draw the current counts, unless that was done just now."""
+        pipeline, counts, now_s = self._pipeline, self._pipeline.counts, time.monotonic()
+        if now_s < self._due_s:
+            return
+        self._due_s = now_s + _REFRESH_S
+        read = sum(pipeline.read.values())
+        with pipeline.lock:
+            rows = [
+                SourceRow(source, _minute_text(minute), dict(in_minute), dict(counts.totals[source]))
+                for source, minute, in_minute in counts.latest_minutes()
+            ]
+            counted = counts.counted + counts.caught_up
+        picture = LiveViewState(
+            address=pipeline.address,
+            topic=pipeline.topic,
+            rows=rows,
+            lines_read=read,
+            read_rate=self._rates.rate("read", read, now_s) or 0.0,
+            count_rate=self._rates.rate("counted", counted, now_s) or 0.0,
+            lag=pipeline.lag(),
+            left_out=len(pipeline.left_out),
+            has_moved=self._has_moved,
+            activation=self._activation,
+        )
+        width, height = self._live.console.size
         self._live.update(render(picture, max(3, height - _AROUND_ROWS), width), refresh=True)
+
+
+def _minute_text(minute: int) -> str:
+    return time.strftime("%m-%d %H:%M", time.localtime(minute * 60))
 
 
 def render(picture: LiveViewState, most_rows: int, width: int = 130) -> RenderableType:
@@ -102,8 +118,9 @@ def _head(picture: LiveViewState) -> RenderableType:
             (f"{picture.read_rate:,.0f}/s in  {picture.count_rate:,.0f}/s counted  ", "cyan"),
             (f"lag {picture.lag:,}", "bold" if picture.lag else ""),
         ),
-        *(Text(note, style="yellow") for note in picture.notes),
     ]
+    if picture.has_moved:
+        lines.append(Text("The default port was in use: note the address.", style="yellow"))
     if picture.left_out:
         files = "1 file" if picture.left_out == 1 else f"{picture.left_out} files"
         lines.append(Text(f"{files} left out: compressed, binary or unreadable", style="dim"))
@@ -157,7 +174,7 @@ def _next(picture: LiveViewState, width: int) -> RenderableType:
     at = "" if picture.address == "127.0.0.1:9092" else at
     commands = [
         (f"moldau consume {picture.topic} -o -5 -f '%k %v\\n'{at}", "follow the lines"),
-        (f"moldau group describe {picture.group}{at}", "members and lag"),
+        (f"moldau group describe {GROUP}{at}", "members and lag"),
         (f"moldau topic describe {picture.topic}{at}", "its partitions"),
         (f"echo hello | moldau produce my-topic{at}", "produce your own records"),
         (f"kcat -b {picture.address} -t {picture.topic} -C -o -5", "any other Kafka client"),

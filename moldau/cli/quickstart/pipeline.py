@@ -11,6 +11,7 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
 from confluent_kafka import KafkaException
 
@@ -53,12 +54,13 @@ _STALLED_S = 60.0
 class LogPipeline:
     """Call `start`, then `serve` regularly, then `drain` and `close`. Read `counts` only while holding `lock`."""
 
-    def __init__(self, connection: Connection, topic: str, data_dir: Path, paths: Sequence[str], *, once: bool) -> None:
+    def __init__(self, address: str, topic: str, data_dir: Path, paths: Sequence[str], *, once: bool) -> None:
+        self.address = address
         self.topic = topic
-        self._connection = connection
+        self._connection = connection = Connection.build(address, address)
         self._once = once
         self._state_path = data_dir / STATE_NAME
-        self._saved_at = time.monotonic()
+        self._began_s = self._saved_at = time.monotonic()
         self._cluster = Admin(connection)
         self._ids = _identity(self._cluster, topic)
         saved = self._state_path.read_bytes() if self._state_path.exists() else b""
@@ -137,6 +139,29 @@ class LogPipeline:
         self._counter.close()
         self._save()
 
+    def summary(self) -> dict[str, Any]:
+        """This run in numbers, as `--output json` shows it."""
+        counts, read = self.counts, self.read
+        return {
+            "topic": self.topic,
+            "bootstrap": self.address,
+            "data_dir": str(self._state_path.parent),
+            "lines_read": sum(read.values()),
+            "lines_counted": counts.counted,
+            "caught_up": counts.caught_up,
+            "repeated": counts.repeated,
+            "seconds": round(time.monotonic() - self._began_s, 3),
+            "sources": {
+                source: {
+                    "read": read.get(source, 0),
+                    "counted": sum(counts.run.get(source, {}).values()),
+                    "severities": counts.run.get(source, {}),
+                }
+                for source in sorted(set(read) | set(counts.run))
+            },
+            "left_out": dict(sorted(self.left_out.items())),
+        }
+
     def _check_source(self) -> None:
         """Raise the source's error if it does not try again, or the cause of commits that do not end."""
         task, source = self._task, self._task.connector
@@ -179,8 +204,8 @@ class LogPipeline:
             return self.counts.offsets_before(ends)
 
     def _ends(self) -> dict[int, int]:
-        (found,) = self._cluster.topics([self.topic])
-        offsets = self._cluster.offsets([(self.topic, partition.id) for partition in found.partitions], latest=True)
+        (topic,) = self._cluster.topics([self.topic])
+        offsets = self._cluster.offsets([(self.topic, partition.id) for partition in topic.partitions], latest=True)
         return {partition: end for (_, partition), end in offsets.items()}
 
 
@@ -191,5 +216,4 @@ def _identity(cluster: Admin, topic: str) -> tuple[str, str]:
     except KafkaException as error:
         if error.args[0].code() != ErrorCode.TOPIC_ALREADY_EXISTS:
             raise
-    (found,) = cluster.topics([topic])
-    return cluster.id(), found.id
+    return cluster.id(), cluster.topics([topic])[0].id

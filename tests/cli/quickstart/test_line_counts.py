@@ -42,11 +42,10 @@ def test_what_earlier_runs_left_is_told_apart() -> None:
     assert state.run == {"a": {"plain": 2}}
 
 
-def test_records_of_others_are_passed_over() -> None:
+def test_records_of_other_producers_are_skipped() -> None:
     state = LineCounts()
-    assert state.count(0, 0, ("k", b"v", None, 0))
-    assert (state.foreign, state.counted, state.totals) == (1, 0, {})
-    assert not state.count(0, 0, ("k", b"v", None, 0))
+    state.count(0, 0, ("k", b"v", None, 0))
+    assert (state.nexts, state.counted, state.totals) == ({0: 1}, 0, {})
 
 
 def test_transaction_markers_are_no_backlog() -> None:

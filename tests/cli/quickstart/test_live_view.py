@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import io
+from contextlib import closing, nullcontext
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from rich.console import Console
 
-from moldau.cli.quickstart.live_view import CounterRate, LiveView, LiveViewState, SourceRow, render
+from moldau.cli.quickstart.line_counts import LineCounts
+from moldau.cli.quickstart.live_view import LiveView, LiveViewState, SourceRow, render
 
 ROWS = [
     SourceRow("/var/log/syslog", "11-24 14:49", {"error": 2, "info": 1}, {"error": 5, "info": 1200}),
@@ -20,15 +23,13 @@ def picture(**given: Any) -> LiveViewState:
     facts: dict[str, Any] = {
         "address": "127.0.0.1:9092",
         "topic": "logs",
-        "group": "quickstart",
-        "data_dir": "/data",
         "rows": ROWS,
         "lines_read": 12345,
         "read_rate": 99.6,
         "count_rate": 80.0,
         "lag": 7,
         "left_out": 0,
-        "notes": [],
+        "has_moved": False,
     }
     return LiveViewState(**{**facts, **given})
 
@@ -79,25 +80,22 @@ def test_a_narrow_terminal_keeps_the_sources_and_whole_commands(width: int) -> N
 
 def test_it_fits_the_screen() -> None:
     many = [SourceRow(f"/{number}", "11-24 14:49", {}, {"plain": number}) for number in range(1, 20)]
-    text = shown(picture(rows=many, left_out=3, notes=["mind the address"]), 4)
+    text = shown(picture(rows=many, left_out=3, has_moved=True), 4)
     assert "/19" in text
     assert "/15" not in text
     assert "and 15 more" in text
     assert "3 files left out" in text
-    assert "mind the address" in text
+    assert "note the address" in text
     assert "1 file left out" in shown(picture(left_out=1))
 
 
-def test_the_view_draws_on_its_console() -> None:
-    console = Console(file=io.StringIO(), width=130, height=50, force_terminal=True, color_system=None)
-    with LiveView(console) as view:
-        view.show(picture())
-    assert "12,345 lines read" in console.file.getvalue()  # type: ignore[attr-defined]
-
-
-def test_rates_are_of_the_last_seconds() -> None:
-    rate = CounterRate()
-    assert rate.at(0.0, 0) == 0.0
-    assert rate.at(2.0, 10) == 5.0
-    assert rate.at(6.0, 10) == 0.0
-    assert rate.at(7.0, 20) == 2.0
+def test_the_view_draws_the_counts_of_its_pipeline(capsys: pytest.CaptureFixture[str]) -> None:
+    counts = LineCounts()
+    counts.count(0, 0, ("/a.log", b"ERROR one", b"header", 0))
+    facts = {"address": "kafka:1", "topic": "logs", "read": {"/a.log": 12345}, "left_out": {}}
+    pipeline: Any = SimpleNamespace(counts=counts, lock=nullcontext(), lag=lambda: 7, **facts)
+    with closing(LiveView(pipeline, has_moved=False)) as view:
+        view.refresh()
+    text = capsys.readouterr().out
+    assert "12,345 lines read  0/s in  0/s counted  lag 7" in text
+    assert "1 / 1" in text

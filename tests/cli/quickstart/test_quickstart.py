@@ -34,7 +34,7 @@ class FakeBroker:
 
     def __init__(self, data_dir: Path, address: str) -> None:
         self.address = address
-        self.moved = True
+        self.port = 1
         self.stopped = False
         self.log_path = data_dir / broker_process.LOG_NAME
         self.log_path.write_text("2026-11-24 14:49:08,000 INFO broker: hello\n")
@@ -42,7 +42,7 @@ class FakeBroker:
     def check(self) -> None:
         pass
 
-    def stop(self) -> None:
+    def close(self) -> None:
         self.stopped = True
 
 
@@ -58,11 +58,10 @@ def brokers(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, address: str) -> It
     made: list[FakeBroker] = []
 
     def start(data_dir: Path) -> FakeBroker:
-        data_dir.mkdir(parents=True, exist_ok=True)
         made.append(FakeBroker(data_dir, address))
         return made[-1]
 
-    monkeypatch.setattr(broker_process.QuickstartBroker, "start", start)
+    monkeypatch.setattr(broker_process, "QuickstartBroker", start)
     monkeypatch.setattr(quickstart, "DEFAULT_FOLDER", str(tmp_path / "var-log"))
     yield made
     delete_topic(address, "logs")
@@ -250,6 +249,17 @@ def test_lines_that_are_not_counted_fail_it(
 def test_a_path_that_is_not_there_is_wrong_usage(brokers: list[FakeBroker], capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["quickstart", "/no/such/file"]) == Exit.USAGE
     assert "/no/such/file" in capsys.readouterr().err
+    assert brokers == []
+
+
+def test_a_data_directory_that_cannot_be_created_is_named(
+    brokers: list[FakeBroker], tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "file").touch()
+    assert run(["quickstart", "--data-dir", str(tmp_path / "file" / "data")]) == Exit.ERROR
+    error = capsys.readouterr().err
+    assert f"cannot write to {tmp_path}/file/data: Not a directory" in error
+    assert "--data-dir" in error
     assert brokers == []
 
 

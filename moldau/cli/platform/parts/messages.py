@@ -11,9 +11,13 @@ The process that checks is the one that runs, so nothing is imported twice. No s
 
 from __future__ import annotations
 
+import json
 from enum import StrEnum
+from typing import TypeVar
 
 import msgspec
+
+M = TypeVar("M", bound=msgspec.Struct)
 
 
 class PartKind(StrEnum):
@@ -75,7 +79,12 @@ class StartRequest(msgspec.Struct, frozen=True):
 
 
 def encode(message: msgspec.Struct) -> bytes:
-    return msgspec.json.encode(message) + b"\n"
+    """One line. Not with `msgspec.json`, which rejects a path that is not UTF-8."""
+    return json.dumps(msgspec.to_builtins(message)).encode() + b"\n"
+
+
+def decode(line: bytes, kind: type[M]) -> M:
+    return msgspec.convert(json.loads(line), kind)
 
 
 def split_list(text: str) -> list[str]:

@@ -10,10 +10,9 @@ import sysconfig
 import threading
 import time
 
-import msgspec
 from msgspec.structs import replace
 
-from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest, encode
+from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest, decode, encode
 from moldau.cli.platform.parts.part_commands import prepare
 
 _IMPORTS_POLL_S = 1.0
@@ -28,7 +27,7 @@ def main() -> int:
     with socket.socket(fileno=descriptors[0]) as control, control.makefile("rb") as requests:
         if not (line := requests.readline()):
             return 0
-        spec = msgspec.json.decode(line, type=PartSpec)
+        spec = decode(line, PartSpec)
         checked, run = prepare(spec)
         gc.enable()
         control.sendall(encode(replace(checked, files=[*checked.files, *_imported_files()])))
@@ -36,7 +35,7 @@ def main() -> int:
             return 0
         if spec.watch and spec.kind in _WITH_USER_CODE:
             threading.Thread(target=_report_imports, args=(control, checked), name="imports", daemon=True).start()
-        return run(msgspec.json.decode(line, type=StartRequest))
+        return run(decode(line, StartRequest))
 
 
 def _imported_files() -> list[str]:

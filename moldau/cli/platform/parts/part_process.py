@@ -22,7 +22,7 @@ from pathlib import Path
 import msgspec
 
 from moldau.cli.common.notify_socket import VARIABLE, NotifyListener
-from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest, encode
+from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest, decode, encode
 from moldau.core.base.supervision import ChildProcess
 
 LINE_BYTES_MAX = 1 << 16  # a longer line is split
@@ -45,8 +45,9 @@ class PartProcess(ChildProcess):
         self.checked: CheckResult | None = None  # the latest
         self.is_ready = False
         self.status = ""  # the last one that it has notified
+        self.errno = 0  # why its start has failed, if it has notified that
+        self.last_lines: deque[str] = deque(maxlen=_LAST_LINES)
         self._on_lines = on_lines
-        self._last_lines: deque[str] = deque(maxlen=_LAST_LINES)
         self._open = ExitStack()
         self._notifications = self._open.enter_context(NotifyListener())
         self._control, control = socket.socketpair()
@@ -88,15 +89,20 @@ class PartProcess(ChildProcess):
             self._waits_for_group = False
         super().send_signal(number)
 
+    def add_output(self, lines: list[str]) -> None:
+        """Treat `lines` as if the process had printed them."""
+        self.last_lines += lines
+        self._on_lines(lines)
+
     def describe_exit(self) -> str:
         """Why it has ended, in one line."""
         code = self.exit_code or 0
         if code < 0:
             return f"killed by {_signal_name(-code)}"
-        errors = [line.removeprefix("error: ") for line in self._last_lines if line.startswith("error: ")]
+        errors = [line.removeprefix("error: ") for line in self.last_lines if line.startswith("error: ")]
         if errors and code:
             return errors[-1]
-        last = next((line for line in reversed(self._last_lines) if line.strip()), "")
+        last = next((line for line in reversed(self.last_lines) if line.strip()), "")
         return f"exited with {code}: {last.strip()}" if code and last else f"exited with {code}"
 
     def _spawn(self, descriptors: Sequence[int], output: int) -> None:
@@ -163,15 +169,13 @@ class PartProcess(ChildProcess):
         return bool(data)
 
     def _emit(self, lines: list[bytes]) -> None:
-        texts = [line.decode(errors="replace").rstrip("\r") for line in lines]
-        self._last_lines += texts
-        self._on_lines(texts)
+        self.add_output([line.decode(errors="replace").rstrip("\r") for line in lines])
 
     def _read_message(self) -> bool:
         data = self._read(self._control.fileno())
         *lines, self._partial_message = (self._partial_message + data).split(b"\n")
         if lines:
-            self.checked = msgspec.json.decode(lines[-1], type=CheckResult)
+            self.checked = decode(lines[-1], CheckResult)
             self._changed.set()
         return bool(data)
 
@@ -190,6 +194,7 @@ class PartProcess(ChildProcess):
     def _read_notification(self) -> None:
         while notified := self._notifications.receive(0.0):
             self.is_ready |= "READY" in notified
+            self.errno = int(notified["ERRNO"]) if notified.get("ERRNO", "").isdecimal() else self.errno
             self.status = f"STATUS={notified['STATUS']}" if "STATUS" in notified else self.status
             self._changed.set()
 

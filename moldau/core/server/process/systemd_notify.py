@@ -52,7 +52,7 @@ class SystemdNotifier:
         """Send READY, STOPPING, ALIVE or `STATUS=text`."""
         if self._socket is not None:
             try:
-                self._socket.send("\n".join(states).encode())
+                self._socket.send("\n".join(states).encode(errors="backslashreplace"))
             except OSError as error:
                 log.info("cannot send %s to the service manager: %s", states[0], error.strerror)
 
