@@ -1,8 +1,44 @@
-"""The client layer's errors. Calls through confluent-kafka also raise its KafkaException."""
+"""The client layer's errors. Calls through confluent-kafka also raise its KafkaException.
+
+This module does not import that library, which is slow to load.
+"""
 
 from __future__ import annotations
 
+import sys
+from enum import IntEnum
+
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
+
+UNKNOWN_TOPIC = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID})
+COORDINATOR_NOT_READY = frozenset(
+    {ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.NOT_COORDINATOR}
+)
+# The authorization errors, with the type of resource that each is about.
+DENIED_RESOURCES: dict[int, str] = {
+    ErrorCode.TOPIC_AUTHORIZATION_FAILED: "topic",
+    ErrorCode.GROUP_AUTHORIZATION_FAILED: "group",
+    ErrorCode.CLUSTER_AUTHORIZATION_FAILED: "cluster",
+    ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED: "transactional id",
+    ErrorCode.DELEGATION_TOKEN_AUTHORIZATION_FAILED: "delegation token",
+}
+
+
+class LocalCode(IntEnum):
+    """Errors that arise inside librdkafka. confluent-kafka's names for them begin with an underscore."""
+
+    TIMED_OUT_QUEUE = -166
+    AUTHENTICATION = -169
+    SSL = -181
+    TIMED_OUT = -185
+    INVALID_ARG = -186
+    ALL_BROKERS_DOWN = -187
+    UNKNOWN_TOPIC = -188
+    UNKNOWN_PARTITION = -190
+    MSG_TIMED_OUT = -192
+    RESOLVE = -193
+    TRANSPORT = -195
+    DESTROY = -197
 
 
 class Unreachable(MoldauError):
@@ -62,6 +98,15 @@ class NoQuorum(MoldauError):
 
 class UnsupportedApi(MoldauError):
     """The broker supports no version of the API that we know."""
+
+
+def kafka_error(error: BaseException) -> tuple[int, str] | None:
+    """(code, text) of a confluent-kafka exception, otherwise None. One that has only a text gets the code 1."""
+    library = sys.modules.get("confluent_kafka")
+    if library is None or not isinstance(error, library.KafkaException) or not error.args:
+        return None
+    inner = error.args[0]
+    return (inner.code(), inner.str() or inner.name()) if isinstance(inner, library.KafkaError) else (1, str(inner))
 
 
 def raise_for_error(code: int, message: str | None = None, *, resource: str = "") -> None:

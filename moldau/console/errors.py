@@ -2,22 +2,10 @@
 
 from __future__ import annotations
 
-import sys
-
 from moldau.client.connect_rest import ConnectUnreachable
-from moldau.client.errors import LoginFailed, NotFound, Unreachable
+from moldau.client.errors import DENIED_RESOURCES, UNKNOWN_TOPIC, LoginFailed, NotFound, Unreachable, kafka_error
 from moldau.core.base.errors import ErrorCode, InvariantBroken, KafkaError, MoldauError
 from moldau.serialization.registry_client import RegistryUnreachable
-
-_DENIED = {
-    ErrorCode.TOPIC_AUTHORIZATION_FAILED: "topic",
-    ErrorCode.GROUP_AUTHORIZATION_FAILED: "group",
-    ErrorCode.CLUSTER_AUTHORIZATION_FAILED: "cluster",
-    ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED: "transactional id",
-    ErrorCode.DELEGATION_TOKEN_AUTHORIZATION_FAILED: "delegation token",
-}
-_LOGIN = frozenset({ErrorCode.SASL_AUTHENTICATION_FAILED})
-_MISSING = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.GROUP_ID_NOT_FOUND})
 
 
 class PageError(Exception):
@@ -43,21 +31,16 @@ def describe_error(error: BaseException) -> tuple[int, str] | None:
         return _of_code(int(error.code), f"{error.message} ({name})" if error.message else name)
     if isinstance(error, MoldauError) and not isinstance(error, InvariantBroken):
         return 400, str(error)
-    library = sys.modules.get("confluent_kafka")
-    if library is not None and isinstance(error, library.KafkaException) and error.args:
-        inner = error.args[0]
-        if isinstance(inner, library.KafkaError):
-            return _of_code(inner.code(), inner.str() or inner.name())
-        return 400, str(inner)
-    return None
+    known = kafka_error(error)
+    return None if known is None else _of_code(*known)
 
 
 def _of_code(code: int, text: str) -> tuple[int, str]:
-    if code in _LOGIN:
+    if code == ErrorCode.SASL_AUTHENTICATION_FAILED:
         return 401, f"the broker rejected the login: {text}"
-    if code in _DENIED:
-        return 403, f"Your user is not authorized for this on the {_DENIED[ErrorCode(code)]}: it needs an ACL. {text}"
-    if code in _MISSING:
+    if code in DENIED_RESOURCES:
+        return 403, f"Your user is not authorized for this on the {DENIED_RESOURCES[code]}: it needs an ACL. {text}"
+    if code in UNKNOWN_TOPIC or code == ErrorCode.GROUP_ID_NOT_FOUND:
         return 404, text
     if code < 0:  # librdkafka's own codes: no response in time
         return 503, text

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from moldau.cli.common.errors import CliError, Exit, kafka_error
+from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.offset_ranges import offset_ranges_of, warn_if_not_milliseconds
 from moldau.cli.common.options import KEY_VALUE, connection_options, connection_options_without_x, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
@@ -16,13 +16,13 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.record_counts import total_count
 from moldau.client.consumer.start_offset import StartKind, StartOffset, parse_start
-from moldau.client.errors import NotFound
+from moldau.client.errors import NotFound, kafka_error
 from moldau.client.groups.lag import unread_records
 from moldau.client.groups.offset_reset import parse_topics, partitions_of
 from moldau.client.model import ConfigDescription, PartitionKey, TopicDescription
+from moldau.core.base.errors import ErrorCode
 
 PARTITIONS = click.IntRange(1, 100_000)  # librdkafka's limit
-_TOPIC_ALREADY_EXISTS = 36
 
 
 @click.group()
@@ -282,7 +282,7 @@ def _offsets(
 
 def _already_exists(error: Exception) -> bool:
     known = kafka_error(error)
-    return known is not None and known[0] == _TOPIC_ALREADY_EXISTS
+    return known is not None and known[0] == ErrorCode.TOPIC_ALREADY_EXISTS
 
 
 def _topic_row(item: TopicDescription) -> dict[str, Any]:

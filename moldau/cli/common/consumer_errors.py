@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-# COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR, GROUP_AUTHORIZATION_FAILED
-_ABOUT_GROUPS = frozenset({14, 15, 16, 30})
+from moldau.client.errors import COORDINATOR_NOT_READY
+from moldau.core.base.errors import ErrorCode
+
+_ABOUT_GROUPS = COORDINATOR_NOT_READY | {ErrorCode.GROUP_AUTHORIZATION_FAILED}
 
 
 def affects_groupless_consumer(error: Any) -> bool:

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-import sys
 from enum import IntEnum
 
 from moldau.client.errors import (
+    DENIED_RESOURCES,
+    UNKNOWN_TOPIC,
     AdvertisedUnreachable,
     AdvertisedUntrusted,
     InvalidAddress,
+    LocalCode,
     LogDirUnwritable,
     LoginFailed,
     NoQuorum,
@@ -17,8 +19,9 @@ from moldau.client.errors import (
     ServerUnresponsive,
     TlsFailed,
     Unreachable,
+    kafka_error,
 )
-from moldau.core.base.errors import ConfigError, InvariantBroken, KafkaError, MoldauError, StorageError
+from moldau.core.base.errors import ConfigError, ErrorCode, InvariantBroken, KafkaError, MoldauError
 
 # The environment variable that makes unexpected errors print their traceback.
 TRACEBACK = "MOLDAU_TRACEBACK"
@@ -44,24 +47,6 @@ class CliError(Exception):
         self.hint = hint
         self.code = code
 
-
-# Kafka's error codes, and librdkafka's negative ones (see rd_kafka_resp_err_t).
-_NOT_FOUND = frozenset({3, 69, 91, 100, -188})
-_DENIED = frozenset({29, 30, 31, 53, 58, 65, -169})
-NOT_REACHED = frozenset({-185, -187, -195})
-_TIMEOUT = NOT_REACHED | {7, -166, -192}
-_LOGIN = frozenset({58, -169})
-_USAGE = frozenset({-186})  # _INVALID_ARG: an invalid client setting
-
-_TOO_LARGE = 10
-_INVALID_TOPIC = 17
-_NO_AUTHORIZER = 54
-_TLS = -181
-_UNKNOWN_PARTITION = -190
-_RESOLVE = -193
-# LEADER_NOT_AVAILABLE, COORDINATOR_NOT_AVAILABLE, KAFKA_STORAGE_ERROR, and librdkafka's codes for an unreachable
-# leader: _UNKNOWN_PARTITION, _DESTROY.
-_UNAVAILABLE = frozenset({5, 15, 56, _UNKNOWN_PARTITION, -197})
 
 _HINT_START_BROKER = "`moldau serve` starts a broker; -b HOST:PORT or MOLDAU_BOOTSTRAP selects another address"
 # A client is created only after a TCP connection has succeeded.
@@ -99,35 +84,51 @@ _HINT_AUTHORIZER = (
 _HINT_PARTITIONS = "`moldau topic describe NAME` shows its partitions, and which of them have no leader"
 _HINT_LIST = "`moldau topic list` and `moldau group list` show what exists"
 
+# The exit code and hint of each exception class. A subclass comes before its base class.
+_BY_CLASS: dict[type[Exception], tuple[Exit, str | None]] = {
+    AdvertisedUntrusted: (Exit.ERROR, _HINT_CERTIFICATE_NAMES),
+    AdvertisedUnreachable: (Exit.TIMEOUT, _HINT_ADVERTISED),
+    NoQuorum: (Exit.TIMEOUT, _HINT_QUORUM),
+    InvalidAddress: (Exit.USAGE, "a port alone means localhost:PORT"),
+    ServerUnresponsive: (Exit.TIMEOUT, _HINT_TLS_OR_LOGIN),
+    Unreachable: (Exit.TIMEOUT, _HINT_START_BROKER),
+    NotFound: (Exit.NOT_FOUND, _HINT_LIST),
+    TlsFailed: (Exit.ERROR, _HINT_TLS),
+    LoginFailed: (Exit.DENIED, _HINT_CREDENTIALS),
+    LogDirUnwritable: (Exit.ERROR, _HINT_FREE_SPACE),
+    ConfigError: (Exit.USAGE, None),
+    OSError: (Exit.ERROR, None),
+}
+
+_NOT_FOUND = (*UNKNOWN_TOPIC, LocalCode.UNKNOWN_TOPIC, ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.RESOURCE_NOT_FOUND)
+_NOT_REACHED = (LocalCode.TIMED_OUT, LocalCode.ALL_BROKERS_DOWN, LocalCode.TRANSPORT)
+_TIMED_OUT = (ErrorCode.REQUEST_TIMED_OUT, LocalCode.TIMED_OUT_QUEUE, LocalCode.MSG_TIMED_OUT)
+_NO_LEADER = (ErrorCode.LEADER_NOT_AVAILABLE, LocalCode.UNKNOWN_PARTITION, LocalCode.DESTROY)
+_UNAVAILABLE = (*_NO_LEADER, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.KAFKA_STORAGE_ERROR, LocalCode.RESOLVE)
+_BY_CODE: dict[int, tuple[Exit, str | None]] = {
+    **dict.fromkeys(_NOT_FOUND, (Exit.NOT_FOUND, _HINT_LIST)),
+    **dict.fromkeys(DENIED_RESOURCES, (Exit.DENIED, _HINT_ACLS)),
+    **dict.fromkeys(_NOT_REACHED, (Exit.TIMEOUT, _HINT_TLS_OR_LOGIN)),
+    **dict.fromkeys(_TIMED_OUT, (Exit.TIMEOUT, _HINT_LONGER_TIMEOUT)),
+    ErrorCode.SASL_AUTHENTICATION_FAILED: (Exit.DENIED, _HINT_CREDENTIALS),
+    ErrorCode.MESSAGE_TOO_LARGE: (Exit.ERROR, _HINT_RECORD_SIZE),
+    ErrorCode.INVALID_TOPIC_EXCEPTION: (Exit.ERROR, _HINT_TOPIC_NAME),
+    ErrorCode.SECURITY_DISABLED: (Exit.ERROR, _HINT_AUTHORIZER),
+    LocalCode.AUTHENTICATION: (Exit.DENIED, _HINT_CREDENTIALS),
+    LocalCode.UNKNOWN_PARTITION: (Exit.NOT_FOUND, _HINT_PARTITIONS),
+    LocalCode.INVALID_ARG: (Exit.USAGE, "-X takes the setting names of librdkafka"),
+    LocalCode.RESOLVE: (Exit.TIMEOUT, _HINT_ADVERTISED),
+    LocalCode.SSL: (Exit.ERROR, _HINT_TLS),
+}
+
 
 def describe_error(error: BaseException) -> CliError | None:
     """The message, hint and exit code for an exception; None if it indicates a bug in Moldau."""
     if isinstance(error, CliError):
         return error
-    if isinstance(error, AdvertisedUntrusted):
-        return CliError(str(error), hint=_HINT_CERTIFICATE_NAMES)
-    if isinstance(error, AdvertisedUnreachable):
-        return CliError(str(error), code=Exit.TIMEOUT, hint=_HINT_ADVERTISED)
-    if isinstance(error, NoQuorum):
-        return CliError(str(error), code=Exit.TIMEOUT, hint=_HINT_QUORUM)
-    if isinstance(error, InvalidAddress):
-        return CliError(str(error), code=Exit.USAGE, hint="a port alone means localhost:PORT")
-    if isinstance(error, ServerUnresponsive):
-        return CliError(str(error), code=Exit.TIMEOUT, hint=_HINT_TLS_OR_LOGIN)
-    if isinstance(error, Unreachable):
-        return CliError(str(error), code=Exit.TIMEOUT, hint=_HINT_START_BROKER)
-    if isinstance(error, NotFound):
-        return CliError(str(error), code=Exit.NOT_FOUND, hint=_HINT_LIST)
-    if isinstance(error, TlsFailed):
-        return CliError(str(error), hint=_HINT_TLS)
-    if isinstance(error, LoginFailed):
-        return CliError(str(error), code=Exit.DENIED, hint=_HINT_CREDENTIALS)
-    if isinstance(error, LogDirUnwritable):
-        return CliError(str(error), hint=_HINT_FREE_SPACE)
-    if isinstance(error, ConfigError):
-        return CliError(str(error), code=Exit.USAGE)
-    if isinstance(error, (StorageError, OSError)):
-        return CliError(str(error))
+    for kind, (exit_code, hint) in _BY_CLASS.items():
+        if isinstance(error, kind):
+            return CliError(str(error), code=exit_code, hint=hint)
     if isinstance(error, UnicodeEncodeError):  # an argument with bytes that are not valid UTF-8
         return CliError(f"{error.object[:80]!r} is not UTF-8 text", code=Exit.USAGE)
     if isinstance(error, KafkaError):
@@ -143,41 +144,9 @@ def needs_diagnosis(error: BaseException) -> bool:
     if isinstance(error, Unreachable):
         return not isinstance(error, InvalidAddress | NotListening | ServerUnresponsive | AdvertisedUnreachable)
     code = error.code if isinstance(error, KafkaError) else (kafka_error(error) or (0,))[0]
-    return code in _TIMEOUT | _UNAVAILABLE | {_RESOLVE}
-
-
-def kafka_error(error: BaseException) -> tuple[int, str] | None:
-    """(code, text) of a confluent-kafka exception, otherwise None. It does not import that library."""
-    library = sys.modules.get("confluent_kafka")
-    if library is None or not isinstance(error, library.KafkaException) or not error.args:
-        return None
-    inner = error.args[0]
-    return (inner.code(), inner.str() or inner.name()) if isinstance(inner, library.KafkaError) else (1, str(inner))
+    return code in (*_NOT_REACHED, *_TIMED_OUT, *_UNAVAILABLE)
 
 
 def _from_kafka(code: int, text: str) -> CliError:
-    if code == _UNKNOWN_PARTITION:
-        return CliError(text, code=Exit.NOT_FOUND, hint=_HINT_PARTITIONS)
-    if code in _NOT_FOUND:
-        return CliError(text, code=Exit.NOT_FOUND, hint=_HINT_LIST)
-    if code in _LOGIN:
-        return CliError(text, code=Exit.DENIED, hint=_HINT_CREDENTIALS)
-    if code in _DENIED:
-        return CliError(text, code=Exit.DENIED, hint=_HINT_ACLS)
-    if code in NOT_REACHED:
-        return CliError(text, code=Exit.TIMEOUT, hint=_HINT_TLS_OR_LOGIN)
-    if code in _TIMEOUT:
-        return CliError(text, code=Exit.TIMEOUT, hint=_HINT_LONGER_TIMEOUT)
-    if code in _USAGE:
-        return CliError(text, code=Exit.USAGE, hint="-X takes the setting names of librdkafka")
-    if code == _RESOLVE:
-        return CliError(text, code=Exit.TIMEOUT, hint=_HINT_ADVERTISED)
-    if code == _TLS:
-        return CliError(text, hint=_HINT_TLS)
-    if code == _TOO_LARGE:
-        return CliError(text, hint=_HINT_RECORD_SIZE)
-    if code == _INVALID_TOPIC:
-        return CliError(text, hint=_HINT_TOPIC_NAME)
-    if code == _NO_AUTHORIZER:
-        return CliError(text, hint=_HINT_AUTHORIZER)
-    return CliError(text)
+    exit_code, hint = _BY_CODE.get(code, (Exit.ERROR, None))
+    return CliError(text, code=exit_code, hint=hint)

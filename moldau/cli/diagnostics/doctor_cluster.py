@@ -13,7 +13,6 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from moldau import __version__
-from moldau.cli.common.errors import kafka_error
 from moldau.cli.diagnostics.doctor_findings import CheckResult, CheckStatus, check_result
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.log_dirs import LogDirDescription, fenced_log_directories, log_directories
@@ -26,7 +25,7 @@ from moldau.client.diagnostics.replica_health import (
     damaged_replicas,
     unclean_election_hint,
 )
-from moldau.client.errors import Unreachable
+from moldau.client.errors import Unreachable, kafka_error
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import MoldauError
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse

@@ -26,7 +26,7 @@ from moldau.client.config import Connection
 from moldau.client.consumer.start_offset import StartKind, StartOffset, parse_start
 from moldau.client.consumer.topic_ids import TopicIdWatch
 from moldau.client.diagnostics.connectivity import FailureWatch
-from moldau.client.errors import LogDirUnwritable, NotFound
+from moldau.client.errors import COORDINATOR_NOT_READY, UNKNOWN_TOPIC, LogDirUnwritable, NotFound
 from moldau.client.net.tls_renewal import TlsWatch
 from moldau.core.base.errors import MoldauError
 
@@ -34,10 +34,8 @@ from moldau.core.base.errors import MoldauError
 _BATCH = 10_000
 _POLL_S = 0.2
 _TOPIC_IDS_S = 0.2  # less than librdkafka needs to go on fetching after a topic's id has changed
-_UNKNOWN_TOPIC = frozenset({3, 100})
-# Errors that the client recovers from: COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR, and an
-# exceeded max.poll.interval.ms (when a pager blocks the output).
-_RECOVERABLE = frozenset({14, 15, 16, KafkaError._MAX_POLL_EXCEEDED})
+# Errors that the client recovers from. max.poll.interval.ms is exceeded when a pager blocks the output.
+_RECOVERABLE = COORDINATOR_NOT_READY | {KafkaError._MAX_POLL_EXCEEDED}
 
 
 class CliConsumer:
@@ -237,7 +235,7 @@ class CliConsumer:
     def _keys(self, consumer: Consumer, topic: str) -> list[Key]:
         known = consumer.list_topics(topic, timeout=self._connection.timeout_s).topics[topic]
         if known.error is not None:
-            if known.error.code() in _UNKNOWN_TOPIC:
+            if known.error.code() in UNKNOWN_TOPIC:
                 raise NotFound(f"topic {topic} does not exist")
             raise KafkaException(known.error)
         missing = self._partitions - set(known.partitions)

@@ -33,7 +33,7 @@ from moldau.client.admin.topic_bounds import within_bound
 from moldau.client.config import Connection
 from moldau.client.diagnostics.authorization_errors import CLUSTER, GROUP, TOPIC, explain_authorization
 from moldau.client.diagnostics.connectivity import FailureWatch
-from moldau.client.errors import NotFound
+from moldau.client.errors import COORDINATOR_NOT_READY, UNKNOWN_TOPIC, NotFound
 from moldau.client.model import (
     BrokerNode,
     ConfigDescription,
@@ -50,15 +50,10 @@ from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTo
 
 T = TypeVar("T")
 
-# COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR
-_RETRY = frozenset({14, 15, 16})
 _RETRY_S = 0.05
 # How often a call that waits polls the client's errors.
 _CHECK_EVERY_S = 0.25
-_UNKNOWN_TOPIC = frozenset({3, 100})
-_GROUP_ID_NOT_FOUND = 69
-# LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER
-_NO_LEADER = frozenset({5, 6})
+_NO_LEADER = frozenset({ErrorCode.LEADER_NOT_AVAILABLE, ErrorCode.NOT_LEADER_OR_FOLLOWER})
 
 _EARLIEST = OffsetSpec.earliest()  # type: ignore[no-untyped-call]
 _LATEST = OffsetSpec.latest()  # type: ignore[no-untyped-call]
@@ -271,7 +266,7 @@ class Admin:
                     lambda: self._admin.describe_consumer_groups([name], request_timeout=self._timeout_s)[name]
                 )
         except KafkaException as error:
-            if error.args[0].code() == _GROUP_ID_NOT_FOUND:
+            if error.args[0].code() == ErrorCode.GROUP_ID_NOT_FOUND:
                 raise NotFound(f"group {name} does not exist") from None
             raise
         group = _group(answer)
@@ -335,7 +330,7 @@ class Admin:
             with explain_authorization("describe", TOPIC, name):
                 return self._result(future)
         except KafkaException as error:
-            if error.args[0].code() in _UNKNOWN_TOPIC:
+            if error.args[0].code() in UNKNOWN_TOPIC:
                 raise NotFound(f"topic {name} does not exist") from None
             raise
 
@@ -359,7 +354,7 @@ class Admin:
                 return answer
             except KafkaException as error:
                 waited_s = time.monotonic() - began_s
-                if error.args[0].code() not in _RETRY or waited_s > self._timeout_s:
+                if error.args[0].code() not in COORDINATOR_NOT_READY or waited_s > self._timeout_s:
                     raise
             self._watch.check(waited_s)
             time.sleep(_RETRY_S)

@@ -54,10 +54,19 @@ from moldau.security.acl import AclBinding, AclFilter
 
 PASSWORD_BYTES = 24
 
-_INVALID_REPLICATION_FACTOR = 38
-# Errors that concern one topic: INVALID_TOPIC_EXCEPTION, TOPIC_ALREADY_EXISTS, INVALID_PARTITIONS,
-# INVALID_REPLICATION_FACTOR, INVALID_REPLICA_ASSIGNMENT, INVALID_CONFIG, INVALID_REQUEST, POLICY_VIOLATION.
-_TOPIC_ERRORS = frozenset({17, 36, 37, _INVALID_REPLICATION_FACTOR, 39, 40, 42, 44})
+# Errors that concern one topic.
+_TOPIC_ERRORS = frozenset(
+    {
+        ErrorCode.INVALID_TOPIC_EXCEPTION,
+        ErrorCode.TOPIC_ALREADY_EXISTS,
+        ErrorCode.INVALID_PARTITIONS,
+        ErrorCode.INVALID_REPLICATION_FACTOR,
+        ErrorCode.INVALID_REPLICA_ASSIGNMENT,
+        ErrorCode.INVALID_CONFIG,
+        ErrorCode.INVALID_REQUEST,
+        ErrorCode.POLICY_VIOLATION,
+    }
+)
 
 
 class Applier:
@@ -87,7 +96,7 @@ class Applier:
                 if reached_limit(error.args[0].str()) in new_limits:
                     continue  # the plan changes that limit first, and the planner has checked its new value
                 problems.append(f"topic {part[0].key.name}: {error.args[0].str()}")
-                if error.args[0].code() == _INVALID_REPLICATION_FACTOR:
+                if error.args[0].code() == ErrorCode.INVALID_REPLICATION_FACTOR:
                     problems[-1] += " For a smaller cluster, --replicas-max gives topics fewer replicas"
         if any(change.key.kind == ACL and change.sign == CREATE for change in changes) and not self._has_authorizer():
             problems.append(

@@ -17,6 +17,7 @@ from moldau.client.errors import raise_for_error
 from moldau.client.model import PartitionKey
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import ErrorCode
 from moldau.core.base.options import INT_MAX
 from moldau.core.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
@@ -31,7 +32,6 @@ from moldau.core.protocol.messages.list_partition_reassignments import (
 
 Targets = Mapping[PartitionKey, Sequence[int] | None]  # None: cancel the reassignment
 
-NOT_IN_PROGRESS = 85
 MOLDAU_CONFIG_PREFIX = "moldau."  # configs that only Moldau's brokers support
 
 
@@ -108,7 +108,8 @@ def reassign(connection: Connection, targets: Targets) -> None:
     for topic in response.responses:
         for part_response in topic.partitions:
             done = targets.get((topic.name, part_response.partition_index)) is None
-            if not (done and part_response.error_code == NOT_IN_PROGRESS):  # it finished before the cancellation
+            # A reassignment may have finished before its cancellation.
+            if not (done and part_response.error_code == ErrorCode.NO_REASSIGNMENT_IN_PROGRESS):
                 text = part_response.error_message or "it cannot be reassigned"
                 raise_for_error(part_response.error_code, f"{topic.name}-{part_response.partition_index}: {text}")
 

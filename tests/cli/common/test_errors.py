@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from confluent_kafka import KafkaError, KafkaException
 
-from moldau.cli.common.errors import CliError, Exit, describe_error, kafka_error, needs_diagnosis
+from moldau.cli.common.errors import CliError, Exit, describe_error, needs_diagnosis
 from moldau.client.errors import (
     AdvertisedUnreachable,
     AdvertisedUntrusted,
@@ -17,6 +17,7 @@ from moldau.client.errors import (
     ServerUnresponsive,
     TlsFailed,
     Unreachable,
+    kafka_error,
 )
 from moldau.core.base.errors import ErrorCode, InvariantBroken
 from moldau.core.base.errors import KafkaError as Refused
