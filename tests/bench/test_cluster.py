@@ -47,7 +47,7 @@ def test_memory_and_cpu_are_those_of_all_nodes(side: ClusterSide) -> None:
 
 
 @pytest.mark.parametrize("row", ONE_OF_EACH_KIND, ids=lambda row: row.name)
-def test_a_row_gives_its_figures(side: ClusterSide, row: Row) -> None:
+def test_each_kind_of_row_measures_all_its_figures(side: ClusterSide, row: Row) -> None:
     row.warm_up(side, MOMENT)
     got = row.measure(side, MOMENT, 0)
     assert set(got.values) == set(row.figures)

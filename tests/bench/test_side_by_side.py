@@ -15,7 +15,9 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("name", ["moldau", "peer"])
-def test_it_gives_its_figures(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+def test_the_row_measures_all_its_figures_on_both_sides(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
     row, side = TwoBrokers(), Side("moldau", tmp_path / "side")
     side.name = name
     processes = []

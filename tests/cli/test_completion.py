@@ -12,7 +12,7 @@ from moldau.cli.main import run
 
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
-def test_a_script_for_each_shell(shell: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_each_shell_gets_a_completion_script(shell: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["completion", shell]) == Exit.OK
     assert "_MOLDAU_COMPLETE" in capsys.readouterr().out
 

@@ -24,7 +24,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def test_from_birth_to_death(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_profile_is_created_used_and_deleted(capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["profile", "create", "dev", "-b", "a:1"]) == Exit.OK
     assert run(["profile", "create", "prod", "-b", "b:1", "-X", "sasl.password=secret", "-X", "x=y"]) == Exit.OK
     assert run(["profile", "create", "dev", "-b", "c:1"]) == Exit.ERROR
@@ -77,7 +77,7 @@ def connected(monkeypatch: pytest.MonkeyPatch) -> list[Connection]:
     return seen
 
 
-def test_which_cluster_a_command_talks_to(connected: list[Connection], home: Path) -> None:
+def test_flags_and_profiles_choose_the_cluster(connected: list[Connection], home: Path) -> None:
     (home / "client.properties").write_text("client.id=file\n")
     run(["profile", "create", "dev", "-b", "a:1", "-X", "client.id=me"])
     run(["profile", "create", "prod", "-b", "b:1", "--command-config", "client.properties"])

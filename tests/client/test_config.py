@@ -16,7 +16,7 @@ from tests.support.brokers.in_process import InProcessBroker
 OAUTH = {"sasl.mechanism": "OAUTHBEARER", "sasl.oauthbearer.token.endpoint.url": "https://login/token"}
 
 
-def test_precedence_of_the_address() -> None:
+def test_the_flag_overrides_the_file_and_the_file_the_default() -> None:
     file = "bootstrap.servers=file:1\nclient.id=mine"
     assert Connection.build("flag:1", "default:1", file).bootstrap == "flag:1"
     assert Connection.build(None, "default:1", file).bootstrap == "file:1"
@@ -119,7 +119,7 @@ def test_an_address_is_split_into_host_and_port(text: str, address: tuple[str, i
 
 
 @pytest.mark.parametrize("text", ["", ":1", "99999", "host:", "host:x", "host:99999", "host:²", "\udcff:1", "x" * 300])
-def test_what_is_no_address(text: str) -> None:
+def test_an_invalid_address_is_rejected(text: str) -> None:
     with pytest.raises(Unreachable, match="is not HOST:PORT"):
         split_address(text)
 
@@ -184,7 +184,7 @@ def refusal(connection: Connection) -> str:
     )
 
 
-def test_why_a_server_that_listens_lets_nobody_in(tmp_path: Path) -> None:
+def test_a_protocol_mismatch_is_named_as_the_connection_error(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         tls = Connection.build(address, "", "", {"security.protocol": "SSL"})
@@ -195,7 +195,7 @@ def test_why_a_server_that_listens_lets_nobody_in(tmp_path: Path) -> None:
         assert Connection.build(address, "").first_connection_error() is None
 
 
-def test_an_advertised_address_that_cannot_be_reached(tmp_path: Path) -> None:
+def test_an_unreachable_advertised_address_is_named(tmp_path: Path) -> None:
     nowhere = {"listeners": "PLAINTEXT://127.0.0.1:0", "advertised.listeners": "PLAINTEXT://127.0.0.1:1"}
     with InProcessBroker(tmp_path, nowhere) as broker:
         why = refusal(Connection.build(f"127.0.0.1:{broker.port}", ""))

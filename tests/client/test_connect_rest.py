@@ -54,14 +54,14 @@ def test_the_status_has_the_tasks_and_config_of_a_connector(client: ConnectClien
     assert found.tasks == (TaskStatus(0, "RUNNING", "w:1"), TaskStatus(1, "FAILED", "w:1", TRACE))
 
 
-def test_answers_without_a_body_and_refusals(client: ConnectClient) -> None:
+def test_an_empty_response_succeeds_and_an_error_status_is_raised(client: ConnectClient) -> None:
     client.pause("a b/c")
     with pytest.raises(ConnectRejected, match="momentarily") as refused:
         client.resume("a b/c")
     assert refused.value.status == 409
 
 
-def test_ends_that_are_no_worker(client: ConnectClient) -> None:
+def test_a_server_that_is_not_a_worker_raises_unreachable(client: ConnectClient) -> None:
     with pytest.raises(ConnectUnreachable, match="not a Connect worker: HTTP 502"):
         client.plugins()
     with pytest.raises(ConnectUnreachable, match=r"reach Connect at http://127\.0\.0\.1:1: Connection refused"):
@@ -69,7 +69,7 @@ def test_ends_that_are_no_worker(client: ConnectClient) -> None:
 
 
 @pytest.mark.parametrize("url", ["ftp://a", "http://", "http://a:b", "http://a/?x=1"])
-def test_what_is_no_address(url: str) -> None:
+def test_an_invalid_worker_url_is_rejected(url: str) -> None:
     with pytest.raises(ConfigError, match="address of Connect"):
         ConnectClient(url)
 

@@ -69,7 +69,7 @@ def test_what_is_not_secret_stays(name: str, value: str) -> None:
 
 
 @pytest.mark.parametrize("template", EMBEDDED)
-def test_any_password_inside_a_value(template: str) -> None:
+def test_a_password_inside_a_value_is_hidden_and_restored(template: str) -> None:
     chance = random.Random(template)
     shown = template.replace("SECRET", "[hidden]")
     assert hide_value("url", shown) == shown
@@ -82,7 +82,7 @@ def test_any_password_inside_a_value(template: str) -> None:
 
 
 @pytest.mark.parametrize("password", ["a@b", "a/b", "a?b", "a#b", "a:b", "a b", "a@b/c", "1234"])
-def test_a_password_that_was_not_escaped(password: str) -> None:
+def test_an_unescaped_password_in_a_url_is_hidden(password: str) -> None:
     assert hide_value("url", f"postgresql://u:{password}@db/shop") == "postgresql://u:[hidden]@db/shop"
 
 

@@ -85,7 +85,9 @@ def test_invalid_arguments_fail_without_changing_the_topic(
     assert cluster.orders == []
 
 
-def test_partitions_without_a_leader(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_leaderless_partition_shows_no_offsets_and_cannot_be_trimmed(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str]
+) -> None:
     cluster.leaderless = {("a", 0)}
     assert run(["topic", "offsets", "a", "--at", "1000"]) == Exit.OK
     assert [line.split() for line in capsys.readouterr().out.splitlines()[1:]] == [

@@ -44,7 +44,9 @@ def test_create_passes_its_options_or_the_broker_defaults(
     assert cluster.orders[-1] == ("create", "d", -1, -1, {}, False)
 
 
-def test_create_what_is_there(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_creating_an_existing_topic_fails_unless_if_not_exists_is_given(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(["topic", "create", "a"]) == Exit.ERROR
     assert "already exists" in capsys.readouterr().err
     assert run(["topic", "create", "a", "--if-not-exists", "--output", "name"]) == Exit.OK
@@ -91,7 +93,7 @@ def test_delete_needs_a_yes(cluster: FakeCluster, capsys: pytest.CaptureFixture[
 
 
 @pytest.mark.parametrize("command", ["describe", "delete"])
-def test_what_is_not_there(command: str, cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_missing_topic_is_not_found(command: str, cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["topic", command, "nope"]) == Exit.NOT_FOUND
     assert capsys.readouterr().err.startswith("error: topic nope does not exist\nhint: ")
 

@@ -64,7 +64,9 @@ def test_a_place_that_is_taken_or_full_is_named(tmp_path: Path, capsys: pytest.C
     assert sorted(path.name for path in tmp_path.iterdir()) == ["data", "full.tar", "monday", "monday.tar"]
 
 
-def test_what_cannot_be_is_said(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_backups_and_restores_fail_and_leave_no_files(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     data = ["--data-dir", f"{tmp_path}/none"]
     assert run(["backup", f"{tmp_path}/a.tar", *data, "--previous", "x"]) == Exit.USAGE
     assert run(["backup", f"{tmp_path}/a.tar", *data]) == Exit.ERROR

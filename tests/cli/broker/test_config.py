@@ -91,7 +91,7 @@ def test_secrets_that_only_the_running_unit_has_are_not_missed(
     assert "is there only while its unit runs" in capsys.readouterr().err
 
 
-def test_what_cannot_be_together_is_wrong_too(capsys: pytest.CaptureFixture[str]) -> None:
+def test_validate_rejects_conflicting_settings(capsys: pytest.CaptureFixture[str]) -> None:
     wrong = ["-X", "listeners=CONTROLLER://:1", "-X", "controller.listener.names=CONTROLLER"]
     assert run(["config", "validate", "--no-environment", *wrong]) == Exit.CHECK_FAILED
     assert "at least one listener is needed" in capsys.readouterr().err
@@ -127,7 +127,7 @@ def test_migrate_reports_a_verdict_for_each_setting(server: str, capsys: pytest.
     assert rows["log.dirs"] == "acted on"
 
 
-def test_migrate_fails_for_what_cannot_be(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_migrate_fails_for_an_invalid_value(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     path = tmp_path / "server.properties"
     path.write_text("log.segment.bytes=1\n")
     assert run(["config", "migrate", str(path)]) == Exit.CHECK_FAILED

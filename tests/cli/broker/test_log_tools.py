@@ -37,7 +37,7 @@ def shown(capsys: pytest.CaptureFixture[str]) -> list[dict[str, object]]:
     return rows
 
 
-def test_dump_batches_and_records(partition: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_dump_prints_batches_and_records(partition: Path, capsys: pytest.CaptureFixture[str]) -> None:
     segment = str(partition / f"{0:020d}.log")
     assert run(["log", "dump", segment, "--output", "json"]) == Exit.OK
     assert [(row["base_offset"], row["count"], row["codec"], row["intact"]) for row in shown(capsys)] == [
@@ -47,7 +47,9 @@ def test_dump_batches_and_records(partition: Path, capsys: pytest.CaptureFixture
     assert shown(capsys)[2] == {"offset": 2, "timestamp": 1002, "key": "k", "value": "v2", "headers": {"h": "1"}}
 
 
-def test_records_of_a_topic_as_produce_takes_them(partition: Path, capfdbinary: pytest.CaptureFixture[bytes]) -> None:
+def test_records_are_printed_in_the_form_that_produce_reads(
+    partition: Path, capfdbinary: pytest.CaptureFixture[bytes]
+) -> None:
     assert run(["log", "records", "orders", str(partition.parent)]) == Exit.OK
     lines = [json.loads(line) for line in capfdbinary.readouterr().out.splitlines()]
     assert lines[1] == {
@@ -66,7 +68,7 @@ def test_records_of_a_topic_as_produce_takes_them(partition: Path, capfdbinary: 
     assert run(["log", "records", "others", str(partition.parent)]) == Exit.ERROR
 
 
-def test_dump_of_the_small_files(partition: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_dump_prints_checkpoint_and_snapshot_files(partition: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["log", "dump", str(partition / "leader-epoch-checkpoint"), "--output", "json"]) == Exit.OK
     assert shown(capsys)[1] == {"epoch": "4", "start_offset": "2"}
     checkpoint = str(partition.parent / "recovery-point-offset-checkpoint")
@@ -96,7 +98,7 @@ def test_verify_finds_a_torn_batch_and_repair_truncates_it(partition: Path, caps
     assert run(["log", "verify", str(partition)]) == Exit.OK
 
 
-def test_repair_of_two_partitions_in_one_log_directory(partition: Path) -> None:
+def test_repair_fixes_every_partition_of_a_log_directory(partition: Path) -> None:
     (partition.parent / "meta.properties").write_text("version=1")
     other = partition.parent / "bills-0"
     shutil.copytree(partition, other)

@@ -41,7 +41,7 @@ def test_flags_become_settings(started: list[Mapping[str, str]]) -> None:
     ]
 
 
-def test_without_anything_it_has_a_place(started: list[Mapping[str, str]]) -> None:
+def test_serve_uses_the_default_data_directory(started: list[Mapping[str, str]]) -> None:
     assert run(["serve"]) == Exit.OK
     assert started == [{"log.dirs": default_data_dir()}]
 

@@ -38,7 +38,7 @@ def test_the_first_user_comes_with_a_new_directory_only(tmp_path: Path, capsys: 
     assert "moldau user create" in capsys.readouterr().err
 
 
-def test_directories_that_are_nobodys(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_info_reports_a_broken_or_missing_directory(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "meta.properties").write_text("version=1\n")
     assert run(["storage", "info", "--data-dir", str(tmp_path), "--output", "json"]) == Exit.NOT_FOUND
     assert "does not hold" in json.loads(capsys.readouterr().out)[0]["state"]

@@ -11,7 +11,9 @@ from tests.support.brokers.in_process import InProcessBroker
 from tests.support.cli.commands import Commands
 
 
-def test_files_secrets_and_mistakes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_alter_reads_a_file_hides_secrets_and_rejects_bad_arguments(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     file = tmp_path / "new.properties"
     file.write_text("log.retention.ms=7000000\r\nmy.plugin.password=hunter2\r\n", encoding="utf-16")
     with InProcessBroker(tmp_path / "data") as broker:

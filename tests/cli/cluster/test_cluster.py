@@ -164,7 +164,7 @@ def test_only_a_broker_that_is_away_is_forgotten(
     assert forgotten == [7]
 
 
-def test_what_our_own_codec_asks(
+def test_log_dirs_quorum_and_apis_are_printed(
     cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(log_dirs, "log_directories", lambda _: [LogDirDescription(1, "/d", 0, 2, 300, 1000, 700)])

@@ -166,7 +166,7 @@ def test_the_controllers_that_stay_can_decide(
     assert "the other one would lose its majority" in capsys.readouterr().err
 
 
-def test_a_node_that_nobody_knows(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_unknown_node_cannot_leave(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["cluster", "leave", "7", "--yes"]) == Exit.NOT_FOUND
     assert "node 7 was not found" in capsys.readouterr().err
 

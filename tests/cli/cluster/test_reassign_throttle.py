@@ -25,7 +25,7 @@ def test_rates_are_parsed_with_decimal_and_binary_units(text: str, rate: int) ->
 
 
 @pytest.mark.parametrize("text", ["", "0", "0.1", "-1", "nan", "10Mb", "10Mbit", "1,5M", "9" * 19, "9" * 5000])
-def test_what_is_no_rate(text: str) -> None:
+def test_an_invalid_rate_is_rejected(text: str) -> None:
     with pytest.raises(click.BadParameter, match="not a rate"):
         RATE.convert(text, None, None)
 

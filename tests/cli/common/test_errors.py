@@ -70,7 +70,7 @@ def test_a_pattern_instead_of_a_topic_has_a_way_out() -> None:
     assert "patterns are not supported" in (shown.hint or "")
 
 
-def test_errors_of_the_client_layer() -> None:
+def test_client_errors_get_their_exit_codes_and_hints() -> None:
     missing, silent = describe_error(NotFound("topic x is not there")), describe_error(Unreachable("nobody"))
     assert missing is not None
     assert missing.code is Exit.NOT_FOUND
@@ -126,7 +126,7 @@ def test_bugs_are_not_described() -> None:
     assert kafka_error(KafkaException("only text")) == (1, "only text")
 
 
-def test_bytes_that_are_no_text() -> None:
+def test_an_encoding_error_is_a_usage_error() -> None:
     with pytest.raises(UnicodeEncodeError) as error:
         "a\udcff".encode()
     shown = describe_error(error.value)
@@ -134,6 +134,6 @@ def test_bytes_that_are_no_text() -> None:
     assert (shown.code, shown.message) == (Exit.USAGE, r"'a\udcff' is not UTF-8 text")
 
 
-def test_a_described_error_is_itself() -> None:
+def test_a_cli_error_is_returned_unchanged() -> None:
     error = CliError("x")
     assert describe_error(error) is error

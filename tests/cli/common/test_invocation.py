@@ -34,7 +34,7 @@ def environment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         ("/usr/bin/pytest", "moldau"),
     ],
 )
-def test_an_environment_that_is_not_active(
+def test_hints_use_the_typed_command_in_an_inactive_environment(
     environment: Path, monkeypatch: pytest.MonkeyPatch, typed: str, said: str
 ) -> None:
     monkeypatch.setattr(sys, "argv", [typed])
@@ -54,7 +54,7 @@ def test_an_active_environment_is_not_active_in_a_new_terminal(
     assert activation_command().startswith("source ")
 
 
-def test_a_command_that_every_terminal_knows(
+def test_a_command_on_the_path_needs_no_prefix_or_activation(
     environment: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As pipx and `uv tool` install it: a link from a folder of the path."""

@@ -11,7 +11,7 @@ from moldau.core.server.process.systemd_notify import READY, SystemdNotifier
 
 
 @pytest.mark.parametrize("system", ["linux", "darwin"])
-def test_messages_in_their_order(system: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_notifications_are_received_in_order(system: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "platform", system)
     with NotifyListener() as manager:
         child = SystemdNotifier(manager.address)

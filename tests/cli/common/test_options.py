@@ -43,7 +43,7 @@ def test_client_settings_come_from_flags_over_a_file(tmp_path: Path) -> None:
     assert said("--command-config", str(file), "-X", "linger.ms=2") == "file:3 table 10.0 2\n"
 
 
-def test_a_settings_file_as_people_save_it(tmp_path: Path) -> None:
+def test_a_command_config_is_read_in_any_encoding(tmp_path: Path) -> None:
     file = tmp_path / "client.properties"
     for form, content in saved("bootstrap.servers=file:3\nlinger.ms=1\n").items():
         file.write_bytes(content)

@@ -42,7 +42,7 @@ def test_any_text_in_a_profile_is_read_back_unchanged(
     assert profile_files.read(path) == held
 
 
-def test_a_file_as_people_save_it(home: Path) -> None:
+def test_a_profile_file_is_read_in_any_encoding(home: Path) -> None:
     project = home / ".moldau.toml"
     for form, content in saved('current = "é"\n[profile."é"]\nbootstrap = "a:1"\n').items():
         project.write_bytes(content)
@@ -76,7 +76,7 @@ def test_the_profile_is_empty_without_any_configuration(home: Path) -> None:
     "text",
     ["current = 5", "x = 1", "[profile]\na = 1", "[profile.a]\nport = 1", "[profile.a]\nbootstrap = 1", "[", "\xff"],
 )
-def test_files_that_are_refused(home: Path, text: str) -> None:
+def test_an_invalid_profile_file_is_rejected_by_name(home: Path, text: str) -> None:
     path = home / "config.toml"
     path.write_text(text, encoding="latin-1")
     with pytest.raises(ConfigError, match=r"config\.toml"):

@@ -57,7 +57,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     return made
 
 
-def test_produce_into_a_topic_of_its_own(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_produce_creates_and_deletes_its_own_topic(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["bench", "produce", "-n", "2500", "-s", "10", "--output", "json"]) == Exit.OK
     shown = json.loads(capsys.readouterr().out)
     assert (shown["records"], shown["failed"], shown["max_ms"]) == (2500, 0, 2.0)

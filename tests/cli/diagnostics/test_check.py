@@ -44,7 +44,7 @@ def http(status: str, body: str) -> bytes:
     return f"HTTP/1.1 {status}\r\nContent-Type: application/json\r\n\r\n{body}".encode()
 
 
-def test_a_broker_that_is_ready(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_ready_broker_passes_the_check(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with InProcessBroker(tmp_path, {"moldau.metrics.listener": "0.0.0.0:0"}) as broker:
         endpoint = broker.broker.monitoring.endpoint
         assert endpoint is not None
@@ -54,7 +54,9 @@ def test_a_broker_that_is_ready(tmp_path: Path, capsys: pytest.CaptureFixture[st
         assert json.loads(capsys.readouterr().out)["ready"] is True
 
 
-def test_a_broker_that_is_not(answering: Callable[[bytes], str], capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_broker_that_is_not_ready_fails_with_the_reason(
+    answering: Callable[[bytes], str], capsys: pytest.CaptureFixture[str]
+) -> None:
     address = answering(http("503 Service Unavailable", json.dumps(NOT_READY)))
     assert run(["check", address]) == Exit.CHECK_FAILED
     said = capsys.readouterr()

@@ -37,7 +37,7 @@ def test_the_machine_and_the_cluster_are_checked_by_default(capsys: pytest.Captu
     ]
 
 
-def test_one_of_them_and_how_strict() -> None:
+def test_flags_select_the_checks_and_strict_fails_on_warnings() -> None:
     assert run(["doctor", "--machine-only"]) == Exit.OK
     assert run(["doctor", "--machine-only", "--strict"]) == Exit.CHECK_FAILED
     assert run(["doctor", "--cluster-only", "--strict"]) == Exit.OK

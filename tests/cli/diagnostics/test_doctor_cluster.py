@@ -45,7 +45,7 @@ def test_a_closed_port_fails_the_bootstrap_check() -> None:
     assert (found.check, found.status) == ("bootstrap", CheckStatus.FAIL)
 
 
-def test_something_listens_that_is_no_kafka() -> None:
+def test_a_listener_that_is_not_kafka_fails_the_metadata_check() -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         bootstrap, metadata = cluster(connection(listener.getsockname()[1]), write=False)
     assert bootstrap.status is CheckStatus.OK
@@ -83,7 +83,7 @@ def test_an_unusable_advertised_address_gets_a_hint(host: str, bootstrap: str, s
     assert found.found.startswith(f"broker 1 at {host}:9092")
 
 
-def test_a_certificate_without_the_advertised_address(tmp_path: Path) -> None:
+def test_a_certificate_without_the_advertised_address_fails_with_a_hint(tmp_path: Path) -> None:
     site = Site(tmp_path / "certs", hosts=["localhost"])
     tls = {"security.protocol": "SSL", "ssl.ca.location": site.ca}
     with InProcessBroker(tmp_path / "data", site.settings()) as broker:
@@ -94,7 +94,7 @@ def test_a_certificate_without_the_advertised_address(tmp_path: Path) -> None:
     assert "certificate" in advertised.hint
 
 
-def test_a_login_that_is_refused(tmp_path: Path) -> None:
+def test_a_wrong_password_fails_the_login_check(tmp_path: Path) -> None:
     settings = {
         "listeners": "SASL_PLAINTEXT://127.0.0.1:0",
         "sasl.enabled.mechanisms": "PLAIN",
@@ -109,7 +109,7 @@ def test_a_login_that_is_refused(tmp_path: Path) -> None:
     assert (refused.check, refused.status) == ("login", CheckStatus.FAIL)
 
 
-def test_a_disk_that_is_full(tmp_path: Path) -> None:
+def test_a_full_disk_fails_the_log_directory_check(tmp_path: Path) -> None:
     disk = FullDisk()
     with InProcessBroker(tmp_path, files=disk) as broker:
         assert log_dirs(connection(broker.port)).status is CheckStatus.OK
@@ -148,7 +148,7 @@ def test_one_replica_is_a_warning_only_in_a_cluster() -> None:
     assert list(doctor_cluster.single_replicas(topics, 1)) == []
 
 
-def test_compaction_that_waits_for_a_replica() -> None:
+def test_compaction_that_waits_for_a_replica_is_a_warning() -> None:
     topics = {"table": topic((1, [1, 2], [1])), "events": topic((1, [1, 3], [1])), "fine": topic((1, [1], [1]))}
     lagging = doctor_cluster.out_of_sync(topics)
     assert lagging == {"table": {2}, "events": {3}}

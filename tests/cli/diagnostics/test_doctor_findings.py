@@ -22,7 +22,7 @@ BROKEN = CheckResult("clock", CheckStatus.FAIL, "stopped", "wind it up")
         ([FINE, BROKEN], False, Exit.CHECK_FAILED),
     ],
 )
-def test_what_they_come_to(findings: list[CheckResult], strict: bool, code: Exit) -> None:
+def test_the_exit_code_follows_the_findings_and_strict(findings: list[CheckResult], strict: bool, code: Exit) -> None:
     assert exit_code(findings, strict=strict) == code
 
 

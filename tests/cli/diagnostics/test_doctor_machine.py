@@ -36,11 +36,13 @@ def test_this_machine_has_every_check(tmp_path: Path) -> None:
         ("/opt/homebrew", "", "darwin", CheckStatus.OK),
     ],
 )
-def test_a_python_without_optimisations(base: str, arguments: str, system: str, status: CheckStatus) -> None:
+def test_a_python_without_optimisations_is_reported(
+    base: str, arguments: str, system: str, status: CheckStatus
+) -> None:
     assert machine.python(base, arguments, system).status is status
 
 
-def test_libraries_that_are_missing_or_slow(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_and_slow_libraries_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     assert machine.event_loop().status is CheckStatus.OK
     monkeypatch.setitem(sys.modules, "uvloop", None)
     assert machine.event_loop().hint == "pip install uvloop"
@@ -102,14 +104,16 @@ def test_free_space_and_sync_time_are_graded() -> None:
     ]
 
 
-def test_a_directory_that_may_not_be_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unwritable_directory_is_a_warning_and_is_not_measured(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(os, "access", lambda *_: False)
     found = {each.check: each for each in machine.disk(tmp_path)}
     assert found["data directory"].status is CheckStatus.WARN
     assert "sync" not in found
 
 
-def test_a_disk_that_fails(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_disk_error_fails_the_sync_check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def broken(_place: Path) -> float:
         raise OSError(5, "Input/output error")
 
@@ -132,7 +136,7 @@ def test_tmpfs_and_nfs_are_warnings(kind: str, status: CheckStatus) -> None:
     assert machine.file_system(Path("/data"), kind).status is status
 
 
-def test_the_sync_method_and_its_reason() -> None:
+def test_the_sync_method_is_reported_with_its_reason() -> None:
     assert machine.sync_method("xfs", kernel_reports=True).found.startswith("syncfs for more than one dirty file")
     found = machine.sync_method("overlay", kernel_reports=True).found
     assert found.startswith("fdatasync of each file")

@@ -17,7 +17,7 @@ def record(key: str, text: bytes, at: int = 0) -> LineRecord:
     return key, text, position_header(f"1-{key}-1-0", at, at + len(text) + 1), 60_000
 
 
-def test_counts_by_source_severity_and_minute() -> None:
+def test_lines_are_counted_by_source_severity_and_minute() -> None:
     state = LineCounts()
     state.count(0, 0, record("a", b"2026-11-24T14:49:00Z ERROR x"))
     state.count(0, 1, record("a", b"2026-11-24T14:49:59Z ERROR x"))

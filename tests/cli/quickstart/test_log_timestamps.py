@@ -68,7 +68,7 @@ def utc(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
         (b"1795532941.243    184 10.0.0.1 TCP_MISS/200 1 GET http://x", "2026-11-24T15:09"),  # squid
     ],
 )
-def test_a_line_that_names_its_time(line: bytes, minute: str) -> None:
+def test_a_line_counts_in_the_minute_of_its_own_timestamp(line: bytes, minute: str) -> None:
     assert datetime.fromtimestamp(minute_of(line, ARRIVAL) * 60, UTC).strftime("%Y-%m-%dT%H:%M") == minute
 
 

@@ -79,7 +79,9 @@ def once(capsys: pytest.CaptureFixture[str], *arguments: str) -> dict[str, Any]:
     return summary
 
 
-def test_only_the_given_paths(brokers: list[FakeBroker], tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_only_the_given_paths_are_read(
+    brokers: list[FakeBroker], tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     log, folder = tmp_path / "a.log", tmp_path / "folder"
     folder.mkdir()
     log.write_text("ERROR one\ntwo\n")
@@ -187,7 +189,7 @@ def test_a_last_line_without_a_newline_is_counted_once(
     assert once(capsys, *arguments)["sources"][str(log)]["severities"] == {"warning": 1}
 
 
-def test_without_paths_the_log_folder_and_the_brokers_own_log(
+def test_by_default_the_system_logs_and_the_broker_log_are_read(
     brokers: list[FakeBroker], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "var-log").mkdir()
@@ -199,7 +201,9 @@ def test_without_paths_the_log_folder_and_the_brokers_own_log(
     }
 
 
-def test_the_sum_in_words(brokers: list[FakeBroker], tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_summary_shows_counts_and_next_steps(
+    brokers: list[FakeBroker], tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     log = tmp_path / "a.log"
     log.write_text("ERROR one\ntwo\n")
     assert run(["quickstart", "--data-dir", str(tmp_path / "data"), str(log)]) == Exit.OK

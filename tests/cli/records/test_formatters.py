@@ -43,7 +43,7 @@ def test_null_prints_as_nothing_and_has_length_minus_one() -> None:
 
 
 @pytest.mark.parametrize("form", ["%", "%q", "\\", r"\q", r"\x4", r"\xzz", "%v %"])
-def test_what_is_not_in_the_language(form: str) -> None:
+def test_an_invalid_format_is_rejected(form: str) -> None:
     with pytest.raises(ValueError, match="format"):
         compile_format(form)
 
@@ -91,7 +91,7 @@ def test_the_json_sink_writes_one_array_for_any_batching(batches: list[int]) -> 
     assert [item["value"] for item in json.loads(out.getvalue())] == ["x"] * sum(batches)
 
 
-def test_sink_one_object_a_line() -> None:
+def test_the_ndjson_sink_writes_one_object_per_line() -> None:
     out = io.BytesIO()
     sink = JsonSink(out, as_list=False)
     sink.write([FakeMessage(value=b"a"), FakeMessage(value=b"b\n")])

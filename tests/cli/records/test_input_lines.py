@@ -29,7 +29,7 @@ def all_lines(descriptor: int) -> list[bytes]:
 
 
 @given(st.lists(st.binary(max_size=20).map(lambda text: b"x" + text.replace(b"\n", b"") + b"x"), max_size=20))
-def test_lines_of_a_pipe(lines: list[bytes]) -> None:
+def test_all_lines_of_a_pipe_are_read(lines: list[bytes]) -> None:
     reader, writer = os.pipe()
     os.write(writer, b"\n".join(lines))
     os.close(writer)

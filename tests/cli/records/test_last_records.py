@@ -58,7 +58,7 @@ def test_there_are_as_many_as_asked_for(partitions: list[str], count: int, longe
         assert offsets[start:].count("r") == min(count, offsets.count("r"))
 
 
-def test_a_log_that_does_not_begin_at_0() -> None:
+def test_the_start_offset_is_found_in_a_log_that_does_not_begin_at_zero() -> None:
     held = log("rrrr")
     held.lows[0] = 100
     for number, message in enumerate(held.partitions[0]):

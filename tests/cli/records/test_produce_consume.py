@@ -92,7 +92,9 @@ def test_consume_prints_values(held: FakeConnection, capsysbinary: pytest.Captur
     assert capsysbinary.readouterr().out == b"a\nb\n\xff\n"
 
 
-def test_consume_with_a_format(held: FakeConnection, capsysbinary: pytest.CaptureFixture[bytes]) -> None:
+def test_consume_prints_records_in_the_given_format(
+    held: FakeConnection, capsysbinary: pytest.CaptureFixture[bytes]
+) -> None:
     assert run(["consume", "topic", "-o", "start", "--exit", "-f", r"%p-%o %h %v\n", "-p", "0"]) == Exit.OK
     assert capsysbinary.readouterr().out == b"0-0 h=1 a\n0-1  b\n"
 

@@ -50,7 +50,7 @@ def test_a_record_must_match_the_key_value_and_header_filters(
     assert keep(RECORD) is passes
 
 
-def test_no_filter_at_all() -> None:
+def test_no_filters_compile_to_none() -> None:
     assert compile_filters([], [], []) is None
 
 

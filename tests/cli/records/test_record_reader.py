@@ -215,7 +215,7 @@ def test_a_group_begins_where_it_is_told_without_a_commit() -> None:
 @pytest.mark.parametrize(
     "given", [{"start": "5"}, {"start": "-5"}, {"start": "@5"}, {"partitions": (0,)}, {"group": ""}]
 )
-def test_what_a_group_cannot_do(given: dict[str, Any]) -> None:
+def test_a_group_rejects_explicit_offsets_and_partitions(given: dict[str, Any]) -> None:
     with pytest.raises(CliError) as error:
         CliConsumer(
             fake_connection(topic(1)),

@@ -34,7 +34,7 @@ def test_invalid_arguments_are_usage_errors_with_a_reason(
 ACLS = "allow User:zoé read on topic t\ndeny User:* all on cluster\n"
 
 
-def test_a_file_as_people_save_it(
+def test_import_reads_a_file_or_pipe_in_any_encoding(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(acl, "acls", lambda _connection: [])
@@ -49,14 +49,14 @@ def test_a_file_as_people_save_it(
         assert capsys.readouterr().out == 2 * shown, form
 
 
-def test_a_file_that_is_no_text(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_import_rejects_a_file_that_is_not_text(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     file = tmp_path / "acls.txt"
     file.write_bytes(b"allow \xff")
     assert run(["acl", "import", str(file)]) == Exit.USAGE
     assert "not UTF-8 text" in capsys.readouterr().err
 
 
-def test_a_file_with_a_wrong_line(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_import_names_the_invalid_line(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     file = tmp_path / "acls"
     file.write_text("allow User:a read on topic t\nallow User:a\n")
     assert run(["acl", "import", str(file)]) == Exit.USAGE

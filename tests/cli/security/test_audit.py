@@ -28,14 +28,16 @@ def head(tmp_path: Path) -> str:
     return f"{journal.sequence}:{journal.chain}"
 
 
-def test_a_log_that_nobody_touched(tmp_path: Path, head: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_unchanged_log_verifies(tmp_path: Path, head: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["audit", "verify", str(tmp_path), "--expect", head]) == Exit.OK
     assert "as they were written" in capsys.readouterr().out
     assert run(["audit", "verify", *map(str, sorted(tmp_path.iterdir())), "--output", "json"]) == Exit.OK
     assert json.loads(capsys.readouterr().out)["head"] == head
 
 
-def test_a_log_that_somebody_touched(tmp_path: Path, head: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_changed_or_shortened_log_fails_verification(
+    tmp_path: Path, head: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     first = min(tmp_path.iterdir())
     first.write_bytes(first.read_bytes().replace(b"administration", b"Administration"))
     assert run(["audit", "verify", str(tmp_path)]) == Exit.CHECK_FAILED
@@ -44,7 +46,9 @@ def test_a_log_that_somebody_touched(tmp_path: Path, head: str, capsys: pytest.C
     assert run(["audit", "verify", str(tmp_path), "--expect", head]) == Exit.CHECK_FAILED
 
 
-def test_what_is_no_log(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_missing_log_or_a_malformed_expectation_is_rejected(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(["audit", "verify", str(tmp_path)]) == Exit.NOT_FOUND
     assert run(["audit", "verify", str(tmp_path), "--expect", "5"]) == Exit.USAGE
     assert "is not SEQUENCE:HASH" in capsys.readouterr().err

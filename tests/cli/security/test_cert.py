@@ -18,7 +18,7 @@ def cert(directory: Path, *arguments: str) -> int:
     return run(["cert", *arguments, "--dir", str(directory)])
 
 
-def test_from_an_authority_to_a_renewed_certificate(tmp_path: Path) -> None:
+def test_a_ca_issues_and_renews_a_usable_certificate(tmp_path: Path) -> None:
     site = tmp_path / "site"
     assert cert(site, "ca") == Exit.OK
     assert cert(site, "issue", "broker", "--host", "localhost", "--host", "::1") == Exit.OK

@@ -19,7 +19,7 @@ from moldau.core.base.text import TextDecodeError
 from tests.support.text_encodings import saved
 
 
-def test_where_a_password_comes_from(
+def test_a_password_comes_from_a_file_or_stdin_or_is_generated(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "password").write_text("from a file\r\nnot this\n")
@@ -33,7 +33,7 @@ def test_where_a_password_comes_from(
         password_from("a", password_file="-", generate=False)
 
 
-def test_a_password_in_a_file_as_people_save_it(tmp_path: Path) -> None:
+def test_a_password_file_is_read_in_any_unicode_encoding(tmp_path: Path) -> None:
     file = tmp_path / "password"
     for form, content in saved("pässword\n").items():
         file.write_bytes(content)

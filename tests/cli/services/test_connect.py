@@ -24,7 +24,7 @@ def files(directory: Path, **more: str) -> list[str]:
     return [str(directory / "worker.properties"), str(directory / "source.json")]
 
 
-def test_through_topics_and_out_again(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_lines_travel_from_a_source_to_a_sink(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "in").write_text("a\nb\nc")
     sink = tmp_path / "sink.toml"
     lines = '[connectors.out]\n"connector.class" = "tests.support.apps.connectors:JsonLines"\ntopics = ["lines"]\n'
@@ -74,7 +74,7 @@ def test_every_connector_that_fails_is_named_with_its_reason(
     assert first.endswith(": ValueError: no such [hidden]")
 
 
-def test_an_address_that_is_taken(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_unusable_listener_ends_the_worker(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     worker, source = files(tmp_path)
     with socket.create_server(("127.0.0.1", 0)) as taken:
         Path(worker).write_text(f"listeners=http://127.0.0.1:{taken.getsockname()[1]}")

@@ -156,7 +156,7 @@ def test_a_long_number_keeps_its_digits(broker: str, capsys: pytest.CaptureFixtu
     assert asyncio.run(stored()) == [event.encode()]
 
 
-def test_streams_metadata_and_receipts(broker: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_streams_are_listed_with_metadata_and_receipts(broker: str, capsys: pytest.CaptureFixture[str]) -> None:
     def rows(*arguments: str) -> list[dict[str, object]]:
         shown = said(capsys, 0, *arguments, "--output", "ndjson", "-b", broker)[0]
         return [json.loads(line) for line in shown.splitlines()]

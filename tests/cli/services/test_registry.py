@@ -12,7 +12,7 @@ from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import refusing_port
 
 
-def test_an_address_that_is_taken(tmp_path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_port_in_use_ends_the_registry(tmp_path, capsys: pytest.CaptureFixture[str]) -> None:
     with InProcessBroker(tmp_path) as broker, socket.create_server(("127.0.0.1", 0)) as taken:
         listener = f"127.0.0.1:{taken.getsockname()[1]}"
         assert run(["registry", "-b", f"127.0.0.1:{broker.port}", "--listener", listener]) == Exit.ERROR

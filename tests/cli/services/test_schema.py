@@ -39,7 +39,7 @@ def url(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     api.close()
 
 
-def test_the_life_of_a_schema(url: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_schema_is_registered_read_and_deleted(url: str, capsys: pytest.CaptureFixture[str]) -> None:
     def said(*arguments: str, code: Exit = Exit.OK) -> str:
         assert run(["schema", *arguments]) == code, capsys.readouterr().err
         return capsys.readouterr().out
@@ -95,14 +95,16 @@ def test_invalid_arguments_and_an_unreachable_registry_have_their_exit_codes(
     assert "moldau registry` starts one" in capsys.readouterr().err
 
 
-def test_files_however_they_were_saved(url: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_encoding_of_a_file_does_not_change_its_schema(
+    url: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     (tmp_path / "windows.avsc").write_bytes(json.dumps(ORDER, indent=1).replace("\n", "\r\n").encode("utf-16"))
     assert run(["schema", "register", "s", "windows.avsc"]) == Exit.OK
     assert run(["schema", "register", "s", "order.avsc"]) == Exit.OK
     assert capsys.readouterr().out.count("version 1 has id 1") == 2
 
 
-def test_the_registry_of_a_profile(
+def test_the_registry_address_comes_from_the_profile(
     url: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.delenv("MOLDAU_REGISTRY")

@@ -58,7 +58,9 @@ def test_describe_prints_the_steps_of_a_program(capsys: pytest.CaptureFixture[st
         ("words_program:number", "is of type int, not App"),
     ],
 )
-def test_what_is_no_program(name: str, said: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_name_that_is_not_a_program_is_rejected_with_a_reason(
+    name: str, said: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(["streams", "describe", name]) != Exit.OK
     assert said in capsys.readouterr().err
 

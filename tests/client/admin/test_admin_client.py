@@ -83,7 +83,7 @@ def test_topics_are_sorted_and_have_their_partitions(fake: FakeAdmin, cluster: A
     assert found[0].replication_factor == 2
 
 
-def test_no_topics_at_all(fake: FakeAdmin, cluster: Admin) -> None:
+def test_an_empty_cluster_has_an_id_and_no_topics(fake: FakeAdmin, cluster: Admin) -> None:
     fake.give("list_topics", SimpleNamespace(topics={}, cluster_id="c"), SimpleNamespace(topics={}, cluster_id="c"))
     assert cluster.topics() == []
     assert cluster.id() == "c"
@@ -203,7 +203,7 @@ def test_a_group_is_described_with_its_members_and_assignments(fake: FakeAdmin, 
     assert found.members == (MemberDescription("m", "c", "/h", "i", (("t", 0), ("t", 1))),)
 
 
-def test_a_group_that_is_not_there(fake: FakeAdmin, cluster: Admin) -> None:
+def test_a_dead_or_unknown_group_is_not_found(fake: FakeAdmin, cluster: Admin) -> None:
     dead = {"g": done(group_answer(ConsumerGroupState.DEAD))}
     fake.give("describe_consumer_groups", dead, {"g": done(KafkaError.GROUP_ID_NOT_FOUND)}, {"g": done(30)})
     for _ in range(2):
@@ -219,7 +219,7 @@ def test_committed_omits_partitions_without_an_offset(fake: FakeAdmin, cluster: 
     assert cluster.committed("g") == {("t", 0): 5}
 
 
-def test_changes_of_a_topic(fake: FakeAdmin, cluster: Admin) -> None:
+def test_topic_changes_are_passed_to_the_client(fake: FakeAdmin, cluster: Admin) -> None:
     resource = admin_client.ConfigResource(admin_client.ResourceType.TOPIC, "t")
     fake.give("incremental_alter_configs", {resource: done(None)})
     fake.give("create_partitions", {"t": done(None)})
@@ -250,7 +250,7 @@ def test_offsets_at_returns_minus_one_after_the_last_record(fake: FakeAdmin, clu
     assert cluster.offsets_at({}) == {}
 
 
-def test_commit_and_delete_a_group(fake: FakeAdmin, cluster: Admin) -> None:
+def test_commit_raises_partition_errors_and_delete_succeeds(fake: FakeAdmin, cluster: Admin) -> None:
     good = SimpleNamespace(error=None)
     bad = SimpleNamespace(error=KafkaError(25))
     fake.give(
@@ -293,7 +293,7 @@ def test_a_coordinator_that_cannot_come_is_not_waited_for(
         cluster.delete_group("g")
 
 
-def test_input_that_librdkafka_would_change_or_choke_on(shared_connection: Connection) -> None:
+def test_input_that_librdkafka_would_mangle_is_rejected(shared_connection: Connection) -> None:
     cluster = Admin(shared_connection)
     cluster.create_topic("kept", 1, 1, {})
     for change in (

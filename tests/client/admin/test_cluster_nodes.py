@@ -12,7 +12,7 @@ from moldau.core.base.errors import ErrorCode, KafkaError
 from tests.support.brokers.in_process import InProcessBroker
 
 
-def test_a_node_that_is_alone(tmp_path: Path) -> None:
+def test_a_single_node_is_its_own_broker_and_only_voter(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path, {"node.id": "5"}) as running:
         connection = Connection.build(f"127.0.0.1:{running.port}", "")
         found = nodes(connection)

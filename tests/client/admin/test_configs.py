@@ -36,7 +36,7 @@ def test_a_setting_is_changed_and_taken_back(brokers: BrokerPool) -> None:
         alter_broker_configs(brokers, node, {"log.dirs": "/elsewhere"})
 
 
-def test_topic_configs_and_their_defaults(brokers: BrokerPool, shared_connection: Connection) -> None:
+def test_topic_configs_are_described_altered_and_validated(brokers: BrokerPool, shared_connection: Connection) -> None:
     Admin(shared_connection).create_topic("configs", 1, 1, {"max.message.bytes": "1000"})
 
     def largest() -> ConfigDescription:

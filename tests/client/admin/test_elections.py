@@ -13,7 +13,7 @@ from moldau.core.base.errors import ErrorCode
 from tests.support.brokers.in_process import InProcessBroker
 
 
-def test_which_partitions_need_an_election() -> None:
+def test_a_partition_needs_an_election_without_its_preferred_or_any_leader() -> None:
     partitions = [PartitionInfo(0, leader, (1, 2), (1, 2)) for leader in (1, 2, -1)]
     assert [needs_election(each, {1, 2}, unclean=False) for each in partitions] == [False, True, True]
     assert [needs_election(each, {1, 2}, unclean=True) for each in partitions] == [False, False, True]

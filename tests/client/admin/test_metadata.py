@@ -26,7 +26,9 @@ from moldau.security.acl import AclOperation
 from tests.support.wire.topic_admin import make_topic
 
 
-def test_brokers_topics_and_what_may_be_done(brokers: BrokerPool, shared_connection: Connection) -> None:
+def test_the_cluster_state_has_brokers_topics_and_authorized_operations(
+    brokers: BrokerPool, shared_connection: Connection
+) -> None:
     make_topic(shared_connection.bootstrap, "state", 2)
     found = cluster_state(brokers)
     topic = next(each for each in found.topics if each.name == "state")
@@ -41,7 +43,7 @@ def test_brokers_topics_and_what_may_be_done(brokers: BrokerPool, shared_connect
     assert not topic.internal
 
 
-def test_brokers_that_are_away() -> None:
+def test_brokers_that_are_missing_are_found_from_the_replicas() -> None:
     parts = (PartitionInfo(0, 1, (1, 2), (1,)), PartitionInfo(1, -1, (3,), ()), PartitionInfo(2, 3, (3, 1), (3,)))
     state = ClusterState(
         "c", 1, (BrokerNode(1, "a", 1, None),), (TopicDescription("t", "", False, parts),), frozenset({4})
@@ -58,7 +60,7 @@ def test_authorized_operations_are_read_from_the_bit_field() -> None:
     assert "ALTER" in operation_names(OPERATIONS_OMITTED)
 
 
-def test_a_topic_from_creation_to_deletion(brokers: BrokerPool, shared_connection: Connection) -> None:
+def test_a_topic_is_described_until_it_is_deleted(brokers: BrokerPool, shared_connection: Connection) -> None:
     admin = Admin(shared_connection)
     admin.create_topic("life", 3, -1, {})
     topic = describe_topic(brokers, "life")

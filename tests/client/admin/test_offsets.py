@@ -15,7 +15,7 @@ from tests.support.wire.topic_admin import make_topic
 NOW_MS = 1_700_000_000_000
 
 
-def test_what_a_partition_has_at_a_time(brokers: BrokerPool, shared_connection: Connection) -> None:
+def test_offsets_are_listed_by_timestamp(brokers: BrokerPool, shared_connection: Connection) -> None:
     make_topic(shared_connection.bootstrap, "times", 2)
     producer = Producer({"bootstrap.servers": shared_connection.bootstrap, "linger.ms": 0})
     for number in range(3):

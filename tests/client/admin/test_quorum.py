@@ -137,7 +137,7 @@ def test_committed_offsets_are_deleted_at_the_coordinator(monkeypatch: pytest.Mo
         group_admin.delete_offsets_of_group(CONNECTION, "g", [("t", 0)])
 
 
-def test_members_of_a_classic_group(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_classic_member_assignments_are_decoded_in_any_version(monkeypatch: pytest.MonkeyPatch) -> None:
     assignment = ConsumerProtocolAssignment([AssignedPartitions("b", [1, 0]), AssignedPartitions("a", [2])])
     newer = b"\0\x07" + encoder(ConsumerProtocolAssignment, 3)(assignment) + b"what a later version adds"
     members = [

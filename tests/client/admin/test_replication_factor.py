@@ -20,7 +20,9 @@ pytestmark = pytest.mark.slow
 @pytest.mark.parametrize(
     ("brokers", "default", "expected"), [(2, 1, 2), pytest.param(3, 1, 3, marks=pytest.mark.prove), (4, 4, 4)]
 )
-def test_replicas_of_our_topics(tmp_path: Path, brokers: int, default: int, expected: int) -> None:
+def test_our_topics_get_a_replication_factor_that_fits_the_cluster(
+    tmp_path: Path, brokers: int, default: int, expected: int
+) -> None:
     async def create_event_topic(bootstrap: str) -> None:
         async with Store("events", EVENTS, bootstrap_servers=bootstrap):
             pass

@@ -35,7 +35,7 @@ def test_sizes_round_trip_through_text(text: str, size: int) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "-1", "1.5", "5Gb", "1e9", "99999PiB"])
-def test_what_is_not_a_size(text: str) -> None:
+def test_an_invalid_size_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="not a size"):
         parse_size(text)
 

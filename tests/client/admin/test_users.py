@@ -29,7 +29,7 @@ def connection(
     return Connection(f"127.0.0.1:{broker.port}", {**settings, "sasl.password": password})
 
 
-def test_a_user_from_the_first_password_to_the_last(broker: InProcessBroker) -> None:
+def test_scram_passwords_are_set_listed_and_deleted(broker: InProcessBroker) -> None:
     admin = connection(broker)
     users.set_password(admin, "carol", "pencil", list(ScramMechanism))
     (carol,) = users.users(admin, ["carol"])

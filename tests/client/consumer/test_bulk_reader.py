@@ -121,7 +121,7 @@ def test_only_an_empty_fetch_at_the_high_watermark_counts_as_empty(broker: InPro
     producer.abort_transaction(30)
 
 
-def test_from_the_middle_of_a_batch(broker: InProcessBroker) -> None:
+def test_reading_can_start_in_the_middle_of_a_batch(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 1)
     produce(broker, "orders", ["a", "b", "c", "d"], **{"linger.ms": "100"})
     with BulkReader(connection(broker)) as reader:
@@ -130,7 +130,7 @@ def test_from_the_middle_of_a_batch(broker: InProcessBroker) -> None:
         assert [text for _, text in values(reader, 2)] == ["c", "d"]
 
 
-def test_another_position_while_an_answer_is_under_way(broker: InProcessBroker) -> None:
+def test_a_seek_discards_the_response_in_flight(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 1)
     produce(broker, "orders", ["a", "b"])
     with BulkReader(connection(broker)) as reader:
@@ -143,7 +143,7 @@ def test_another_position_while_an_answer_is_under_way(broker: InProcessBroker) 
         assert reader.read(0.0) == []
 
 
-def test_only_what_was_committed(broker: InProcessBroker) -> None:
+def test_aborted_records_are_skipped_only_with_read_committed(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 1)
     producer = Producer({"bootstrap.servers": address(broker), "transactional.id": "t"})
     producer.init_transactions()
@@ -159,7 +159,7 @@ def test_only_what_was_committed(broker: InProcessBroker) -> None:
         assert [text for _, text in values(all_of_it, 3)] == ["0", "1", "2"]
 
 
-def test_the_end_behind_an_open_transaction(broker: InProcessBroker) -> None:
+def test_the_end_offset_stops_at_an_open_transaction_unless_asked(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 1)
     producer = Producer({"bootstrap.servers": address(broker), "transactional.id": "t"})
     producer.init_transactions()
@@ -172,7 +172,7 @@ def test_the_end_behind_an_open_transaction(broker: InProcessBroker) -> None:
     producer.abort_transaction()
 
 
-def test_offsets_by_time_and_ends(broker: InProcessBroker) -> None:
+def test_offsets_are_looked_up_by_time_and_at_both_ends(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 2)
     produce(broker, "orders", ["a", "b"], partition=1)
     keys = [("orders", 0), ("orders", 1)]
@@ -186,7 +186,7 @@ def test_offsets_by_time_and_ends(broker: InProcessBroker) -> None:
         assert reader.offsets(keys[1:], LATEST) == {("orders", 1): 2}
 
 
-def test_reading_up_to_where_the_log_ended(broker: InProcessBroker) -> None:
+def test_partitions_are_forgotten_when_they_reach_their_end(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 3)
     for partition, count in ((0, 1), (1, 40)):
         produce(broker, "orders", ["x" * 100] * count, partition)
@@ -201,7 +201,7 @@ def test_reading_up_to_where_the_log_ended(broker: InProcessBroker) -> None:
         assert dict(reader.positions) == {}
 
 
-def test_a_position_that_is_gone(broker: InProcessBroker) -> None:
+def test_an_offset_out_of_range_is_reported_and_can_be_replaced(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 2)
     produce(broker, "orders", ["a"], partition=1)
     with BulkReader(connection(broker)) as reader:

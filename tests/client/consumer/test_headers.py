@@ -39,13 +39,13 @@ def test_a_name_that_is_no_text_is_replaced_and_the_value_is_kept() -> None:
     assert odd.headers() == expected, "later calls of anybody are safe"
 
 
-def test_one_odd_message_among_many() -> None:
+def test_one_undecodable_header_name_does_not_affect_other_messages() -> None:
     plain = FakeMessage(b"value", b"key", headers=[("a", b"1")])
     assert all_headers([plain, FakeMessage(b"value", b"key")]) == [[("a", b"1")], ()]
     assert [list(each) for each in all_headers([plain, Odd()])] == [[("a", b"1")], [("\ufffd", b"1"), ("plain", None)]]
 
 
-def test_a_library_that_never_answers() -> None:
+def test_headers_that_always_fail_to_decode_are_empty() -> None:
     class Silent(FakeMessage):
         def headers(self) -> Any:
             raise UnicodeDecodeError("utf-8", b"\xff", 0, 1, "invalid start byte")

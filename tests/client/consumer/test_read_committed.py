@@ -37,7 +37,7 @@ def test_aborted_transactions_and_markers_are_left_out() -> None:
     assert seen == [0, 3, 5]
 
 
-def test_a_transaction_that_began_in_an_earlier_answer() -> None:
+def test_a_transaction_that_began_in_an_earlier_response_is_skipped_if_aborted() -> None:
     batches = [data(10, producer=7), marker(11, 7, ABORT), data(12, producer=7)]
     assert [batch.base_offset for batch in committed_batches(batches, [AbortedTransaction(7, 2)])] == [12]
 

@@ -47,7 +47,7 @@ def test_start_offsets_are_parsed_from_names_numbers_and_times(text: str, start:
         "@0001-01-01T00:00+05:00",
     ],
 )
-def test_what_it_cannot_be(text: str) -> None:
+def test_an_invalid_start_offset_is_rejected(text: str) -> None:
     with pytest.raises(ValueError):
         parse_start(text)
 
@@ -64,5 +64,5 @@ def test_what_it_cannot_be(text: str) -> None:
         (StartOffset(StartKind.OFFSET, 99), 20),
     ],
 )
-def test_offset_in_a_partition(start: StartOffset, offset: int) -> None:
+def test_a_start_offset_is_clamped_to_the_partition(start: StartOffset, offset: int) -> None:
     assert start.offset(5, 20) == offset

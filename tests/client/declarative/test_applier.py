@@ -102,7 +102,7 @@ def test_acls_without_an_authorizer_are_refused_before_anything_changes(shared_c
         applier.check(plan(wanted, {}, []).changes)
 
 
-def test_where_passwords_come_from(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_passwords_are_read_from_a_variable_or_a_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("BOB", "pencil")
     file = tmp_path / "password"
     file.write_text("eraser\nmore\n")

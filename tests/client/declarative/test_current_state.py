@@ -9,7 +9,7 @@ from moldau.client.declarative.items import ItemKey, TopicSize
 from moldau.client.model import TopicDescription
 
 
-def test_topics_with_their_own_settings(connection: Connection) -> None:
+def test_the_current_state_has_topics_with_only_their_own_settings(connection: Connection) -> None:
     cluster = Admin(connection)
     cluster.create_topic("existing", 2, 1, {"retention.ms": "1000"})
     found, topics = current_state(connection, cluster, ["topic"], None)

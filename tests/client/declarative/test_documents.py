@@ -21,7 +21,7 @@ def test_texts_of_yaml_stay_what_was_written() -> None:
     assert list(found.values()) == ["012", "yes", "12:30", "1_000", None, "2026-12-21", "x", "1e3"]
 
 
-def test_several_documents_and_none() -> None:
+def test_a_file_may_have_several_documents_or_none() -> None:
     assert read("a.yml", "a: 1\n---\n---\nb: 2\n...\n") == [{"a": "1"}, {"b": "2"}]
     assert read("a.json", '[{"a": 1}, {"b": true}]') == [{"a": 1}, {"b": True}]
     assert read("a.yaml", "# nothing\n") == []

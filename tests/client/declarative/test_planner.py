@@ -32,7 +32,7 @@ def test_a_setting_may_be_spelled_in_other_ways(written: str, told: str) -> None
     assert len(said({RETENTION: written}, {RETENTION: "delete,compact"})) == 1
 
 
-def test_what_is_new_and_what_changes() -> None:
+def test_the_plan_describes_additions_and_changes() -> None:
     wanted: dict[ItemKey, ItemValue] = {
         RETENTION: "2000",
         ORDERS: TopicSize(6),

@@ -21,7 +21,7 @@ def resource(kind: str, spec: str, name: str = "alice", version: str = "v1") -> 
     return f"apiVersion: kafka.strimzi.io/{version}\nkind: {kind}\nmetadata: {{name: {name}}}\nspec: {spec}\n---\n"
 
 
-def test_topics_of_every_version() -> None:
+def test_kafka_topic_resources_of_every_api_version_are_read() -> None:
     text = "".join(
         resource("KafkaTopic", "{partitions: 3, replicas: 2, config: {retention.ms: 1000}}", version, version)
         for version in ("v1", "v1beta2", "v1beta1", "v1alpha1")
@@ -32,7 +32,7 @@ def test_topics_of_every_version() -> None:
     assert found[ItemKey("topic", "My_Topic")] == TopicSize()
 
 
-def test_users_with_their_rights() -> None:
+def test_kafka_user_resources_become_users_acls_and_quotas() -> None:
     acls = (
         "{type: simple, acls: [{resource: {type: transactionalId, name: a-, patternType: prefix}, operations: [Write]},"
         " {resource: {type: cluster}, operation: IdempotentWrite, type: deny, host: 10.0.0.1}]}"
@@ -97,7 +97,7 @@ def test_a_connector_that_should_not_run_is_named() -> None:
     assert wanted(resource("KafkaConnector", "{class: x, state: running, pause: false}")).notes == []
 
 
-def test_connectors_lists_and_what_is_not_ours() -> None:
+def test_connectors_in_a_list_are_read_and_other_resources_skipped() -> None:
     connector = resource("KafkaConnector", "{class: x.Y, tasksMax: 2, config: {topic: t}}", "logs").replace("\n---", "")
     items = "".join(f"  {line}\n" for line in connector.splitlines())
     found = wanted(

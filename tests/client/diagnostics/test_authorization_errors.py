@@ -41,7 +41,7 @@ def test_only_denials_of_that_resource_are_named() -> None:
         assert same.value is other
 
 
-def test_what_a_cluster_denies(tmp_path: Path) -> None:
+def test_a_denial_names_the_required_operation(tmp_path: Path) -> None:
     closed = {**SETTINGS, "allow.everyone.if.no.acl.found": "false"}
     with InProcessBroker(tmp_path, closed) as broker:
         cluster = Admin(Connection.build(f"127.0.0.1:{broker.port}", ""))

@@ -40,7 +40,7 @@ def to(port: int, **settings: str) -> Connection:
     )
 
 
-def test_a_cluster_that_is_well(tmp_path: Path) -> None:
+def test_a_healthy_cluster_has_no_cause(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as broker:
         assert find_cause(to(broker.port)) is None
         assert find_lasting_cause(to(broker.port)) is None
@@ -52,7 +52,7 @@ def test_a_closed_port_is_a_cause_but_not_a_lasting_one() -> None:
         assert find_lasting_cause(to(port)) is None  # a broker may be starting again
 
 
-def test_something_that_is_no_broker(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_silent_server_is_found_as_the_cause(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         Connection, "first_connection_error", None
     )  # not to be called: it would only wait as long again
@@ -87,13 +87,13 @@ def misadvertised(tmp_path: Path) -> Iterator[Connection]:
             yield to(broker.port)
 
 
-def test_an_advertised_address_that_cannot_be_reached(misadvertised: Connection) -> None:
+def test_an_unreachable_advertised_address_is_a_lasting_cause(misadvertised: Connection) -> None:
     for found in (find_cause(misadvertised), find_lasting_cause(misadvertised)):
         assert isinstance(found, AdvertisedUnreachable)
         assert re.search(r"advertises 127.0.0.1:\d+ \(advertised.listeners\): connection refused", str(found))
 
 
-def test_a_certificate_without_the_advertised_address(tmp_path: Path) -> None:
+def test_a_certificate_without_the_advertised_address_is_found_as_the_cause(tmp_path: Path) -> None:
     site = Site(tmp_path / "certs", hosts=["localhost"])
     tls = {"security.protocol": "SSL", "ssl.ca.location": site.ca}
     with InProcessBroker(tmp_path / "data", site.settings()) as broker:
@@ -113,7 +113,7 @@ def test_the_first_broker_that_cannot_be_reached_is_named() -> None:
     assert check_advertised_addresses(to(1), nodes, lambda *_: "") is None
 
 
-def test_why_no_connection_opens() -> None:
+def test_connect_says_why_no_connection_opens() -> None:
     assert connect("0.0.0.0", 1, 1.0) == "clients cannot connect to a wildcard address"
     with refusing_port() as port:
         assert connect("127.0.0.1", port, 1.0) == "connection refused"
@@ -132,7 +132,7 @@ def test_a_full_disk_is_found_as_a_lasting_cause(tmp_path: Path) -> None:
         disk.full = False
 
 
-def test_directories_that_take_no_records() -> None:
+def test_a_failed_log_directory_is_reported() -> None:
     well = LogDirDescription(1, "/a", 0, 1, 10, 1 << 40, 1 << 30)
     unknown = LogDirDescription(1, "/a", 0, 1, 10, -1, -1)
     assert check_log_dirs([well, unknown]) is None

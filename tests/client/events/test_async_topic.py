@@ -51,7 +51,7 @@ def test_batches_are_appended_and_read(broker: InProcessBroker) -> None:
     asyncio.run(case())
 
 
-def test_a_topic_that_is_not_there(broker: InProcessBroker) -> None:
+def test_opening_a_missing_topic_raises_not_found(broker: InProcessBroker) -> None:
     async def case() -> None:
         topic = AsyncTopic(connection_to(broker.port), "nothing")
         with pytest.raises(NotFound, match="There is no topic nothing"):
@@ -61,7 +61,7 @@ def test_a_topic_that_is_not_there(broker: InProcessBroker) -> None:
     asyncio.run(case())
 
 
-def test_a_name_that_no_topic_can_have(broker: InProcessBroker) -> None:
+def test_opening_an_invalid_topic_name_raises_its_error(broker: InProcessBroker) -> None:
     async def case() -> None:
         topic = AsyncTopic(connection_to(broker.port), "no topic!")
         with pytest.raises(KafkaError, match="topic no topic!: INVALID_TOPIC_EXCEPTION"):

@@ -45,7 +45,7 @@ def leave(brokers: BrokerPool, group: str, member: str = "m1") -> None:
     brokers.any.ask(ConsumerGroupHeartbeatRequest(group, member, -1), ConsumerGroupHeartbeatResponse)
 
 
-def test_positions_of_a_group_without_members(brokers: BrokerPool) -> None:
+def test_an_empty_group_is_listed_with_its_offsets_until_it_is_deleted(brokers: BrokerPool) -> None:
     commit(brokers, "quiet", {KEY: 0, ("read", 0): 0})
     group = all_groups(brokers).groups["quiet"]
     assert (group.state, group.kind, group.committed) == ("empty", "classic", {KEY: 0, ("read", 0): 0})
@@ -55,7 +55,7 @@ def test_positions_of_a_group_without_members(brokers: BrokerPool) -> None:
     assert "quiet" not in all_groups(brokers).groups
 
 
-def test_members_of_a_kip_848_group(brokers: BrokerPool) -> None:
+def test_a_kip_848_group_with_members_is_described_and_cannot_be_changed(brokers: BrokerPool) -> None:
     epoch = join(brokers, "new")
     try:
         group = one_group(brokers, "new")
@@ -71,7 +71,7 @@ def test_members_of_a_kip_848_group(brokers: BrokerPool) -> None:
         leave(brokers, "new")
 
 
-def test_a_group_that_is_not_there(brokers: BrokerPool) -> None:
+def test_a_missing_group_raises_not_found(brokers: BrokerPool) -> None:
     with pytest.raises(NotFound, match="nobody"):
         one_group(brokers, "nobody")
     with pytest.raises(NotFound, match="nobody"):

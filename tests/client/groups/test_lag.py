@@ -19,7 +19,7 @@ NOW_MS = int(time.time() * 1000)
 AGE_S = 600
 
 
-def test_lag_of_real_groups(brokers: BrokerPool, shared_connection: Connection) -> None:
+def test_lag_is_measured_in_records_and_seconds(brokers: BrokerPool, shared_connection: Connection) -> None:
     make_topic(shared_connection.bootstrap, "late", 2)
     producer = Producer({"bootstrap.servers": shared_connection.bootstrap, "linger.ms": 0})
     for number in range(10):  # one each minute
@@ -42,7 +42,7 @@ def test_lag_of_real_groups(brokers: BrokerPool, shared_connection: Connection) 
     assert (further.lost, round(further.seconds(NOW_MS) or 0, -1)) == (2, 420)
 
 
-def test_what_is_not_known() -> None:
+def test_partitions_with_unknown_offsets_are_counted_apart() -> None:
     group = GroupDescription("g", "stable", "classic", 1)
     parts = (PartitionLag("t", 0, None, 5), PartitionLag("t", 1, 3, None), PartitionLag("t", 2, 3, 4))
     lag = GroupLag(group, parts)

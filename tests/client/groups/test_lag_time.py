@@ -37,7 +37,7 @@ ages = st.one_of(st.integers(0, 10_000), st.integers(0, 100 * 86_400_000), st.in
 @settings(max_examples=60)
 @given(st.lists(ages, min_size=1, max_size=30), st.integers(0, 29))
 @example([0, 1054, 1054], 1)
-def test_the_time_of_a_record(ages_ms: list[int], position: int) -> None:
+def test_the_time_of_a_record_is_found_in_bounded_rounds(ages_ms: list[int], position: int) -> None:
     times = [NOW_MS - age_ms for age_ms in sorted(ages_ms, reverse=True)]
     position = min(position, len(times) - 1)
     logs = Logs(list(enumerate(times)))
@@ -46,7 +46,7 @@ def test_the_time_of_a_record(ages_ms: list[int], position: int) -> None:
     assert logs.rounds <= ROUNDS_MAX
 
 
-def test_where_compaction_removed_the_record() -> None:
+def test_a_compacted_record_gets_the_time_of_a_neighbour() -> None:
     times = [(0, NOW_MS - 900_000), (9, NOW_MS - 300_000)]
     assert record_times(Logs(times[1:]).ask, {("t", 0): 5}, NOW_MS) == {("t", 0): NOW_MS - 300_000}
     assert record_times(Logs(times).ask, {("t", 0): 5}, NOW_MS) == {("t", 0): NOW_MS - 900_000}

@@ -44,7 +44,7 @@ def test_reset_targets_are_parsed_from_names_numbers_and_times(text: str, target
 
 
 @pytest.mark.parametrize("text", ["", "soon", "--3", "+-3", "1.5", "P", "-PT", "P1H", "@", "@never", "\u0663"])
-def test_what_it_cannot_be(text: str) -> None:
+def test_an_invalid_reset_target_is_rejected(text: str) -> None:
     with pytest.raises(ValueError):
         parse_target(text, NOW)
 
@@ -100,7 +100,7 @@ def test_no_step_leaves_the_partition(
     assert bounds.start <= step.new <= bounds.end
 
 
-def test_a_plan_from_a_file() -> None:
+def test_a_plan_file_is_parsed_and_a_bad_line_named() -> None:
     lines = ["# mine", "b,0,5", "", "a, 1, 7", "b,0,6"]
     assert read_plan(lines, {("b", 0): 2}) == [OffsetChange("a", 1, None, 7), OffsetChange("b", 0, 2, 6)]
     for wrong in ("a,1", "a,x,1", "a,1,-1", "a,²,1"):

@@ -92,7 +92,7 @@ def test_a_response_without_a_token_fails_the_login_and_hides_the_secret(
     assert len(provider.asked) == 1
 
 
-def test_a_provider_that_is_away(provider: Provider) -> None:
+def test_an_unreachable_provider_fails_the_login(provider: Provider) -> None:
     with refusing_port() as port, pytest.raises(LoginFailed, match="no access token from http"):
         access_token(provider.settings(**{"token.endpoint.url": f"http://127.0.0.1:{port}/"}))
 
@@ -111,7 +111,7 @@ def test_a_token_in_a_file_is_read_again(tmp_path: Path) -> None:
     assert librdkafkas("") == (f"h.{claims}.s", end)
 
 
-def test_who_can_have_one() -> None:
+def test_only_client_credential_settings_are_supported_and_tokens_are_hidden() -> None:
     endpoint = {"sasl.oauthbearer.token.endpoint.url": "https://x/"}
     assert supports_token_settings({**endpoint, "sasl.oauthbearer.client.credentials.client.id": "a"})
     assert not supports_token_settings(endpoint)

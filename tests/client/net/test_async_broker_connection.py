@@ -130,7 +130,7 @@ def test_a_closed_port_raises_unreachable() -> None:
         asyncio.run(AsyncBrokerConnection.open(("127.0.0.1", 1), {}, 30))
 
 
-def test_a_deadline_that_has_passed_on_uvloop(tmp_path: Path) -> None:
+def test_an_expired_timer_does_not_break_a_connection_on_uvloop(tmp_path: Path) -> None:
     async def case(port: int) -> None:
         link = await AsyncBrokerConnection.open(("127.0.0.1", port), {}, 30)
         link._set_timer(0)  # for this uvloop gives a Handle, not a TimerHandle

@@ -32,7 +32,7 @@ def test_both_sides_prove_themselves() -> None:
     assert there.user == "a=b,c"
 
 
-def test_a_broker_that_does_not_know_the_password() -> None:
+def test_a_wrong_server_signature_fails_the_login() -> None:
     here, there = sasl_dialogue(LOGIN, "mine"), server()
     here.send(there.step(next(here)))
     with pytest.raises(LoginFailed, match="it may be another server"):
@@ -42,7 +42,7 @@ def test_a_broker_that_does_not_know_the_password() -> None:
 @pytest.mark.parametrize(
     "told", [b"", b"r=other,s=c2FsdA==,i=4096", b"r=mine1,s=c2FsdA==,i=x", b"r=mine1,s=,i=99999999"]
 )
-def test_a_broker_that_talks_nonsense(told: bytes) -> None:
+def test_a_malformed_server_message_fails_the_login(told: bytes) -> None:
     here = sasl_dialogue(LOGIN, "mine")
     next(here)
     with pytest.raises(LoginFailed):
@@ -53,19 +53,19 @@ def test_a_broker_that_talks_nonsense(told: bytes) -> None:
     ("changed", "words"),
     [({"sasl.mechanism": "GSSAPI"}, "does not support GSSAPI"), ({"sasl.password": ""}, "needs sasl.username")],
 )
-def test_settings_that_do_not_do(changed: dict[str, str], words: str) -> None:
+def test_unsupported_or_incomplete_settings_fail_the_login(changed: dict[str, str], words: str) -> None:
     with pytest.raises(LoginFailed, match=words):
         sasl_dialogue({**LOGIN, **changed}, "mine")
 
 
-def test_an_authority_without_key_usage(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_ca_without_key_usage_is_trusted(monkeypatch: pytest.MonkeyPatch) -> None:
     """Python 3.13 refuses it by default."""
     monkeypatch.setattr(ssl, "create_default_context", strict_context)
     context = tls_context({"ssl.ca.pem": bare_authority().certificate.decode()})
     shake_hands(context, issued_by(bare_authority(), "broker", "localhost"), "localhost")
 
 
-def test_what_is_checked_of_the_broker() -> None:
+def test_certificates_and_host_names_are_verified_unless_turned_off() -> None:
     assert tls_context({}).verify_mode is ssl.CERT_REQUIRED
     assert tls_context({}).check_hostname
     assert not tls_context({"ssl.endpoint.identification.algorithm": "none"}).check_hostname

@@ -37,7 +37,7 @@ def login(mechanism: str, password: str = "secret") -> dict[str, str]:
     return {**named, "sasl.username": "alice", "sasl.password": password}
 
 
-def test_getting_in_by_sasl(tmp_path: Path) -> None:
+def test_sasl_login_needs_the_right_password_and_an_enabled_mechanism(tmp_path: Path) -> None:
     settings = {
         "listeners": "SASL_PLAINTEXT://127.0.0.1:0",
         "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256",
@@ -66,7 +66,7 @@ def test_getting_in_by_sasl(tmp_path: Path) -> None:
             ask("SCRAM-SHA-512")
 
 
-def test_a_login_where_nobody_asks_for_one(address: tuple[str, int]) -> None:
+def test_a_login_fails_on_a_listener_without_sasl(address: tuple[str, int]) -> None:
     with pytest.raises(LoginFailed, match=r"PLAIN is not enabled on this listener \(enabled: none\)"):
         try_login(address, 30.0, login("PLAIN"))
 
@@ -80,7 +80,7 @@ def test_only_what_is_certain_is_said_of_a_login(address: tuple[str, int], tmp_p
     try_login(address, 30.0, {"security.protocol": "ssl", "ssl.ca.location": str(tmp_path / "no.pem")})
 
 
-def test_certificates_that_nobody_trusts(tmp_path: Path) -> None:
+def test_an_untrusted_certificate_fails_the_handshake(tmp_path: Path) -> None:
     broker, other = issued("broker", "127.0.0.1"), authority("someone else")
     keys, trusted = tmp_path / "keys.pem", tmp_path / "trusted.pem"
     keys.write_bytes(broker.key + broker.certificate)

@@ -21,7 +21,7 @@ def connection(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Connection]
         yield Connection.build(f"127.0.0.1:1,127.0.0.1:{broker.port}", "")
 
 
-def test_any_broker_and_each_by_its_id(connection: Connection) -> None:
+def test_brokers_are_reached_by_bootstrap_and_by_id(connection: Connection) -> None:
     with BrokerPool(connection) as brokers:
         answer = brokers.any.ask(MetadataRequest(topics=[]), MetadataResponse)
         (node,) = brokers.nodes()

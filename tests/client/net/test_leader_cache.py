@@ -15,7 +15,7 @@ from tests.support.brokers.ports import refusing_port
 from tests.support.wire.topic_admin import make_topic
 
 
-def test_leaders_and_their_connections(tmp_path: Path) -> None:
+def test_leaders_are_found_and_a_missing_topic_is_reported(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         make_topic(address, "orders", 2)
@@ -36,6 +36,6 @@ def test_leaders_and_their_connections(tmp_path: Path) -> None:
         assert refused.value.code is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
 
-def test_no_broker_is_there() -> None:
+def test_a_closed_port_raises_unreachable() -> None:
     with refusing_port() as port, pytest.raises(Unreachable, match=str(port)):
         LeaderCache(Connection.build(f"127.0.0.1:{port}", "")).refresh(["orders"])

@@ -21,12 +21,12 @@ def test_without_login_drops_sasl_settings_and_keeps_tls() -> None:
     assert (settings["security.protocol"], settings["ssl.ca.location"]) == ("ssl", "/ca")
 
 
-def test_what_a_listener_accepts(tmp_path: Path) -> None:
+def test_the_mechanisms_of_a_listener_are_discovered(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path, SETTINGS) as broker:
         connection = Connection.build(f"127.0.0.1:{broker.port}", "")
         assert set(accepted_mechanisms(connection, "me")) == {"PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"}
 
 
-def test_a_cluster_that_is_away() -> None:
+def test_a_closed_port_raises_not_listening() -> None:
     with refusing_port() as port, pytest.raises(NotListening, match="no broker answers"):
         accepted_mechanisms(Connection.build(f"127.0.0.1:{port}", ""), "me")

@@ -43,7 +43,7 @@ def running(name: str, *arguments: str) -> Iterator[None]:
             process.kill()
 
 
-def test_a_pipeline_of_kafka_streams_and_kafka_connect(tmp_path: Path) -> None:
+def test_kafka_streams_and_kafka_connect_appear_in_the_pipeline(tmp_path: Path) -> None:
     small = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}
     connect = f"http://127.0.0.1:{free_port()}"
     with ApacheKafka(tmp_path / "kafka", small) as kafka:

@@ -150,7 +150,7 @@ def test_a_failure_outlasts_its_process_without_passwords(tmp_path: Path, monkey
     assert list(tmp_path.iterdir()) == []
 
 
-def test_the_stored_format_of_a_last_report(tmp_path: Path) -> None:
+def test_a_stored_last_report_stays_readable(tmp_path: Path) -> None:
     error = '{"message":"bad","time_ms":1,"record":{"topic":"in","partition":0,"offset":7},"fatal":true}'
     (tmp_path / "1.json").write_text(f'{{"name":"copy","state":"failed","later":1,"errors":[{error}]}}')
     (tmp_path / "2.json").write_text('{"name":"co')

@@ -22,7 +22,7 @@ def read(written: bytes, count: int) -> list[tuple[int, int, bytes | None, bytes
     runs=st.lists(st.lists(st.binary(max_size=300), max_size=70), min_size=1, max_size=4),
 )
 @settings(max_examples=200, deadline=None)
-def test_they_are_what_the_codec_writes(key: bytes, runs: list[list[bytes]]) -> None:
+def test_the_bytes_equal_those_of_the_general_codec(key: bytes, runs: list[list[bytes]]) -> None:
     writer, written, values = SameKeyEncoder(key), b"", list[bytes]()
     for run in runs:
         written += writer.write(len(values), run)

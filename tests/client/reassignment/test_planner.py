@@ -45,7 +45,7 @@ def test_leaders_are_spread_without_copies() -> None:
     assert copied_bytes(moves, dict.fromkeys(partitions, 10)) == 0
 
 
-def test_what_cannot_be_placed() -> None:
+def test_a_plan_with_too_few_brokers_is_rejected() -> None:
     with pytest.raises(PlacementImpossible, match="t-0 needs 3 brokers, but only these can host it: 1, 2"):
         plan({("t", 0): [1]}, {1: "", 2: ""}, factor=3)
 

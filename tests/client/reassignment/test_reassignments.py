@@ -86,7 +86,7 @@ def test_a_broken_plan_says_what_is_wrong(text: str, words: str) -> None:
         decode_plan(text)
 
 
-def test_what_is_asked_and_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reassignments_are_sent_and_rejections_raised(monkeypatch: pytest.MonkeyPatch) -> None:
     asked = answering(monkeypatch, told(0))
     reassign(NOWHERE, {("t", 0): [1, 2], ("t", 1): None})
     (topic,) = asked[0].topics
@@ -98,7 +98,7 @@ def test_what_is_asked_and_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     reassign(NOWHERE, {("t", 0): None})  # it was complete a moment before
 
 
-def test_what_is_under_way(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ongoing_reassignments_are_listed(monkeypatch: pytest.MonkeyPatch) -> None:
     ongoing = OngoingTopicReassignment("t", [OngoingPartitionReassignment(0, [3, 1], [3], [1])])
     answering(monkeypatch, ListPartitionReassignmentsResponse(topics=[ongoing]))
     assert list_reassignments(NOWHERE) == [reassignments.PartitionReassignment("t", 0, (3, 1), (3,), (1,))]

@@ -204,7 +204,7 @@ def test_waiting_changes_share_a_transaction_but_not_their_errors(rig: ConnectRi
         assert sorted(one("GET", "/connectors")[1]) == ["a", "b", "c"]
 
 
-def test_another_group_on_the_same_topics_and_deleted_topics(rig: ConnectRig) -> None:
+def test_a_second_group_and_a_deleted_config_topic_are_detected(rig: ConnectRig) -> None:
     cluster = Admin(rig.connection)
     with member(rig.connection) as one:
         one.put(rig.source())
@@ -273,7 +273,9 @@ def test_a_stuck_task_shows_its_failure_between_restarts(rig: ConnectRig) -> Non
         eventually("it has recovered", lambda: task().get("state") == "RUNNING" and "trace" not in task())
 
 
-def test_stored_connectors_that_cannot_run_and_late_statuses(rig: ConnectRig, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unrunnable_stored_connectors_and_late_statuses_do_not_stop_a_worker(
+    rig: ConnectRig, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("OUTPUT_FILE", str(rig.output))
     rig.produce(b'"first"')
     with member(rig.connection) as one:
@@ -330,7 +332,7 @@ def test_the_advised_rights_are_enough(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("partitions", "policy", "why"), [(2, "compact", "2 partitions"), (1, "delete", "expire")])
-def test_an_unsuitable_config_topic(rig: ConnectRig, partitions: int, policy: str, why: str) -> None:
+def test_an_unsuitable_config_topic_is_rejected(rig: ConnectRig, partitions: int, policy: str, why: str) -> None:
     Admin(rig.connection).create_topic("team-configs", partitions, 1, {"cleanup.policy": policy})
     with pytest.raises(ConfigError, match=why), member(rig.connection):
         pass

@@ -101,7 +101,7 @@ def test_decimals_round_trip_through_json(value: Decimal) -> None:
     assert converter.decode(converter.encode(value, None)).value == value
 
 
-def test_lists_and_maps_with_schemas() -> None:
+def test_lists_and_maps_round_trip_with_their_schemas() -> None:
     schema = Schema(
         "struct",
         fields={
@@ -116,7 +116,7 @@ def test_lists_and_maps_with_schemas() -> None:
     assert found.schema == schema
 
 
-def test_json_that_is_ready() -> None:
+def test_raw_json_is_written_unchanged() -> None:
     ready = msgspec.Raw(b'{"a":1}')
     assert JsonConverter({"schemas.enable": "false"}).encode(ready, None) == b'{"a":1}'
     assert create_converter("StringConverter", {}).encode(ready, None) == b'{"a":1}'
@@ -203,7 +203,7 @@ def test_rows_have_the_values_of_the_objects(data: st.DataObject) -> None:
         [b'{"a":1}', b"{"],
     ],
 )
-def test_what_differs_in_its_fields_is_no_rows(contents: list[bytes | None]) -> None:
+def test_values_with_different_fields_are_not_decoded_as_rows(contents: list[bytes | None]) -> None:
     converter = JsonConverter({"schemas.enable": "false"})
     assert converter.decode_rows(contents) is None
     for _ in range(50):  # it is not tried again at once
@@ -247,13 +247,13 @@ def test_a_tombstone_stays_one(name: str) -> None:
         ("StringConverter", b"\xff", "byte 0xFF at 0 is not UTF-8 text"),
     ],
 )
-def test_bytes_that_cannot_be_read(name: str, content: bytes, why: str) -> None:
+def test_unreadable_bytes_raise_conversion_failed(name: str, content: bytes, why: str) -> None:
     with pytest.raises(ConversionFailed, match=why):
         create_converter(name, {}).decode(content)
 
 
 @pytest.mark.parametrize("value", [object(), datetime(2024, 1, 1), Decimal("nan"), "\ud800"])
-def test_values_that_cannot_be_written(value: object) -> None:
+def test_unwritable_values_raise_conversion_failed(value: object) -> None:
     with pytest.raises(ConversionFailed):
         JsonConverter({"schemas.enable": "false"}).encode(value, None)
 
@@ -310,7 +310,9 @@ def test_types_that_kafka_connect_lacks_keep_their_digits(decimals: str) -> None
         ("MessagePack", {"a": [1]}, "81a1619101", 2**64),
     ],
 )
-def test_numbers_and_message_pack(name: str, value: object, written: str, bad: object) -> None:
+def test_number_and_message_pack_converters_round_trip_and_reject_misfits(
+    name: str, value: object, written: str, bad: object
+) -> None:
     converter = create_converter(f"{name}Converter", {})
     assert converter.encode(value, None) == bytes.fromhex(written)
     assert converter.decode(bytes.fromhex(written)).value == value

@@ -40,5 +40,5 @@ def test_an_open_file_reports_its_size_and_reads_at_an_offset(tmp_path: Path) ->
         (b"\7\0\0\0pts/0\0\0\1\2", "binary"),
     ],
 )
-def test_what_is_left_out(data: bytes, reason: str | None) -> None:
+def test_files_that_are_not_text_are_detected_with_a_reason(data: bytes, reason: str | None) -> None:
     assert why_not_text(data) == reason

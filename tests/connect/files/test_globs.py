@@ -55,5 +55,5 @@ def test_a_folder_that_cannot_be_listed_is_named(folder: Path) -> None:
     assert left_out == {f"{folder}/db": "Permission denied"}
 
 
-def test_what_is_a_pattern() -> None:
+def test_only_paths_with_wildcards_are_patterns() -> None:
     assert [path for path in ("/a/b.log", "/a/*.log", "/a/?", "/a/[b]") if not is_pattern(path)] == ["/a/b.log"]

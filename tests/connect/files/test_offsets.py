@@ -80,7 +80,7 @@ def test_each_file_has_its_own_csv_header_also_after_a_restart(tmp_path: Path) -
     assert rows() == [("ann", "Brno"), ("bob", "Linz")]
 
 
-def test_a_stored_offset_that_spans_a_rotation() -> None:
+def test_a_stored_offset_restores_the_generations_before_a_rotation() -> None:
     at = {"position": 50, "line": 0, "check": 7, "seen": 2001, "earlier": '{"1-a-9-ff":[80,120,5,2000]}'}
     stored = StoredOffsets(Positions([({"filename": "/0.log", "generation": "1-b-9-ee"}, at)]), [], 0)
     assert stored.known == {"1-b-9-ee": ("/0.log", 0, 50, 7, 2001), "1-a-9-ff": ("/0.log", 80, 120, 5, 2000)}

@@ -24,7 +24,7 @@ from moldau.connect.files.rotation_names import oldest_first, original_path
         ("/log/v1.2345", "/log/v1.2345"),
     ],
 )
-def test_the_family_of_a_name(path: str, family: str) -> None:
+def test_a_rotated_name_maps_to_its_original_path(path: str, family: str) -> None:
     assert original_path(path) == family
 
 

@@ -46,7 +46,7 @@ def test_a_line_that_a_crash_cut_is_ended(tmp_path: Path) -> None:
     assert (tmp_path / "out").read_text() == "one\ntw\ntwo\n"
 
 
-def test_a_file_that_cannot_be_written(tmp_path: Path) -> None:
+def test_an_unwritable_file_is_a_bad_setting(tmp_path: Path) -> None:
     with pytest.raises(BadSettings, match=r"file: cannot write .*: No such file"):
         group("a").run(FileSink("out", {"file": str(tmp_path / "no" / "out")}))
 

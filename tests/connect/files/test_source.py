@@ -114,7 +114,7 @@ def test_it_goes_on_where_kafka_connect_ended(tmp_path: Path) -> None:
     assert read(topics, file=str(log)) == ["a new file"]
 
 
-def test_a_folder_and_a_file(tmp_path: Path) -> None:
+def test_a_folder_and_a_file_can_be_read_together(tmp_path: Path) -> None:
     (tmp_path / "in").mkdir()
     (tmp_path / "in" / "a.log").write_text("a\n")
     (tmp_path / "b.log").write_text("b\n")
@@ -262,7 +262,9 @@ def test_parsed_lines_are_flat_and_others_are_kept_whole_and_counted(tmp_path: P
     [("utf-8-sig", "UTF-8"), ("utf-16", "UTF-8"), ("utf-16-be", "utf-16-be"), ("windows-1252", "windows-1252")],
 )
 @pytest.mark.parametrize("line_end", ["\n", "\r\n"])
-def test_files_as_people_save_them(tmp_path: Path, given: str, encoding: str, line_end: str) -> None:
+def test_files_are_read_in_any_encoding_and_line_ending(
+    tmp_path: Path, given: str, encoding: str, line_end: str
+) -> None:
     lines = ["Größe", "", "ĊĀ" if "utf" in given else "é", *map(str, range(20))]
     (tmp_path / "a.log").write_bytes("".join(line + line_end for line in lines).encode(given))
     topics = MemoryTopics()

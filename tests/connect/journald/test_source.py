@@ -145,7 +145,7 @@ class TestJournaldSource(SourceContract):
         assert numbers == [0, 1, 2, 3, 4]
 
 
-def test_an_entry_with_binary_and_repeated_fields(journal: Journal) -> None:
+def test_binary_and_repeated_fields_of_an_entry_are_kept(journal: Journal) -> None:
     usual = [("_HOSTNAME", "db1"), ("_SYSTEMD_UNIT", "a.service"), ("SYSLOG_IDENTIFIER", "a"), ("_PID", "7")]
     odd: Entry = [("MESSAGE", b"two\nlines \x1b\xff"), ("TAG", "x"), ("TAG", b"\x01"), ("PRIORITY", "3")]
     journal.write([[*usual, *odd], [("_SOURCE_REALTIME_TIMESTAMP", "5000"), ("PRIORITY", "high")]])
@@ -178,7 +178,7 @@ def test_huge_entries_are_cut_and_say_so(journal: Journal) -> None:
     assert journal.counts["truncated_entries"] == 3
 
 
-def test_filters_and_a_change_of_them(journal: Journal, caplog: pytest.LogCaptureFixture) -> None:
+def test_filters_select_entries_and_can_change_between_runs(journal: Journal, caplog: pytest.LogCaptureFixture) -> None:
     def write() -> None:
         names = [(unit, level) for unit in "abc" for level in "36"]
         journal.write([("MESSAGE", a + b), ("_SYSTEMD_UNIT", f"{a}.service"), ("PRIORITY", b)] for a, b in names)
@@ -338,7 +338,7 @@ def test_a_parsed_field_does_not_pass_for_the_list_of_cut_ones(journal: Journal)
     assert (value["truncated_fields"], value["truncated_fields_"]) == (["message"], 5)
 
 
-def test_named_files_and_a_parser(journal: Journal) -> None:
+def test_named_journal_files_are_read_through_the_parser(journal: Journal) -> None:
     journal.say('{"msg": "inner", "level": "warn", "user": "ann"}', name="app")
     journal.say("other")
     journal.settings = {"topic": "t", "journal.files": f"{journal.folder}/a*.journal", "parser": "json"}

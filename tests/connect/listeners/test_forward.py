@@ -95,7 +95,7 @@ def test_what_precedes_a_bad_request_is_kept() -> None:
     assert listener.counts["rejected_requests"] == 1
 
 
-def test_the_handshake_over_tls(tmp_path: Path) -> None:
+def test_the_handshake_over_tls_needs_the_shared_key(tmp_path: Path) -> None:
     site, salt = Site(tmp_path), b"\xff\x00salt"
     tls = ssl.create_default_context(cafile=site.ca)
     with listening(ForwardSource, "tls", shared_key="secret", ssl_keystore_location=site.broker) as listener:

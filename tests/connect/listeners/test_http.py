@@ -33,7 +33,7 @@ HEAD = b"POST / HTTP/1.1\r\nHost: x\r\nContent-Type: text/plain\r\n"
         (None, b"a\nb"),
     ],
 )
-def test_the_forms_of_a_body(media_type: str | None, body: bytes) -> None:
+def test_each_body_format_is_accepted_plain_or_gzipped(media_type: str | None, body: bytes) -> None:
     with listening(HttpSource, "http") as listener:
         response = listener.post(body, media_type)
         assert (response.status, response.body) == (200, b'{"accepted":2}')
@@ -42,7 +42,7 @@ def test_the_forms_of_a_body(media_type: str | None, body: bytes) -> None:
         assert [value["message"] for value in listener.values] == ["a", "b"] * 2
 
 
-def test_the_fields_of_an_object_and_of_its_parsed_message() -> None:
+def test_a_record_has_the_fields_of_the_object_and_of_its_parsed_message() -> None:
     event = {"time": "2026-11-24T14:49:01Z", "level": "WARN", "message": "user=ann", "http": {"status": 429}}
     with listening(HttpSource, "http", parser="logfmt") as listener:
         listener.source.node = "a"
@@ -102,7 +102,7 @@ def test_a_gzip_bomb_is_not_expanded() -> None:
             tracemalloc.stop()
 
 
-def test_pipelining_and_expect_continue() -> None:
+def test_pipelining_and_expect_continue_are_supported() -> None:
     with listening(HttpSource, "http") as listener, listener.connect() as sender:
         sender.sendall(HEAD + b"Content-Length: 1\r\nExpect: 100-continue\r\n\r\n")
         assert sender.recv(100).startswith(b"HTTP/1.1 100")

@@ -266,7 +266,7 @@ def assert_acknowledged_are_stored_once(site: Site) -> None:
 
 
 @pytest.mark.slow
-def test_kill_of_worker_and_broker_under_load(tmp_path: Path) -> None:
+def test_acknowledged_records_survive_kills_of_worker_and_broker(tmp_path: Path) -> None:
     with site_without_broker(tmp_path) as site:
         until(lambda: site.deferred > 0)
         site.broker.start()
@@ -290,7 +290,7 @@ OUTAGE_S = 300
 
 @pytest.mark.prove
 @pytest.mark.timeout(900)
-def test_five_minutes_without_a_broker(tmp_path: Path) -> None:
+def test_a_long_broker_outage_loses_no_acknowledged_record(tmp_path: Path) -> None:
     with site_without_broker(tmp_path) as site, connect(site.syslog) as sender:
         site.broker.start()
         site.await_progress()

@@ -59,7 +59,7 @@ RECORD = {
 
 
 @pytest.mark.slow
-def test_the_sdk_as_the_sender() -> None:
+def test_logs_from_the_opentelemetry_sdk_are_received() -> None:
     from opentelemetry.exporter.otlp.proto.http import Compression
     from opentelemetry.exporter.otlp.proto.http.log_exporter import OTLPLogExporter
     from opentelemetry.logs import SeverityNumber

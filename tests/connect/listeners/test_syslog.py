@@ -110,7 +110,7 @@ def test_the_fast_path_gives_what_the_parser_gives() -> None:
     assert fast > 50
 
 
-def test_records_of_both_formats_and_of_a_bare_priority() -> None:
+def test_both_syslog_formats_and_a_bare_priority_become_records() -> None:
     with listening(SyslogSource, "tcp", timezone="UTC") as listener:
         with listener.connect() as sender:
             sender.sendall(b'<165>1 2026-11-24T14:49:01.003Z web shop - ID47 [order@1 id="4\\]2"] \xef\xbb\xbfpaid\n')
@@ -144,7 +144,7 @@ def test_the_parser_reads_the_text_after_the_header() -> None:
 
 
 @pytest.mark.skipif(sys.platform != "linux" or not shutil.which("logger"), reason="needs util-linux's logger")
-def test_logger_as_the_sender() -> None:
+def test_messages_from_the_logger_command_are_received() -> None:
     ways = ["--udp --rfc3164", "--udp --rfc5424", "--tcp --rfc3164", "--tcp --rfc5424 --octet-count"]
     with listening(SyslogSource, "tcp", "udp") as listener:
         for way in ways:
@@ -157,7 +157,7 @@ def test_logger_as_the_sender() -> None:
 
 @pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("rsyslogd", path="/usr/sbin"), reason="needs rsyslog")
-def test_rsyslog_as_the_sender(tmp_path: Path) -> None:
+def test_messages_from_rsyslog_are_received(tmp_path: Path) -> None:
     lines = [f"line {number} ž" for number in range(100)]
     (tmp_path / "in").write_text("".join(f"{line}\n" for line in lines), encoding="utf-8")
     ways = [
@@ -173,7 +173,7 @@ def test_rsyslog_as_the_sender(tmp_path: Path) -> None:
     assert {each["app"] for each in listener.values} == {"shop"}
 
 
-def test_tls_with_client_certificates(tmp_path: Path) -> None:
+def test_a_sender_with_a_client_certificate_is_accepted_over_tls(tmp_path: Path) -> None:
     site = Site(tmp_path)
     keys = {"ssl_keystore_location": site.broker, "ssl_truststore_location": site.ca, "ssl_client_auth": "required"}
     context = ssl.create_default_context(cafile=site.ca)

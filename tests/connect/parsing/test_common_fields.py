@@ -66,7 +66,7 @@ def test_a_field_stays_unless_a_common_field_holds_its_value(fields: dict[str, A
         *("1795531741250000000.0", "1.79553174125E9", '"1.79553174125e+12"'),
     ],
 )
-def test_epoch_times_in_any_unit_and_with_a_fraction(number: str) -> None:
+def test_epoch_times_are_read_in_any_unit_and_with_a_fraction(number: str) -> None:
     assert value_of_line(JSON, f'{{"ts":{number}}}')["timestamp"] == AT + 250
 
 

@@ -20,7 +20,7 @@ def grok(pattern: str, line: str, definitions: str = "") -> dict[str, Any] | Non
     return found and found.fields
 
 
-def test_a_regular_expression_and_its_alternatives() -> None:
+def test_alternative_expressions_are_tried_after_the_first() -> None:
     settings = {
         "parser": "regex",
         "parser.regex": r"(?P<time>\S+) (?<level>\w+) \[(?<thread>[^]]*)\] (?P<message>.*)",
@@ -32,14 +32,14 @@ def test_a_regular_expression_and_its_alternatives() -> None:
     assert value_of_line(settings, "something else") is None
 
 
-def test_an_access_log_with_the_usual_names() -> None:
+def test_the_combined_log_pattern_gives_the_usual_field_names() -> None:
     line = '2001:db8::1 - ann [24/Nov/2026:14:49:01 +0000] "GET /a HTTP/1.1" 404 - "-" "curl/8"'
     found = value_of_line({"parser": "grok", "parser.grok": "%{COMBINEDAPACHELOG}"}, line)
     expected = {"timestamp": AT, "clientip": "2001:db8::1", "request": "/a", "response": "404", "bytes": None}
     assert found.items() >= (expected | {"agent": '"curl/8"', "severity": "warning"}).items()
 
 
-def test_types_names_and_definitions() -> None:
+def test_grok_supports_types_nested_names_and_custom_definitions() -> None:
     pattern = r"%{ORDER:[order][id]} %{NUMBER:took:float} %{INT:n:int} %{WORD:ok:boolean} (?<a.b>\w)\k<a.b>"
     fields = {"order.id": "A-12", "took": 0.5, "n": -3, "ok": True, "a.b": "x"}
     assert grok(pattern, "got A-12 0.5 -3 TRUE xx", "# orders\nORDER [A-Z]-%{POSINT}") == fields

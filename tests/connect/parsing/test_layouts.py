@@ -53,7 +53,9 @@ AUTO = {"parser": "auto"}
         ),
     ],
 )
-def test_lines_with_a_prefix(line: str, milliseconds: int, severity: str, fields: dict[str, Any]) -> None:
+def test_lines_with_a_known_prefix_are_parsed(
+    line: str, milliseconds: int, severity: str, fields: dict[str, Any]
+) -> None:
     assert value_of_line(AUTO, line) == {
         "timestamp": AT + milliseconds,
         "severity": severity,
@@ -101,7 +103,7 @@ def test_the_message_is_all_that_follows_a_leading_time(text: str, severity: str
         '{\n "@t": "2026-11-24T14:49:01.25Z",\n "@l": "Warning", "@m": "slow"\n}',
     ],
 )
-def test_json_of_known_programs(line: str) -> None:
+def test_json_logs_of_known_programs_get_the_common_fields(line: str) -> None:
     expected = {"timestamp": AT + 250, "severity": "warning", "message": "slow"}
     assert value_of_line(AUTO, line).items() >= expected.items()
 

@@ -14,7 +14,7 @@ def parsed(log_format: str, line: str) -> dict[str, Any] | None:
     return value_of_line({"parser": "nginx", "parser.nginx.log_format": log_format}, line)
 
 
-def test_a_directive_as_it_is_in_the_configuration() -> None:
+def test_a_log_format_directive_can_be_pasted_from_the_configuration() -> None:
     directive = """log_format timed '$remote_addr - $remote_user [$time_local] "$request" '  # it's the usual start
         '$status $body_bytes_sent "$http_user_agent" $upstream_addr $upstream_response_time rt=$request_time';"""
     line = (
@@ -65,7 +65,7 @@ def test_a_format_with_json_escaping_is_unescaped() -> None:
         (r"'$time_iso8601\t$a'", "2026-11-24T14:49:01+00:00\tx", {"timestamp": AT, "a": "x"}),
     ],
 )
-def test_where_a_variable_ends(log_format: str, line: str, fields: dict[str, Any]) -> None:
+def test_adjacent_variables_are_split_correctly(log_format: str, line: str, fields: dict[str, Any]) -> None:
     assert parsed(log_format, line).items() >= fields.items()
 
 

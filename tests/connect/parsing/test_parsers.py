@@ -53,7 +53,7 @@ COMMON = {"timestamp": AT, "file": "/log"}
         ),
     ],
 )
-def test_fields_with_names_of_their_own(name: str, line: str, value: dict[str, Any]) -> None:
+def test_structured_lines_keep_their_own_field_names(name: str, line: str, value: dict[str, Any]) -> None:
     assert parsed(name, line) == parsed("auto", line) == COMMON | value
 
 
@@ -102,7 +102,7 @@ def test_access_log_lines_are_parsed_into_fields(line: str, more: dict[str, Any]
         assert parsed(name, line) == COMMON | REQUEST | more
 
 
-def test_a_request_that_is_none() -> None:
+def test_a_malformed_request_is_kept_as_the_message() -> None:
     line = r'192.0.2.1 - - [24/Nov/2026:14:49:01 +0000] "\x16\x03 \"" 400 - "-" "-"'
     found = parsed("nginx", line)
     assert found is not None
@@ -186,7 +186,7 @@ def test_auto_takes_any_line_that_begins_with_its_time(line: str, severity: str,
 
 @pytest.mark.parametrize("name", NAMES)
 @pytest.mark.parametrize("line", ["", "plain text", "{", "[1]", "[x]", "<1>", "2026", "\ufffd", "Traceback: x"])
-def test_what_is_of_no_format(name: str, line: str) -> None:
+def test_a_line_of_no_known_format_is_unparsed(name: str, line: str) -> None:
     assert parsed(name, line) is None
 
 

@@ -14,7 +14,7 @@ SYSLOG = {"parser": "syslog"}
 DAY_MS = 86_400_000
 
 
-def test_a_line_without_a_program() -> None:
+def test_a_line_without_a_program_has_no_app() -> None:
     found = SyslogParser(TimestampParser(UTC, lambda: 1_800_000_000_000)).parse(
         "Nov 24 14:49:01 mail last message repeated 2 times"
     )
@@ -22,7 +22,7 @@ def test_a_line_without_a_program() -> None:
     assert (found.message, found.fields["app"]) == ("last message repeated 2 times", None)
 
 
-def test_a_line_without_data_or_text() -> None:
+def test_a_line_without_data_or_text_has_an_empty_message() -> None:
     found = SyslogParser(TimestampParser(UTC, lambda: 0)).parse("<13>1 - - - - - -")
     assert found is not None
     assert (found.timestamp, found.severity, found.message) == (None, "info", "")
@@ -47,7 +47,7 @@ def test_an_unusual_tag_becomes_the_app(tag: str) -> None:
     ("time", "timestamp"),
     [("Nov 24 14:49:01.250", AT + 250), ("Nov 4 14:49:01", AT - 20 * DAY_MS), ("Nov 24 14:49:01.250999", AT + 250)],
 )
-def test_times_with_a_fraction_or_a_day_without_padding(time: str, timestamp: int) -> None:
+def test_times_may_have_a_fraction_or_an_unpadded_day(time: str, timestamp: int) -> None:
     value = value_of_line(SYSLOG, f"<134>{time} gate su: up")
     assert (value["timestamp"], value["host"], value["app"], value["message"]) == (timestamp, "gate", "su", "up")
 

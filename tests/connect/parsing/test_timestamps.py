@@ -52,7 +52,7 @@ def test_common_timestamp_forms_are_parsed(text: str, moment: str | None) -> Non
     assert [times.read(text), times.read(text)] == [None if moment is None else ms(moment)] * 2
 
 
-def test_a_leap_day_without_a_year() -> None:
+def test_a_leap_day_without_a_year_is_in_the_last_leap_year() -> None:
     assert TimestampParser(UTC, lambda: ms("2025-01-05T00:00")).read("Feb 29 12:00:00") == ms("2024-02-29T12:00")
 
 

@@ -8,7 +8,7 @@ from moldau.connect.parsing.timestamps import TimestampParser
 from moldau.connect.parsing.web_logs import WebLogParser
 
 
-def test_a_log_of_the_other_server_is_none() -> None:
+def test_each_web_parser_rejects_the_log_of_the_other_server() -> None:
     logs = WebLogParser(TimestampParser(UTC, lambda: 0))
     nginx = "2026/11/24 14:49:01 [notice] 1#1: using the epoll event method"
     apache = "[Tue Nov 24 14:49:01 2026] [notice] Apache configured"

@@ -20,7 +20,7 @@ def problems(given: dict[str, str], worker: dict[str, str] | None = None) -> dic
     return raised.value.problems
 
 
-def test_each_gets_its_settings() -> None:
+def test_settings_are_split_between_connector_and_client() -> None:
     config = validate_config(
         {**SOURCE, "batch.size": "5", "producer.override.linger.ms": "7", "_comment": "Use ${env:UNSET}"},
         WorkerSettings({}),
@@ -31,7 +31,7 @@ def test_each_gets_its_settings() -> None:
     assert validate_config({**SINK, "tasks.max": "3"}, WorkerSettings({})).tasks == 3
 
 
-def test_converters_of_the_worker_and_of_a_connector() -> None:
+def test_the_converter_of_a_connector_overrides_that_of_the_worker() -> None:
     plain = validate_config(SOURCE, WorkerSettings({}))
     assert isinstance(plain.key_converter, StringConverter)
     assert plain.value_converter.encode({"a": 1}, None) == b'{"a":1}'
@@ -61,7 +61,7 @@ def test_what_is_not_served_is_an_error(more: dict[str, str], name: str, why: st
     assert why in problems({**SOURCE, **more})[name]
 
 
-def test_settings_that_do_not_go_together() -> None:
+def test_conflicting_settings_are_rejected() -> None:
     dead = "errors.deadletterqueue.topic.name"
     assert "topics" in problems({**SINK, "topics": ""})
     assert "topics" in problems({**SINK, "topics.regex": "t.*"})
@@ -72,11 +72,11 @@ def test_settings_that_do_not_go_together() -> None:
 
 
 @pytest.mark.parametrize("name", ["name", "connector.class"])
-def test_what_each_connector_needs(name: str) -> None:
+def test_name_and_connector_class_are_required(name: str) -> None:
     assert list(problems({key: value for key, value in SOURCE.items() if key != name})) == [name]
 
 
-def test_a_file_of_kafka_connect_for_the_worker() -> None:
+def test_a_kafka_connect_worker_file_is_accepted_and_typos_rejected() -> None:
     worker = WorkerSettings(
         {
             "bootstrap.servers": "b:9092",

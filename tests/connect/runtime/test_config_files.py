@@ -23,11 +23,11 @@ LOGS = {"name": "logs", "connector.class": "X", "batch.size": "5", "on": "true"}
     ],
 )
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_one_connector_in_each_format(name: str, content: str, encoding: str) -> None:
+def test_a_connector_is_read_from_each_format_and_encoding(name: str, content: str, encoding: str) -> None:
     assert read({name: content.encode(encoding)}) == ConfigFiles({}, [LOGS])
 
 
-def test_a_worker_and_several_connectors() -> None:
+def test_files_may_hold_worker_settings_and_several_connectors() -> None:
     toml = b'"group.id" = "g"\n[connectors.a]\n"connector.class" = "X"\n[connectors.b]\n"connector.class" = "Y"'
     found = read({"all.toml": toml, "c.properties": b"name=c\nconnector.class=Z"})
     assert found.worker == {"group.id": "g"}

@@ -12,7 +12,9 @@ from moldau.connect.runtime.worker_settings import WorkerSettings
 OF_KAFKA = "org.apache.kafka.common.config.provider."
 
 
-def test_files_directories_and_variables(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_references_to_files_directories_and_variables_are_resolved(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (tmp_path / "db.properties").write_text("user=ann\npassword=a=b c\n")
     (tmp_path / "token").write_text("t0k\n")
     monkeypatch.setenv("DB_HOST", "db")
@@ -43,7 +45,7 @@ def test_what_is_not_there_is_an_error_of_its_setting(tmp_path: Path) -> None:
     assert "No such file" in raised.value.problems["y"]
 
 
-def test_own_names_and_limits(tmp_path: Path) -> None:
+def test_a_provider_can_have_its_own_name_and_allowed_paths(tmp_path: Path) -> None:
     (tmp_path / "in").mkdir()
     (tmp_path / "in" / "a").write_text("b=1")
     (tmp_path / "out").write_text("b=1")
@@ -71,7 +73,7 @@ def test_own_names_and_limits(tmp_path: Path) -> None:
         ({"config.providers.b.class": "x"}, "config.providers.b.class"),
     ],
 )
-def test_providers_that_are_not_there(settings: dict[str, str], name: str) -> None:
+def test_unknown_or_undeclared_providers_are_rejected(settings: dict[str, str], name: str) -> None:
     with pytest.raises(BadSettings) as raised:
         WorkerSettings(settings)
     assert list(raised.value.problems) == [name]

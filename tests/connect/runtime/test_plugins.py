@@ -15,7 +15,7 @@ TABLE = (Plugin("Lines", LINES, ("org.example.LinesConnector",)),)
 
 
 @pytest.mark.parametrize("name", ["Lines", "org.example.LinesConnector", LINES])
-def test_found_by_each_of_its_names(name: str) -> None:
+def test_a_connector_is_found_by_each_of_its_names(name: str) -> None:
     assert find(name, TABLE) is Lines
 
 
@@ -29,7 +29,7 @@ def test_found_by_each_of_its_names(name: str) -> None:
         ("tests.support.apps.connectors:Absent", "neither a SourceConnector nor a SinkConnector"),
     ],
 )
-def test_what_is_no_connector(name: str, why: str) -> None:
+def test_a_name_that_is_not_a_connector_is_rejected_with_a_reason(name: str, why: str) -> None:
     with pytest.raises(BadSettings, match=f"connector.class: .*{why}"):
         find(name, TABLE)
 

@@ -11,7 +11,7 @@ from tests.support.apps.connect_rig import ConnectRig, until
 from tests.support.apps.connectors import written
 
 
-def test_paused_stopped_and_resumed(rig: ConnectRig) -> None:
+def test_no_record_is_lost_or_repeated_by_pause_stop_and_resume(rig: ConnectRig) -> None:
     rig.grow(10)
     with rig.worker() as worker:
         (source,) = worker.create(rig.source()).tasks
@@ -31,7 +31,7 @@ def test_paused_stopped_and_resumed(rig: ConnectRig) -> None:
     assert written(rig.output) == [str(line) for line in range(20)]
 
 
-def test_other_settings_and_deleting(rig: ConnectRig) -> None:
+def test_a_connector_can_be_reconfigured_and_deleted(rig: ConnectRig) -> None:
     with rig.worker() as worker:
         assert worker.change(rig.source())
         with pytest.raises(ConnectorExists):

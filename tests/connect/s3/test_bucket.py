@@ -106,7 +106,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[S3Server]:
 
 
 @pytest.mark.parametrize("kind", ["memory", pytest.param("real", marks=pytest.mark.prove)])
-def test_what_commits_rely_on(kind: str, request: pytest.FixtureRequest) -> None:
+def test_buckets_provide_the_operations_that_commits_rely_on(kind: str, request: pytest.FixtureRequest) -> None:
     memory = MemoryStore()
 
     def connected() -> Bucket:
@@ -137,7 +137,7 @@ def test_what_commits_rely_on(kind: str, request: pytest.FixtureRequest) -> None
         *(("s3.acl.canned", "private"), ("s3.conditional.writes", "false")),
     ],
 )
-def test_options_on_a_real_server(server: S3Server, name: str, value: str) -> None:
+def test_storage_options_work_on_a_real_server(server: S3Server, name: str, value: str) -> None:
     by_field = {"partitioner.class": "FieldPartitioner", "partition.field.name": "a"}
     sink = S3Sink("lake", {**server.settings, **by_field, "topics.dir": name, name: value})
     values = [{"a": "../ +é"}, {"a": "é" * 300}]
@@ -154,7 +154,7 @@ def test_options_on_a_real_server(server: S3Server, name: str, value: str) -> No
 @pytest.mark.parametrize(
     ("name", "text"), [("s3.bucket.name", "does not exist"), ("aws.secret.access.key", "check the credentials")]
 )
-def test_wrong_settings_on_a_real_server(server: S3Server, name: str, text: str) -> None:
+def test_a_wrong_bucket_or_secret_is_explained_by_a_real_server(server: S3Server, name: str, text: str) -> None:
     sink = S3Sink("lake", {**server.settings, name: "wrong"})
     sink.start()
     with pytest.raises(StoreRejected, match=text):
@@ -270,7 +270,7 @@ def test_staged_files_that_cannot_be_deleted_stop_nothing(refusal: Reply, caplog
 
 @pytest.mark.prove
 @pytest.mark.parametrize("sends_digest", ["true", "false"])
-def test_a_real_bucket_with_object_lock(server: S3Server, sends_digest: str) -> None:
+def test_the_sink_writes_to_a_bucket_with_object_lock(server: S3Server, sends_digest: str) -> None:
     need("curl")
     bucket = f"locked-{sends_digest}"
     retention = "<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule>"

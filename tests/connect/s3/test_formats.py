@@ -69,7 +69,7 @@ def test_byte_values_are_written_with_the_separator(separator: str, content: byt
 
 
 @pytest.mark.parametrize("codec", ["null", "deflate", "snappy", "bzip2"])
-def test_avro_with_keys_and_headers(codec: str) -> None:
+def test_avro_files_are_written_for_values_keys_and_headers(codec: str) -> None:
     records = [SinkRecord("logs", 0, at, key, ORDER, 0, [("h", b"v")], SCHEMA) for at, key in enumerate(["k", None])]
     settings = {"format.class": "AvroFormat", "avro.codec": codec, "store.kafka.keys": "true"}
     found = written(records, {**settings, "store.kafka.headers": "true"})
@@ -99,7 +99,7 @@ def test_tombstones_are_written_as_keys() -> None:
     ("codec", "infix"),
     [("none", ""), ("snappy", ".snappy"), ("gzip", ".gz"), ("zstd", ".zstd"), ("brotli", ".br"), ("lz4", ".lz4")],
 )
-def test_parquet_with_a_schema(codec: str, infix: str) -> None:
+def test_parquet_files_have_the_schema_types_and_the_chosen_codec(codec: str, infix: str) -> None:
     found = written(records_of([ORDER], value_schema=SCHEMA), {**PARQUET, "parquet.codec": codec})
     file = pq.ParquetFile(io.BytesIO(found[f"{STEM}{infix}.parquet"]))
     assert file.metadata.row_group(0).column(0).compression == codec.upper().replace("NONE", "UNCOMPRESSED")
@@ -190,7 +190,7 @@ def test_parquet_without_a_schema_changes_no_value(seed: int) -> None:
     assert sorted(found, key=lambda row: row["id"]) == list(map(comparable, values))
 
 
-def test_parquet_values_that_are_not_objects_and_unbounded_field_names() -> None:
+def test_parquet_wraps_plain_values_and_bounds_its_columns() -> None:
     assert rows(written(records_of(["line", {}]), PARQUET)) == [{"value": "line"}, {"value": "{}"}]
     found = written(records_of([{f"{at}-{name}": 1 for name in range(400)} for at in range(4)]), PARQUET)
     assert [len(pq.read_schema(io.BytesIO(content))) for content in found.values()] == [800, 800]

@@ -48,7 +48,7 @@ def test_the_binlog_gives_the_values_that_a_query_gives(rig: Rig) -> None:
     assert first | {"m_emoji": None} == last | {"m_emoji": None}  # the catalog shows such a member as "?"
 
 
-def test_operations_key_changes_and_truncates(rig: Rig) -> None:
+def test_updates_deletes_key_changes_and_truncates_are_captured(rig: Rig) -> None:
     rig.settings |= {"skipped.operations": "none", "provide.transaction.metadata": "true"}
     rig.sql(ITEMS, insert(range(1, 3)))
     rig.run()
@@ -116,7 +116,7 @@ def test_another_server_repeats_a_transaction_that_was_read_in_part(rig: Rig, ca
 
 
 @pytest.mark.prove
-def test_a_row_larger_than_a_packet(mysql_rig: Rig) -> None:
+def test_a_row_larger_than_a_packet_is_captured(mysql_rig: Rig) -> None:
     mysql_rig.sql("CREATE TABLE items (id INT PRIMARY KEY, note LONGTEXT)")
     mysql_rig.run()
     mysql_rig.sql(insert(range(1), "REPEAT('x', 17000000)"))

@@ -79,7 +79,7 @@ def test_gtid_sets_merge_adjacent_ranges() -> None:
         ("DELETE FROM a WHERE id IN (SELECT id FROM b)", "DML", ["db.a"]),
     ],
 )
-def test_the_tables_of_a_statement(text: str, kind: str, tables: list[str]) -> None:
+def test_a_statement_is_parsed_into_its_kind_and_tables(text: str, kind: str, tables: list[str]) -> None:
     statement = parse_statement(text, "db")
     assert (statement.kind, list(map(str, statement.tables))) == (kind, tables)
 

@@ -108,7 +108,7 @@ def test_a_table_without_a_key_is_read_again_after_a_truncate(mariadb_rig: Rig) 
     assert rig.source.counts["repeated_snapshots"] == 1
 
 
-def test_a_select_of_the_users_own_and_a_preview(mariadb_rig: Rig) -> None:
+def test_a_preview_uses_the_overridden_snapshot_select(mariadb_rig: Rig) -> None:
     rig = mariadb_rig
     fill(rig, "a", 3)
     overrides = "snapshot.select.statement.overrides"

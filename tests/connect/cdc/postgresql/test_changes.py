@@ -17,7 +17,7 @@ TABLE = "CREATE TABLE t (id int PRIMARY KEY, v text)"
 LARGE = "(SELECT string_agg(md5(n::text), '') FROM generate_series(1, 500) n)"
 
 
-def test_inserts_updates_deletes_key_changes_and_truncates(database: Database) -> None:
+def test_inserts_updates_deletes_key_changes_and_truncates_are_captured(database: Database) -> None:
     database.run(TABLE, "INSERT INTO t VALUES (1, 'a')")
     with Run(database, {"skipped.operations": "none"}) as run:
         run.drain()

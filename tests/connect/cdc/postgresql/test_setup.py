@@ -41,7 +41,7 @@ def test_the_statements_for_a_user_without_rights_are_enough(database: Database)
     assert statements_of(run)[-1] == "GRANT SELECT ON public.more TO reader;"
 
 
-def test_a_server_that_is_not_set_up() -> None:
+def test_an_unprepared_server_gets_the_statements_that_fix_it() -> None:
     server = PostgreSQL()
     try:
         database = Database(server)

@@ -205,7 +205,7 @@ def test_what_is_held_back_is_bounded(node: Node) -> None:
     assert max(len(json.dumps(each, separators=(",", ":"))) for each in node.read()) <= 8192
 
 
-def test_a_runtime_without_a_line_limit(node: Node) -> None:
+def test_a_very_long_container_line_stays_whole(node: Node) -> None:
     node.write(cri("y" * 700_000, "stderr"), cri("next"))
     assert [(len(each["message"]), each["stream"]) for each in node.read(once=True)] == [
         (700_000, "stderr"),

@@ -62,7 +62,7 @@ def state(api: Api, name: str) -> str:
     return str(api("GET", f"/connectors/{name}/status")[1]["tasks"][0]["state"])
 
 
-def test_the_life_of_a_connector(api: Api, rig: ConnectRig) -> None:
+def test_a_connector_is_created_inspected_and_deleted(api: Api, rig: ConnectRig) -> None:
     config = rig.source()
     assert api("GET", "/connectors") == (200, [])
     info = {"name": "lines", "config": config, "tasks": [{"connector": "lines", "task": 0}], "type": "source"}
@@ -104,7 +104,7 @@ def test_put_and_patch_change_the_config_of_a_connector(api: Api, rig: ConnectRi
     assert api("GET", "/connectors/lines/config") == (200, {**config, "topic": "others"})
 
 
-def test_a_sink_and_its_offsets(api: Api, rig: ConnectRig) -> None:
+def test_the_offsets_of_a_sink_are_listed(api: Api, rig: ConnectRig) -> None:
     api("POST", "/connectors", {"name": "lines", "config": rig.source()})
     api("POST", "/connectors", {"name": "out", "config": rig.sink(), "initial_state": "RUNNING"})
     rig.grow(3)
@@ -177,7 +177,7 @@ def test_the_offsets_of_a_sink_are_changed(api: Api, rig: ConnectRig) -> None:
     until(lambda: written() == 7)
 
 
-def test_topics_that_connectors_use(api: Api, rig: ConnectRig) -> None:
+def test_the_topics_of_a_connector_are_listed_and_reset(api: Api, rig: ConnectRig) -> None:
     api("POST", "/connectors", {"name": "lines", "config": rig.source()})
     api("POST", "/connectors", {"name": "out", "config": rig.sink()})
     rig.grow(1)

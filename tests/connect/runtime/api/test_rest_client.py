@@ -10,7 +10,7 @@ from moldau.worker.rest_server import RestServer
 from tests.support.apps.connect_rig import ConnectRig, until
 
 
-def test_a_connector_from_the_first_setting_to_its_end(rig: ConnectRig) -> None:
+def test_the_client_creates_controls_and_deletes_a_connector(rig: ConnectRig) -> None:
     config = rig.source()
     with rig.worker() as worker:
         listener: RestServer

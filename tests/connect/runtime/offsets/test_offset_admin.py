@@ -23,7 +23,7 @@ from moldau.core.base.errors import ConfigError
         ({"offsets": [{"partition": {"kafka_topic": "t", "kafka_partition": 0}, "offset": {}}]}, "kafka_offset"),
     ],
 )
-def test_what_cannot_be_says_why(body: object, why: str) -> None:
+def test_invalid_offset_changes_are_rejected_with_a_reason(body: object, why: str) -> None:
     with pytest.raises(ConfigError, match=why):
         sink_offsets(parse_offset_changes(body))
 

@@ -21,7 +21,7 @@ from tests.support.apps.connectors import JsonLines, written
 from tests.support.wire.topic_admin import make_topic
 
 
-def test_through_a_topic_into_a_sink(rig: ConnectRig) -> None:
+def test_records_reach_the_sink_once_across_a_worker_restart(rig: ConnectRig) -> None:
     rig.grow(500)
     with rig.worker() as worker:
         worker.create(rig.source())

@@ -41,7 +41,7 @@ def test_urls_are_parsed_with_their_ssl_mode(url: str, mode: str) -> None:
 
 
 @pytest.mark.parametrize("rest", ["db/shop?characterEncoding=latin1", "db/shop?trustCertificateKeyStoreUrl=x", "a,b/c"])
-def test_what_is_not_supported(rest: str) -> None:
+def test_unsupported_url_options_are_rejected(rest: str) -> None:
     with pytest.raises(ValueError, match="not supported"):
         parse_address(f"jdbc:mysql://{rest}")
 

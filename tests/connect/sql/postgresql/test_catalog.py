@@ -42,7 +42,7 @@ def test_writers_of_partitions_and_of_tables_behind_views_count(postgresql: Targ
 
 
 @pytest.mark.parametrize("more", [BY_NUMBER, BY_NUMBER | BY_TIME | {"mode": "timestamp+incrementing"}])
-def test_repeated_numbers_across_batches(target: Target, more: dict[str, str]) -> None:
+def test_rows_with_a_repeated_number_are_read_across_batches(target: Target, more: dict[str, str]) -> None:
     target.sql("CREATE TABLE t (id int, n int, at timestamp)")
     target.sql("CREATE INDEX by_n ON t (n)")
     rows = ", ".join(f"({number}, {number // 3}, '2026-01-01 00:00:00')" for number in range(30))
@@ -51,7 +51,7 @@ def test_repeated_numbers_across_batches(target: Target, more: dict[str, str]) -
         assert _read(target.url, more | {"batch.max.rows": size}) == list(range(30))
 
 
-def test_numbers_that_repeat_in_a_child_table(postgresql: Target) -> None:
+def test_a_number_repeated_in_a_child_table_loses_no_row(postgresql: Target) -> None:
     postgresql.sql(
         """CREATE TABLE t (id int, n int PRIMARY KEY); CREATE TABLE child () INHERITS (t);
         INSERT INTO t VALUES (1, 1); INSERT INTO child VALUES (2, 1)"""
@@ -59,7 +59,7 @@ def test_numbers_that_repeat_in_a_child_table(postgresql: Target) -> None:
     assert _read(postgresql.url, BY_NUMBER | {"batch.max.rows": "1", "table.whitelist": "t"}) == [1, 2]
 
 
-def test_a_row_that_gets_the_last_number_later(target: Target) -> None:
+def test_a_later_row_with_the_last_number_is_read(target: Target) -> None:
     target.sql("CREATE TABLE t (id int, n int)")
     target.sql("INSERT INTO t VALUES (1, 1), (2, 2)")
     topics = MemoryTopics()
@@ -70,7 +70,7 @@ def test_a_row_that_gets_the_last_number_later(target: Target) -> None:
 
 
 @pytest.mark.parametrize("zone", ["America/New_York", "Asia/Tokyo"])
-def test_times_in_utc_or_in_the_zone_of_the_connection(postgresql: Target, zone: str) -> None:
+def test_times_in_utc_or_in_the_connection_zone_are_polled(postgresql: Target, zone: str) -> None:
     postgresql.sql(
         f"""CREATE TABLE in_utc AS SELECT 1 AS id, now() AT TIME ZONE 'UTC' AS at;
         CREATE TABLE in_zone AS SELECT 2 AS id, now() AT TIME ZONE '{zone}' AS at"""
@@ -110,7 +110,7 @@ def test_lost_microseconds_are_reported(postgresql: Target, caplog: pytest.LogCa
     assert "t.at has microseconds" in caplog.text
 
 
-def test_a_database_without_an_encoding(postgresql: Target) -> None:
+def test_text_is_read_from_a_database_without_an_encoding(postgresql: Target) -> None:
     url = postgresql.url.removeprefix("jdbc:")
     with psycopg.connect(url, autocommit=True) as connection:
         connection.execute("CREATE DATABASE ascii ENCODING 'SQL_ASCII' LOCALE 'C' TEMPLATE template0")

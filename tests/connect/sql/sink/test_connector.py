@@ -88,7 +88,7 @@ def test_the_last_state_of_each_key_is_there(target: Target, batch: int) -> None
     assert target.sql("SELECT id, n, note FROM t ORDER BY id") == [("a", 2, "first"), ("b", 4, None), ("d", None, ODD)]
 
 
-def test_keys_of_several_fields(target: Target) -> None:
+def test_composite_keys_upsert_and_delete_rows(target: Target) -> None:
     key = {"shop": "x", "no": 1}
     given = records((key, {"n": 1}), ({**key, "no": 2}, {"n": 2}), (key, {"n": 3}), ({**key, "no": 2}, None))
     run(target, {**UPSERT, **MAKE, "pk.fields": ""}, given, batch=2)
@@ -101,7 +101,7 @@ def test_keys_of_different_fields_need_a_choice(target: Target) -> None:
         run(target, settings, records(({"a": 1}, {"n": 1}), ({"a": 1, "b": 2}, {"n": 2})))
 
 
-def test_the_place_in_the_topic_as_key(target: Target) -> None:
+def test_pk_mode_kafka_keys_rows_by_topic_partition_and_offset(target: Target) -> None:
     settings = MAKE | {"insert.mode": "upsert", "pk.mode": "kafka"}
     run(target, settings, records((None, {"n": 1}), (None, {"n": 2})))
     found = target.sql("SELECT __connect_topic, __connect_partition, __connect_offset, n FROM t ORDER BY n")
@@ -114,7 +114,7 @@ def test_inserts_and_deletes_stay_in_their_order(target: Target) -> None:
     assert target.sql("SELECT id, n FROM t") == [("a", 2)]
 
 
-def test_names_and_texts_of_any_kind(target: Target) -> None:
+def test_unusual_names_and_long_texts_are_written_unchanged(target: Target) -> None:
     long = "ü\n\t\\N" * 300_000
     run(target, MAKE, records((None, {ODD: ODD, "select": long}), topic="shop.orders-é"))
     quoted = ODD.replace('"', '""')
@@ -155,7 +155,7 @@ def test_created_postgresql_columns_keep_each_type_of_value(postgresql: Target) 
     assert kinds == [("smallint",)]
 
 
-def test_a_table_of_the_users_own(postgresql: Target) -> None:
+def test_values_are_converted_to_the_columns_of_an_existing_table(postgresql: Target) -> None:
     postgresql.sql(
         """CREATE TYPE mood AS ENUM ('sad', 'glad');
         CREATE SCHEMA "My Shop";
@@ -333,13 +333,13 @@ def test_a_worker_that_lost_its_partition_writes_nothing(target: Target) -> None
         ({"connection.user": "ann"}, "connection.url"),
     ],
 )
-def test_settings_that_do_not_go_together(settings: dict[str, str], named: str) -> None:
+def test_conflicting_settings_are_rejected_by_name(settings: dict[str, str], named: str) -> None:
     with pytest.raises(BadSettings) as caught:
         SqlSink("c", {"connection.url": "jdbc:sqlite:/a.db", **settings})
     assert list(caught.value.problems) == [named]
 
 
-def test_the_user_has_it_go_on_elsewhere(target: Target) -> None:
+def test_stored_offsets_can_be_altered_and_reset_per_connector(target: Target) -> None:
     target.sql("DROP TABLE IF EXISTS moldau_connect_offsets")
     sink = SqlSink("c", {"connection.url": target.url, **MAKE})
     other = SqlSink("other", {"connection.url": target.url, **MAKE})
@@ -430,7 +430,7 @@ def test_rows_whose_key_the_database_makes_are_changed(postgresql: Target) -> No
     assert postgresql.sql("SELECT * FROM t ORDER BY id") == [(5, "b"), (6, "c")]
 
 
-def test_arrays_of_any_json(target: Target) -> None:
+def test_json_arrays_of_mixed_items_are_written(target: Target) -> None:
     """Also those whose items are of several types, and objects."""
     floats, objects = (
         ("float8[]", "jsonb[]") if target.kind == "postgresql" else ("", "") if target.sqlite else ("text",) * 2
@@ -455,7 +455,9 @@ def test_an_array_that_does_not_fit_is_one_refused_record(postgresql: Target) ->
 
 
 @pytest.mark.parametrize(("table", "more"), [("checked", {}), ("seen", UPSERT)], ids=["trigger", "view"])
-def test_rows_that_a_trigger_or_a_view_refuses(postgresql: Target, table: str, more: dict[str, str]) -> None:
+def test_only_the_row_that_a_trigger_or_view_rejects_is_a_bad_record(
+    postgresql: Target, table: str, more: dict[str, str]
+) -> None:
     postgresql.sql(
         """
         CREATE TABLE checked (id int, amount int);

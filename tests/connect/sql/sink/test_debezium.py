@@ -74,18 +74,18 @@ FINAL = [(5, "e", b"\1"), (6, "f", b"\3")]
 
 
 @pytest.mark.parametrize("batch", [1, 100])
-def test_a_history_in_any_batches(target: Target, batch: int) -> None:
+def test_a_change_history_gives_the_same_table_in_any_batches(target: Target, batch: int) -> None:
     assert apply(target, HISTORY, batch=batch) == []
     assert target.sql("SELECT * FROM t ORDER BY id") == FINAL
     assert target.sql("SELECT * FROM moldau_connect_key_changes") == []
 
 
-def test_a_history_through_the_generic_dialect_and_confluents_settings(generic: Target) -> None:
+def test_a_change_history_is_applied_through_the_generic_dialect(generic: Target) -> None:
     assert run(generic, UPSERT | MAKE, HISTORY, batch=3).refused == []
     assert generic.sql("SELECT * FROM t ORDER BY id") == FINAL
 
 
-def test_a_key_change_whose_create_overtakes_its_delete(sqlite: Target) -> None:
+def test_a_key_change_keeps_unchanged_values_if_its_create_comes_first(sqlite: Target) -> None:
     delete, _, create = key_change(1, 2, 10, **UNCHANGED)
     apply(sqlite, numbered(event("c", 1, note="a", raw=b"b"), create, delete), batch=1)
     assert sqlite.sql("SELECT * FROM t") == [(2, "a", b"b")]
@@ -100,7 +100,7 @@ def test_a_stored_key_change_is_completed(sqlite: Target) -> None:
     assert sqlite.sql("SELECT * FROM t") == [(2, "a", b"b")]
 
 
-def test_the_placeholder_of_each_type() -> None:
+def test_the_placeholder_is_recognized_in_each_type() -> None:
     text, content = PLACEHOLDER, PLACEHOLDER.encode()
     forms = [text, content, base64.b64encode(content).decode(), [text], [content], list(content), {text: text}]
     forms += [f'{{"{text}":"{text}"}}', ["b68a35a7-17ad-35b3-af2a-ae46edb4545a"]]

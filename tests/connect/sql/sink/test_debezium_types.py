@@ -34,7 +34,7 @@ CASES = [
 ]
 
 
-def test_named_types_in_values_and_keys(postgresql: Target) -> None:
+def test_debezium_types_are_converted_in_values_and_keys(postgresql: Target) -> None:
     columns = ", ".join(f"c{number} {case[1]}" for number, case in enumerate(CASES))
     postgresql.sql(f"CREATE TABLE t (id time PRIMARY KEY, {columns})")
     fields = {f"c{number}": Schema("int64", name=f"io.debezium.{case[0]}") for number, case in enumerate(CASES)}

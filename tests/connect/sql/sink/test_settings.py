@@ -20,7 +20,7 @@ def test_update_inserts_nothing(target: Target, count: int) -> None:
     assert target.sql("SELECT * FROM t ORDER BY id") == [(0, 0, 0), (1, 7, 0)]
 
 
-def test_zones_timestamp_fields_defaults_and_unquoted_names(postgresql: Target) -> None:
+def test_time_zones_timestamp_fields_and_unquoted_names_are_applied(postgresql: Target) -> None:
     postgresql.sql("CREATE TABLE orders (local timestamp, zoned timestamptz, day date)")
     settings = MAKE | {"db.timezone": "America/New_York", "quote.sql.identifiers": "never"}
     settings |= {"timestamp.fields.list": "Made", "replace.null.with.default": "true"}

@@ -61,7 +61,9 @@ def _check(target: Target, definition: str, seed: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", [*TABLES, *OF_POSTGRESQL])
-def test_any_batching_in_postgresql(postgresql: Target, kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_postgresql_table_is_the_same_for_any_batching(
+    postgresql: Target, kind: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(postgresql_module, "_COPY_ROWS", 2)  # a single record still takes the simple path
     monkeypatch.setattr(postgresql_module, "_STAGE_ROWS", 2)
     postgresql.sql((TABLES | OF_POSTGRESQL)[kind])
@@ -70,7 +72,7 @@ def test_any_batching_in_postgresql(postgresql: Target, kind: str, monkeypatch: 
 
 
 @pytest.mark.parametrize("kind", ["not null", "unique"])
-def test_any_batching_in_sqlite(sqlite: Target, kind: str) -> None:
+def test_the_sqlite_table_is_the_same_for_any_batching(sqlite: Target, kind: str) -> None:
     sqlite.sql(TABLES[kind])
     for seed in range(amount("sql_batchings", test=3, prove=200)):
         _check(sqlite, kind, seed)

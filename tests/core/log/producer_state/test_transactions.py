@@ -54,7 +54,7 @@ def a_mixture(log: PartitionLog) -> None:
 ABORTED = AbortedTransaction(first_offset=0, producer_id=7, last_offset=6, last_stable_offset=5)
 
 
-def test_a_marker() -> None:
+def test_a_marker_is_a_transactional_control_batch_of_its_type() -> None:
     batch = RecordBatch(build_marker((7, 3), 5, 1000, commit=True))
     assert (batch.is_control, batch.is_transactional, batch.producer_id, batch.count) == (True, True, 7, 1)
     assert marker_type(build_marker((7, 3), 5, 1000, commit=True)[HEADER_SIZE:]) == COMMIT
