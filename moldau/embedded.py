@@ -29,6 +29,7 @@ from moldau.core.base.files import Files, OsFiles
 from moldau.core.server.broker import BrokerServer
 from moldau.core.server.config.node_config import options, parse_node_config
 from moldau.core.server.config.sources import RawSetting, load
+from moldau.core.server.node.environment import NodeEnvironment
 
 log = logging.getLogger("moldau.embedded")
 
@@ -137,7 +138,7 @@ class Broker:
             self._temporary = tempfile.TemporaryDirectory(prefix="moldau-", ignore_cleanup_errors=True)
             settings["log.dirs"] = self._temporary.name
         try:
-            server = BrokerServer(parse_node_config(settings), files=self.files, clock=self.clock)
+            server = BrokerServer(NodeEnvironment(parse_node_config(settings), self.files, self.clock))
             await server.start()
         except BaseException:
             await self._remove()

@@ -443,7 +443,7 @@ class Faults:
 
     def _set(self, fault: Fault) -> Fault:
         def put() -> Fault:
-            table = self._broker.server.table
+            table = self._broker.server.handling.table
             if fault.api.key not in table.apis:
                 raise LookupError(f"this broker does not support {fault.api.name}")
             interceptor = self._interceptors.get(fault.api.key)

@@ -89,7 +89,7 @@ def plant(world: World, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..
 
     def forget_endpoints() -> None:
         declarations.mappers.cache_clear()
-        server.on_loop(server.broker.tenant_tables._forget_endpoints)
+        server.on_loop(server.broker.handling.tenant_tables._forget_endpoints)
 
     def change(target: Any, name: str, value: Any) -> None:
         if isinstance(target, str):

@@ -30,7 +30,7 @@ NOT_LEADER = ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 def handlers(broker: ThreadedBroker) -> set[Any]:
     """The handlers in place that are not the APIs' own."""
-    table = broker._embedded.server.table
+    table = broker._embedded.server.handling.table
     return {endpoint.handle for endpoint in table.ready.values() if not hasattr(endpoint.handle, "__name__")}
 
 

@@ -208,6 +208,68 @@ class PartialFrame:
             self._needed = SIZE.size + frame_size(self._buffer, 0, self._pool.frame_max)
 
 
+class UnhandledBytes:
+    """What one connection has received and not yet handled, counted against the budget."""
+
+    __slots__ = ("_on_room", "_pool", "backlog", "partial")
+
+    def __init__(self, pool: ReceivePool) -> None:
+        self._pool = pool
+        self._on_room: Callable[[], None] | None = None
+        self.partial: PartialFrame | None = None
+        self.backlog: bytes | memoryview = b""  # frames that were left when reading paused
+
+    @property
+    def awaits_memory(self) -> bool:
+        """Whether the partial frame waits for room in the budget."""
+        return self._on_room is not None
+
+    def begin_frame(self, start: memoryview) -> None:
+        self.partial = PartialFrame(self._pool, start)
+
+    def end_frame(self) -> None:
+        """Hand the complete frame over to the caller, who closes it."""
+        self.partial = None
+
+    def reserve(self, on_room: Callable[[], None]) -> bool:
+        """Reserve the next bytes of the partial frame. Returns False if they must wait until `on_room` is called."""
+        if self.partial is None or self.partial.reserve():
+            return True
+        self._on_room = on_room
+        self._pool.budget.wait(self._retry)
+        return False
+
+    def _retry(self) -> bool:
+        if self.partial is not None and not self.partial.reserve():
+            return False
+        on_room, self._on_room = self._on_room, None
+        if on_room is not None:
+            on_room()
+        return True
+
+    def keep(self, rest: memoryview) -> None:
+        """Keep frames for later. A backlog that is handled in many short turns is not copied at each."""
+        if rest:
+            whole = rest.obj
+            self.backlog = rest if type(whole) is bytes and 2 * len(rest) > len(whole) else bytes(rest)
+            self._pool.charge(len(rest))
+
+    def take_backlog(self) -> bytes | memoryview:
+        backlog, self.backlog = self.backlog, b""
+        if backlog:
+            self._pool.give_back(len(backlog))
+        return backlog
+
+    def discard(self) -> None:
+        if self._on_room is not None:
+            self._on_room = None
+            self._pool.budget.stop_waiting(self._retry)
+        if self.partial is not None:
+            self.partial.close()
+            self.partial = None
+        self.take_backlog()
+
+
 def frame_size(buffer: bytearray | memoryview, at: int, frame_max: int) -> int:
     """The declared size of a frame. Raises CorruptData if it is out of range."""
     size: int = SIZE.unpack_from(buffer, at)[0]

@@ -22,7 +22,7 @@ from moldau.core.quorum.voters import ReplicaKey, Voter, VoterEndpoint
 from moldau.core.server.config.broker_config import CONTROLLER, BrokerConfig
 from moldau.core.server.config.cluster_config import advertised_controllers, controller_listener
 from moldau.core.server.config.node_config import parse_node_config
-from moldau.core.server.log_directories import create_formatter, log_dir_paths
+from moldau.core.server.node.log_directories import create_formatter, log_dir_paths
 from moldau.security.sasl.scram import SALT_BYTES, ScramMechanism, salted_password
 
 COLUMNS = ("path", "state", "cluster_id", "node_id", "directory_id", "partitions", "bytes", "clean")

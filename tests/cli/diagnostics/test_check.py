@@ -46,7 +46,7 @@ def http(status: str, body: str) -> bytes:
 
 def test_a_ready_broker_passes_the_check(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with InProcessBroker(tmp_path, {"moldau.metrics.listener": "0.0.0.0:0"}) as broker:
-        endpoint = broker.broker.monitoring.endpoint
+        endpoint = broker.broker.listeners.monitoring.endpoint
         assert endpoint is not None
         assert run(["check", str(endpoint)]) == Exit.OK
         assert capsys.readouterr().out == "broker 1 is ready\n"

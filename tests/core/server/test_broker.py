@@ -28,8 +28,8 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
 )
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from moldau.core.protocol.messages.produce import ProduceResponse
-from moldau.core.server.broker import wait_for_pending
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
+from moldau.core.server.node.environment import wait_for_pending
 from moldau.security.acl import CLUSTER_NAME, AclBinding, AclOperation, AclPermissionType, AclResourceType, PatternType
 from tests.support.brokers.in_process import HeldFiles, InProcessBroker
 from tests.support.brokers.ports import free_port
@@ -70,7 +70,7 @@ def test_a_controller_without_a_broker_takes_dynamic_settings(tmp_path: Path) ->
     with InProcessBroker(tmp_path, controller_only()) as running:
         node = running.broker
         wait_until("it leads", lambda: node.controller.writer.active)
-        running.on_loop(lambda: node.controller.alter_configs([alteration], node.view.options))
+        running.on_loop(lambda: node.controller.alter_configs([alteration], node.live.view.options))
         wait_until("the setting holds", lambda: node.live.current.given.get("compression.gzip.level") == "3")
 
 
@@ -194,12 +194,12 @@ def test_time_goes_on_for_the_others_when_one_tick_fails(tmp_path: Path, caplog:
     files = HeldFiles()
     with InProcessBroker(tmp_path, files=files) as broker, broker.connect() as wire:
         topic = new_topic(wire)
-        broker.on_loop(lambda: setattr(broker.broker._connections, "_unchecked", 5))
+        broker.on_loop(lambda: setattr(broker.broker.listeners.clients, "_unchecked", 5))
         files.hold()
         asked = wire.send(produce_request(topic, BATCH, timeout_ms=1), 9)
         (answer,) = wire.receive(asked, ProduceResponse, 9).responses
         assert answer.partition_responses[0].error_code == ErrorCode.REQUEST_TIMED_OUT
-        broker.on_loop(lambda: setattr(broker.broker._connections, "_unchecked", []))
+        broker.on_loop(lambda: setattr(broker.broker.listeners.clients, "_unchecked", []))
         files.release()
     assert "a timer failed" in caplog.text
 
@@ -242,7 +242,7 @@ def test_housekeeping_is_done_now_and_then(tmp_path: Path) -> None:
 
         def count() -> None:
             broker.broker.directories.housekeeping = lambda: calls.append(1)  # type: ignore[method-assign]
-            now = broker.broker._housekeeping_due_ms
+            now = broker.broker.storage._housekeeping_due_ms
             for ms in (now, now + 1, now + 4999, now + 5000):
                 broker.broker._tick(ms)
 
@@ -265,7 +265,7 @@ def test_dynamic_settings_reach_who_goes_by_them(tmp_path: Path) -> None:
         node = broker.broker
         alter("max.connections", 0, "1")
         alter("producer.id.expiration.ms", 0, "1000")
-        assert node._connections.services.config.max_connections == 1
+        assert node.listeners.clients.services.config.max_connections == 1
         assert {directory._config.producer_id_expiration_ms for directory in node.directories.all} == {1000}
         with broker.connect() as another:
             assert another.closed_by_broker()
@@ -296,7 +296,7 @@ def test_a_stop_answers_what_was_asked_and_leaves_a_clean_marker(tmp_path: Path,
         broker.turns()
         stopping = threading.Thread(target=broker.stop)
         stopping.start()
-        while not broker.on_loop(lambda: broker.broker._connections.quiescing):
+        while not broker.on_loop(lambda: broker.broker.listeners.clients.quiescing):
             pass
         with pytest.raises(OSError):
             broker.connect()
@@ -339,7 +339,7 @@ def test_who_does_not_take_its_answers_costs_the_stop_half_its_time(tmp_path: Pa
         with broker.connect() as wire, broker.connect() as other:
             topic = new_topic(other, 2000)
             request = MetadataRequest([MetadataRequestTopic(name=topic.name)])
-            while not broker.on_loop(lambda: broker.broker._connections.has_unsent_responses):
+            while not broker.on_loop(lambda: broker.broker.listeners.clients.has_unsent_responses):
                 wire.send(request, 12)
             assert broker.stop() == (directory / CLEAN).exists()
         return broker.clean

@@ -194,7 +194,7 @@ def test_programs_outlive_a_new_ca_and_new_client_certificates(tmp_path: Path) -
         ]
         all_programs_work("first")
         issue(tmp_path, by="old", trusted=["old", "new"])
-        running.on_loop(running.broker.tls.reload)
+        running.on_loop(running.broker.listeners.tls.reload)
         issue(tmp_path, by="new", trusted=["old", "new"])
         all_programs_work("second")
         issue(tmp_path, by="new", trusted=["new"])
@@ -243,7 +243,7 @@ def test_nodes_outlive_a_new_ca_and_new_certificates_of_each_other(tmp_path: Pat
         for by, trusted in (("old", ["old", "new"]), ("new", ["old", "new"]), ("new", ["new"])):
             issue(tmp_path, by=by, trusted=trusted)
             for running in (first, second):
-                running.on_loop(running.broker.tls.reload)
+                running.on_loop(running.broker.listeners.tls.reload)
         first.stop()  # ends the connections from before
         with node(1):
             eventually([], lambda: both_have_replicas("after"))

@@ -93,7 +93,7 @@ def test_a_session_is_what_they_use(tmp_path: Path) -> None:
         admin: Any = kafka.KafkaAdminClient(bootstrap_servers=bootstrap)
         admin.create_topics({"followed": {"num_partitions": PARTITIONS, "replication_factor": 1}})
         readers = follow(bootstrap, "followed")
-        sessions = ours.broker._services.fetch_sessions  # type: ignore[union-attr]
+        sessions = ours.broker.handling.services.fetch_sessions  # type: ignore[union-attr]
         assert (len(sessions), sessions.partitions) == (1, PARTITIONS)
         readers.consumer.close()
         admin.close()

@@ -19,7 +19,7 @@ def controlled(
     with InProcessBroker(directory, settings) as running:
         broker = running.broker
         control = ControlSocket(lambda: broker.directories.opened, broker.state)
-        loop = broker._loop
+        loop = broker.env.loop
         asyncio.run_coroutine_threadsafe(control.listen(broker.directories.metadata.path), loop).result(30)
         try:
             yield running, control

@@ -18,6 +18,7 @@ from moldau.core.base.clock import Clock
 from moldau.core.base.files import Files, OsFiles
 from moldau.core.server.broker import BrokerServer
 from moldau.core.server.config.node_config import parse_node_config
+from moldau.core.server.node.environment import NodeEnvironment
 from moldau.core.server.process.runner import loop_factory
 from tests.support.wire.connection import Wire
 
@@ -149,7 +150,7 @@ class InProcessBroker:
         self._loop = asyncio.get_running_loop()
         self._loop.set_exception_handler(lambda _loop, context: self.errors.append(str(context)))
         self._stop = asyncio.Event()
-        self.broker = BrokerServer(parse_node_config(self._settings), files=self._files, clock=self._clock)
+        self.broker = BrokerServer(NodeEnvironment(parse_node_config(self._settings), self._files, self._clock))
         await self.broker.start()
         self.port = self.broker.endpoints[0].port
         self._started.set()

@@ -27,7 +27,7 @@ class SessionServer:
 
     @property
     def connections(self) -> Any:
-        return self.broker.broker._connections
+        return self.broker.broker.listeners.clients
 
     def connect(self) -> Wire:
         wire = self.broker.connect()
@@ -58,7 +58,7 @@ class SessionServer:
 
     def tick(self, after_ms: int) -> None:
         """As if so much time had gone by."""
-        now = self.broker.broker._clock.monotonic_ms()
+        now = self.broker.broker.env.clock.monotonic_ms()
 
         def tick() -> None:
             self.connections.tick(now + after_ms)

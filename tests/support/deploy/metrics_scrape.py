@@ -86,7 +86,7 @@ def _chunks(body: bytes) -> Iterable[bytes]:
 
 def samples(broker: Any) -> Samples:
     """The page of an in-process broker (`inprocess.InProcess`), made on its loop at once."""
-    return Samples(broker.on_loop(lambda: "".join(broker.broker.monitoring._exporter.pieces())))
+    return Samples(broker.on_loop(lambda: "".join(broker.broker.listeners.monitoring._exporter.pieces())))
 
 
 def differences(now: Samples, before: Samples) -> Mapping[tuple[str, Labels], float]:

@@ -24,6 +24,7 @@ from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.dispatch.error_responses import error_response
 from moldau.core.server.network.connections import ConnectionManager
 from moldau.core.server.network.session import NO_RESPONSE, CloseConnection
+from moldau.core.server.node.environment import NodeEnvironment
 from tests.support.faults.memory_files import MemoryFiles
 from tests.support.metadata.fast_path_requests import as_read
 from tests.support.virtual_cluster.network import Network
@@ -33,28 +34,28 @@ CLIENTS, CONTROLLERS = "PLAINTEXT", "CONTROLLER"
 CLIENT_PORT, CONTROLLER_PORT = 9092, 9093
 
 
-class VirtualBroker(BrokerServer):
-    """To be made, and started, on its loop."""
+class VirtualEnvironment(NodeEnvironment):
+    """To be made on its loop."""
 
     def __init__(self, process: BrokerProcess, configs: NodeConfig) -> None:
+        super().__init__(configs, process.disk, process.clock)
         self.process = process
-        super().__init__(configs, files=process.disk, clock=process.clock)
-        self._links = process  # type: ignore[assignment]
-        self._random = process.random.randbytes
+        self.links = process  # type: ignore[assignment]
+        self.random = process.random.randbytes
 
-    def _worker(self, name: str, threads: int = 1) -> Any:
+    def worker(self, name: str, threads: int = 1) -> Any:
         return self.process.worker(name)
 
-    def _make_directory(self, path: str) -> LogDirectory:
-        directory = super()._make_directory(path)
-        directory.random = self._random
+    def log_directory(self, path: str) -> LogDirectory:
+        directory = super().log_directory(path)
+        directory.random = self.random
         return directory
 
-    async def _open(
-        self, endpoint: ListenerAddress, connections: ConnectionManager, *, shared: bool = False
-    ) -> ListenerAddress:
+    async def listen(
+        self, endpoint: ListenerAddress, connections: ConnectionManager, make_session: object, *, shared: bool
+    ) -> int:
         self.process.listen(endpoint, connections)
-        return endpoint
+        return endpoint.port
 
 
 class BrokerProcess:
@@ -81,11 +82,11 @@ class BrokerProcess:
         self._sync_ms = sync_ms
         self._contexts: dict[str, tuple[ConnectionManager, RequestContext]] = {}
         self._settings = settings
-        self.broker: VirtualBroker
+        self.broker: BrokerServer
         self.timeline.at(self.timeline.now_ms, Event(self.loop, self._begin, ()))
 
     def _begin(self) -> None:
-        self.broker = VirtualBroker(self, configs_of(self._settings))
+        self.broker = BrokerServer(VirtualEnvironment(self, configs_of(self._settings)))
         self._life = self._live()
         self.loop.spawn(self._life)
 

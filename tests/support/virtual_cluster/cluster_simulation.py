@@ -332,7 +332,7 @@ class World:
     def _check_positions(self, there: Sequence[bytes]) -> None:
         """Each position was transformed once, in order, up to where the group stands."""
         found = [int(value.removeprefix(PREFIX)) for value in there if value.startswith(PREFIX)]
-        shards = [shard for machine in self.machines.values() for shard in machine.broker.groups.shards()]
+        shards = [shard for machine in self.machines.values() for shard in machine.broker.coordinators.groups.shards()]
         stands = [shard.offsets.get(NAME, TOPIC, 0) for shard in shards]
         ends = [0 if offset is None else offset.offset for offset in stands] or [0]
         if ends != [len(found)] or found != list(range(len(found))):

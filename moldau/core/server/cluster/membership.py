@@ -8,13 +8,20 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from moldau.core.base.clock import Clock
+from moldau.core.base.errors import ConfigError
+from moldau.core.metadata.brokers.broker_records import LocalRegistration
 from moldau.core.metadata.brokers.liveness_probe import LivenessProbe
 from moldau.core.metadata.controller.quorum_controller import QuorumController
-from moldau.core.metadata.features import METADATA_VERSION, downgrade_hint, node_features, unsupported_features
+from moldau.core.metadata.features import (
+    LOG_ENDS,
+    METADATA_VERSION,
+    downgrade_hint,
+    node_features,
+    unsupported_features,
+)
 from moldau.core.metadata.image.metadata_image import EndpointImage
 from moldau.core.metadata.partitions.leader_changes import shares_an_isr
-from moldau.core.net.node_client import NodeAddress, NodeClient
+from moldau.core.net.node_client import NodeAddress
 from moldau.core.protocol.api_keys import ListenerKind
 from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest, Feature, Listener
 from moldau.core.protocol.messages.controller_registration import ControllerRegistrationRequest
@@ -25,37 +32,35 @@ from moldau.core.server.authorization.guards import install_guards
 from moldau.core.server.cluster.broker_lifecycle import BrokerLifecycleManager
 from moldau.core.server.cluster.controller_channel import ControllerLocator, LocalController, NodeToControllerChannel
 from moldau.core.server.cluster.controller_registration import ControllerRegistrationManager
-from moldau.core.server.config.broker_config import BROKER, CONTROLLER, security_protocol_id
-from moldau.core.server.config.cluster_config import advertised_controllers, controller_listener, inter_broker_listener
+from moldau.core.server.config.broker_config import BROKER, CONTROLLER, WILDCARDS, security_protocol_id
+from moldau.core.server.config.cluster_config import (
+    advertised_controllers,
+    controller_listener,
+    default_advertised_host,
+    inter_broker_listener,
+)
 from moldau.core.server.dispatch.api_registry import DispatchTable
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.network.connections import ConnectionManager
+from moldau.core.server.node.environment import NodeEnvironment, wait_for_pending
 from moldau.core.server.quotas.client_quotas import ClientQuotaManager
 
 if TYPE_CHECKING:
-    from moldau.core.base.executors import Executor
-    from moldau.core.metadata.brokers.broker_records import LocalRegistration
-    from moldau.core.server.config.node_config import NodeConfig
+    from moldau.core.log.log_dirs.log_manager import LogManager
     from moldau.core.server.dispatch.services import BrokerServices
 
 log = logging.getLogger("moldau.server")
+
+NO_CONTROLLER_MS = 1000  # how long a shutdown waits while no active controller is known
+CONTROLLED_SHUTDOWN_POLL_MS = 50
 
 
 class ClusterMembership:
     """Owns the broker's lifecycle manager and the controller's dispatch table."""
 
-    def __init__(
-        self,
-        configs: NodeConfig,
-        clock: Clock,
-        loop: asyncio.AbstractEventLoop,
-        links: NodeClient,
-        controller: QuorumController,
-    ) -> None:
-        self._configs = configs
-        self._clock = clock
-        self._loop = loop
-        self._links = links
+    def __init__(self, env: NodeEnvironment, controller: QuorumController) -> None:
+        configs = self._configs = env.configs
+        self._env = env
         self._controller = controller
         self._listener = controller_listener(configs.broker)
         self._ctx: RequestContext | None = None
@@ -82,14 +87,14 @@ class ClusterMembership:
     def channel(self, purpose: str) -> NodeToControllerChannel:
         """A channel to the active controller. Responses for one purpose arrive in order."""
         return NodeToControllerChannel(
-            ControllerLocator(self._active, self._handle), self._links, self._clock, self._later, purpose
+            ControllerLocator(self._active, self._handle), self._env.links, self._env.clock, self._later, purpose
         )
 
     def _later(self, ms: int, call: Callable[[], None]) -> None:
         if ms > 0:
-            self._loop.call_later(ms / 1000, call)
+            self._env.later(ms, call)
         else:
-            self._loop.call_soon(call)
+            self._env.soon(call)
 
     def _is_alone(self) -> bool:
         me = self._configs.broker.node_id
@@ -166,8 +171,8 @@ class ClusterMembership:
         known = [*config.advertised_endpoints(), *config.endpoints(), *advertised_controllers(config)]
         host = next((each.host for each in known if each.name == listener), known[0].host)
         membership.own_id = config.node_id
-        membership.defer = self._loop.call_soon
-        membership.liveness_probe = LivenessProbe(self._links, listener, host or "localhost", membership.fence)
+        membership.defer = self._env.soon
+        membership.liveness_probe = LivenessProbe(self._env.links, listener, host or "localhost", membership.fence)
 
     def register_controller(self, incarnation_id: bytes) -> None:
         """Register this node's controller with the active one, unless it is the only node."""
@@ -199,22 +204,73 @@ class ClusterMembership:
 
     # -- the controllers' listeners
 
-    def serve(self, cold_reads: Executor) -> ConnectionManager:
+    def serve(self) -> ConnectionManager:
         """Create the shared state of the controller listeners."""
         assert self.services is not None
-        return ConnectionManager(self.services, self.table, cold_reads, ClientQuotaManager(self._configs.quotas))
+        return ConnectionManager(self.services, self.table, ClientQuotaManager(self._configs.quotas))
 
     # -- the broker
 
-    def registration_request(
-        self, registration: LocalRegistration, cluster_id: str, previous_epoch: int
-    ) -> BrokerRegistrationRequest:
+    def local_registration(self, directories: LogManager) -> LocalRegistration:
+        """Describe this incarnation of the broker: its advertised listeners, features and log directories."""
+        config = self._configs.broker
+        advertised = config.advertised()
+        endpoints = []
+        for listener in config.endpoints():
+            address = advertised.get(listener.name, listener)
+            host = default_advertised_host(config) if address.host in WILDCARDS else address.host
+            protocol = security_protocol_id(config.protocol(listener.name))
+            endpoints.append(EndpointImage(listener.name, host, address.port, protocol))
+        return LocalRegistration(
+            config.node_id,
+            self._env.random(16),
+            tuple(endpoints),
+            {**node_features(has_authorizer=bool(config.authorizer_class_name)), **LOG_ENDS},
+            directories.online_ids,
+            config.broker_rack or None,
+            directories.cordon(config.cordoned_log_dirs),
+        )
+
+    async def register_broker(self, directories: LogManager) -> None:
+        """Register with the active controller. Raises ConfigError if that takes too long."""
+        registration = self.local_registration(directories)
+        self.lifecycle.register(self.registration_request(registration, directories.metadata.last_broker_epoch))
+        timeout_ms = self._configs.cluster.registration_timeout_ms
+        try:
+            await asyncio.wait_for(wait_for_pending(self.lifecycle.registered), timeout_ms / 1000)
+        except TimeoutError:
+            raise ConfigError(
+                f"this broker could not register with a controller in {timeout_ms} ms "
+                "(initial.broker.registration.timeout.ms): see the log for the cause"
+            ) from None
+
+    async def leave(self, allowed_ms: int) -> None:
+        """Controlled shutdown: move this broker's leaderships to other brokers, then stop taking part in the quorum."""
+        if self._configs.cluster.controlled_shutdown_enable:
+            self.lifecycle.begin_controlled_shutdown()
+            released = asyncio.ensure_future(wait_for_pending(self.lifecycle.released))
+            left_ms = allowed_ms
+            while not released.done() and left_ms > 0:
+                if not self.knows_controller:  # the other nodes may be stopping too
+                    left_ms = min(left_ms, NO_CONTROLLER_MS)
+                await asyncio.wait([released], timeout=CONTROLLED_SHUTDOWN_POLL_MS / 1000)
+                left_ms -= CONTROLLED_SHUTDOWN_POLL_MS
+            if not released.done():
+                released.cancel()
+                log.warning("controlled shutdown timed out: stopping without the controller's confirmation")
+        self.lifecycle.stop()
+        quorum = self._controller.quorum
+        if len(quorum.voters.ids) > 1:
+            quorum.resign()  # so that the other voters need not wait for a timeout
+        quorum.retire()
+
+    def registration_request(self, registration: LocalRegistration, previous_epoch: int) -> BrokerRegistrationRequest:
         """Build this broker's registration request. `previous_epoch`: from a clean shutdown, or -1."""
         self._incarnation_id = registration.incarnation_id
         self._directories = frozenset(registration.directories)
         return BrokerRegistrationRequest(
             broker_id=registration.broker_id,
-            cluster_id=cluster_id,
+            cluster_id=self._controller.image.cluster_id,
             incarnation_id=registration.incarnation_id,
             listeners=[_listener(endpoint) for endpoint in registration.endpoints],
             features=[Feature(name, *levels) for name, levels in registration.features.items()],

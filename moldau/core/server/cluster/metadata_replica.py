@@ -3,11 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import NamedTuple
 
-from moldau.core.base.clock import Clock
-from moldau.core.base.executors import Executor
-from moldau.core.base.files import Files
 from moldau.core.coordinators.group.config import OFFSETS_TOPIC
 from moldau.core.coordinators.transaction.config import TRANSACTIONS_TOPIC
 from moldau.core.log.log_dirs.log_directory import LogDirectory
@@ -17,7 +13,7 @@ from moldau.core.metadata.configs.config_view import ConfigView
 from moldau.core.metadata.controller.quorum_controller import ControllerSettings, QuorumController
 from moldau.core.metadata.topics.topic_creation import NewTopic, TopicDefaults
 from moldau.core.metadata.topics.topic_names import CLUSTER_METADATA
-from moldau.core.net.node_client import NodeAddress, NodeClient
+from moldau.core.net.node_client import NodeAddress
 from moldau.core.quorum.driver import QuorumDriver
 from moldau.core.quorum.environment import QuorumEnvironment, QuorumNodes
 from moldau.core.quorum.raft_messages import METADATA_TOPIC_ID
@@ -30,31 +26,20 @@ from moldau.core.server.config.cluster_config import (
     parse_voters,
 )
 from moldau.core.server.config.node_config import NodeConfig
+from moldau.core.server.node.environment import NodeEnvironment
 
 CHOICE_BYTES = 8  # random bytes for one choice of timeout jitter
 
 
-class MetadataReplicaDependencies(NamedTuple):
-    """What the metadata replica needs from its process. `fail` stops the node with a reason."""
-
-    files: Files
-    clock: Clock
-    worker: Executor
-    links: NodeClient
-    soon: Callable[[Callable[[], None]], None]
-    later: Callable[[int, Callable[[], None]], None]
-    random: Callable[[int], bytes]
-    fail: Callable[[str], None]
-
-
 def make_controller(
-    configs: NodeConfig,
+    env: NodeEnvironment,
     view: ConfigView,
     identity: formatter.StorageIdentity,
     home: LogDirectory,
-    around: MetadataReplicaDependencies,
+    fail: Callable[[str], None],
 ) -> QuorumController:
-    """Create the controller on the metadata log in `home`, without loading it yet."""
+    """Create the controller on the metadata log in `home`, without loading it yet. `fail` stops the node."""
+    configs = env.configs
     metadata_log = home.logs.get((CLUSTER_METADATA, 0)) or home.create_log(
         CLUSTER_METADATA, 0, METADATA_TOPIC_ID, configs.quorum.log_config()
     )
@@ -63,15 +48,15 @@ def make_controller(
         return home.renew_log(home.logs[CLUSTER_METADATA, 0], offset)
 
     host = QuorumEnvironment(
-        around.files,
-        around.clock,
-        around.worker,
-        around.soon,
-        around.links,
-        around.later,
-        lambda count: int.from_bytes(around.random(CHOICE_BYTES)) % count,
+        env.files,
+        env.clock,
+        env.worker("metadata"),
+        env.soon,
+        env.links,
+        env.later,
+        lambda count: int.from_bytes(env.random(CHOICE_BYTES)) % count,
         renew,
-        around.fail,
+        fail,
     )
     quorum = QuorumDriver(
         metadata_log,
@@ -86,14 +71,14 @@ def make_controller(
         identity.cluster_id,
         TopicDefaults(config.num_partitions, config.default_replication_factor),
         _internal_topics(configs),
-        formatter.read_bootstrap(around.files, home.path),
+        formatter.read_bootstrap(env.files, home.path),
         configs.groups.limits(),
         configs.controller,
         view.log_config,
         side_by_side=bool(config.shared_endpoints()),
         tenant_limits=configs.tenant_limits,
     )
-    return QuorumController(quorum, settings, around.clock, around.random)
+    return QuorumController(quorum, settings, env.clock, env.random)
 
 
 def known_nodes(configs: NodeConfig, cluster_id: str) -> QuorumNodes:

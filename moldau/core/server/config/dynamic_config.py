@@ -36,12 +36,12 @@ class DynamicBrokerConfig:
     def __init__(self, static: NodeConfig, view: ConfigView) -> None:
         self.current = static
         self.on_change: list[ConfigListener] = []
-        self._view = view
+        self.view = view
         self._settings: Mapping[str, str] = static.given
 
     def image_changed(self, image: MetadataImage) -> None:
         """Apply this broker's dynamic settings from a newly committed image."""
-        settings = self._view.settings(image)
+        settings = self.view.settings(image)
         if settings is self._settings:
             return
         self._settings = settings

@@ -32,7 +32,7 @@ from moldau.core.server.config.broker_config import (
 )
 from moldau.core.server.config.cluster_config import BOOTSTRAP, default_advertised_host, inter_broker_listener
 from moldau.core.server.config.node_config import parse_node_config
-from moldau.core.server.log_directories import log_dir_paths
+from moldau.core.server.node.log_directories import log_dir_paths
 
 BROKERS_MAX = 256
 SHARED = "moldau.shared.listeners"

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Protocol
 
 from moldau.core.base import file_descriptors
 from moldau.core.base.errors import StorageError
-from moldau.core.base.executors import Executor
 from moldau.core.base.options import INT_MAX
 from moldau.core.metadata.image.metadata_image import QuotaEntity
 from moldau.core.net.receive_buffers import MemoryBudget, ReceivePool
@@ -82,7 +81,6 @@ class ConnectionManager:
         "_sessions",
         "_unchecked",
         "accepted",
-        "cold_reads",
         "now_ms",
         "pool",
         "quiescing",
@@ -95,13 +93,10 @@ class ConnectionManager:
         "table",
     )
 
-    def __init__(
-        self, services: BrokerServices, table: DispatchTable, cold_reads: Executor, quotas: ClientQuotaManager
-    ) -> None:
+    def __init__(self, services: BrokerServices, table: DispatchTable, quotas: ClientQuotaManager) -> None:
         config = services.config
         self.services = services
         self.table = table
-        self.cold_reads = cold_reads
         self.pool = ReceivePool(MemoryBudget(config.receive_budget_bytes), config.socket_request_max_bytes)
         self.send_budget = MemoryBudget(config.send_budget_bytes)
         self.send_budget.on_exceeded = self._budget_exceeded

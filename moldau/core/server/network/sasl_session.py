@@ -96,7 +96,7 @@ class SaslSession(ClientSession):
 
     def _open_gate(self) -> None:
         try:
-            self._table = self._table_of_principal()
+            self._use_principals_table()
         except PermissionError as error:
             self._hang_up(str(error))
 
@@ -146,10 +146,10 @@ class SaslSession(ClientSession):
 
     def _reserve_memory(self) -> None:
         """Limits the memory that an unauthenticated client can use."""
-        unfinished = self._unfinished
-        if unfinished is not None and self._table is self._gate:
+        partial = self._unhandled.partial
+        if partial is not None and self._table is self._gate:
             limit = self._settings.token_bytes_max + HEADER_BYTES_MAX
-            if unfinished.filled > limit:
+            if partial.filled > limit:
                 raise CorruptData(f"a request of more than {limit} bytes was sent before authentication")
         super()._reserve_memory()
 

@@ -17,22 +17,19 @@ from typing import TYPE_CHECKING, Any
 
 from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError, MoldauError
 from moldau.core.base.pending import Pending
-from moldau.core.net.receive_buffers import SIZE, PartialFrame, invalid_frame_size
+from moldau.core.net.receive_buffers import SIZE, PartialFrame, UnhandledBytes, invalid_frame_size
 from moldau.core.net.send_queue import SendQueue
 from moldau.core.protocol.api_keys import API_VERSIONS_KEY
 from moldau.core.protocol.framing import HEAD, HeaderReader, parse_request_header
 from moldau.core.protocol.messages.api_versions import ApiVersion
-from moldau.core.server.audit import login_events
-from moldau.core.server.authentication.deleted_tenants import leftover_problem
 from moldau.core.server.authentication.deleted_users import must_close
-from moldau.core.server.dispatch.api_registry import FETCH, ApiEndpoint, DispatchTable
+from moldau.core.server.dispatch.api_registry import FETCH, ApiEndpoint
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.network.response_queue import ResponseQueue
+from moldau.core.server.network.session_login import SessionLogin
 from moldau.core.server.quotas.throttling import apply_quotas
 from moldau.core.server.tenant_limits.account import PRODUCE, SMALL_BYTES
 from moldau.core.server.tenant_limits.throttling import apply_tenant_limits, limit_fetch
-from moldau.security.tenants.authorizer import TenantAuthorizer
-from moldau.security.tenants.logins import external_login_problem, login_problem
 
 if TYPE_CHECKING:
     from moldau.core.server.network.connections import ConnectionManager
@@ -63,8 +60,6 @@ NO_RESPONSE = NoResponse()
 class ClientSession(asyncio.BufferedProtocol):
     __slots__ = (
         "_admitted",
-        "_awaits_memory",
-        "_backlog",
         "_closed",
         "_connections",
         "_ctx",
@@ -76,27 +71,24 @@ class ClientSession(asyncio.BufferedProtocol):
         "_paused",
         "_responses",
         "_table",
-        "_tenant_id",
         "_transport",
-        "_unfinished",
-        "certificate_ends_ms",
+        "_unhandled",
         "last_active_ms",
         "listener_name",
+        "login",
         "peer_host",
     )
 
     def __init__(self, connections: ConnectionManager, listener_name: str) -> None:
         self._connections = connections
         self._table = connections.table
-        self._tenant_id: str | None = None  # as of the login
         self.listener_name = listener_name
         self._transport: asyncio.Transport
         self._ctx: RequestContext
         self._responses: ResponseQueue
         self._outbox: SendQueue
-        self._unfinished: PartialFrame | None = None
-        self._awaits_memory = False  # the unfinished frame waits for room in the budget
-        self._backlog: bytes | memoryview = b""  # frames received but not handled when reading paused
+        self.login: SessionLogin
+        self._unhandled = UnhandledBytes(connections.pool)
         self._headers = HeaderReader()
         self._mutes = 0  # active throttle timers
         self._paused = False
@@ -106,7 +98,6 @@ class ClientSession(asyncio.BufferedProtocol):
         self._last_progress = (0, 0)
         self.peer_host = ""
         self.last_active_ms = 0
-        self.certificate_ends_ms = 0  # when the client's certificate expires, by the wall clock; 0 without one
 
     # -- asyncio callbacks
 
@@ -126,80 +117,31 @@ class ClientSession(asyncio.BufferedProtocol):
         self.last_active_ms = self._connections.now_ms
         self._ctx = RequestContext(services, self.listener_name, self.peer_host, (str(local[0]), int(local[1])))
         self._ctx.hang_up = self._hang_up
+        self.login = SessionLogin(self._ctx)
         budget = self._connections.send_budget
         make_outbox = transport.get_extra_info("outbox") or SendQueue  # a connection under TLS brings its own
         self._outbox = make_outbox(
-            services.loop,
-            descriptor,
-            self._connections.cold_reads,
-            budget,
-            self._resume_reading,
-            self._abort,
+            services.loop, descriptor, services.cold_reads, budget, self._resume_reading, self._abort
         )
         self._responses = ResponseQueue(
             self._outbox, budget, self._resume_reading, self._abort, services.loop.call_soon
         )
         self._mute(self._connections.connection_delay_ms())
 
-    def login_succeeded(self, principal: str, tenant: str | None = None) -> None:
-        """A TLS certificate, which may name a tenant, authenticated the client. Raises PermissionError to reject it."""
-        problem = login_problem(self._ctx.image.tenants, principal, tenant) or leftover_problem(self._ctx, principal)
-        if not problem and self._ctx.authentication is None:
-            problem = external_login_problem(self._ctx.image.tenants, principal)
-        if problem:
-            login_events.login_failed(self._ctx, "TLS", problem, principal.partition(":")[2])
-            raise PermissionError(problem)
-        login_events.tls_login_succeeded(self._ctx, principal)
-        if self._ctx.authentication is None:  # else SASL decides who the client is
-            self._table = self._table_of_principal()
+    def handshake_succeeded(self, ends_ms: int, principal: str | None = None, tenant: str | None = None) -> None:
+        """Take the expiry and the names of the client's TLS certificate. Raises PermissionError to reject it."""
+        self.login.accept_certificate(ends_ms, principal, tenant)
+        if principal is not None and self._ctx.authentication is None:  # else SASL decides who the client is
+            self._use_principals_table()
 
-    def _table_of_principal(self) -> DispatchTable:
-        """The dispatch table for the principal that has just logged in. Raises PermissionError if there is none."""
-        ctx = self._ctx
-        tenant, table_of = ctx.tenant, ctx.services.tenant_table
-        if tenant is None:
-            # At its start a controller takes rights from the stored metadata, which is ahead of the committed one.
-            authorizer = ctx.services.authorizer
-            if isinstance(authorizer, TenantAuthorizer) and authorizer.confines(ctx.principal):
-                raise PermissionError(f"{ctx.principal} belongs to a tenant that this node has not loaded yet")
-            self._tenant_id = None
-            return self._connections.table
-        if table_of is None or ctx.on_controller_listener:
-            raise PermissionError(f"{ctx.principal} belongs to a tenant, and this listener serves none")
-        if ctx.services.authorizer is None:
-            raise PermissionError(f"{ctx.principal} belongs to a tenant, and tenants need authorizer.class.name")
-        self._join_account()
-        self._tenant_id = tenant.id
-        return table_of(tenant)
-
-    def _join_account(self) -> None:
-        """Count this connection for its tenant, once. Raises PermissionError if the tenant has too many."""
-        ctx = self._ctx
-        account = ctx.find_account()
-        if account is None or ctx.account is not None:
-            return
-        # A SASL client has been checked and delayed within its login, where it can be told why.
-        problem = account.connection_problem() if ctx.authentication is None else None
-        if problem is not None:
-            raise PermissionError(problem)
-        ctx.account = account
-        account.connections += 1
-        self._mute(account.login() if ctx.authentication is None else ctx.authentication.throttle_ms)
+    def _use_principals_table(self) -> None:
+        """Dispatch for the principal that has just logged in. Raises PermissionError if it may not connect."""
+        self._table = self.login.enter_tenant(self._mute) or self._connections.table
 
     def tenants_changed(self) -> None:
-        """Close the connection if its principal has joined or left a tenant: its names mean other things now."""
-        authentication = self._ctx.authentication
-        if authentication is not None and not authentication.authenticated:
-            return
-        tenant = self._ctx.tenant
-        if (None if tenant is None else tenant.id) != self._tenant_id:
-            log.info("closing %s: the tenant of %s was created or deleted", self.peer_host, self._ctx.principal)
-            self.close()
-        elif tenant is not None and tenant.suspended:
-            log.info("closing %s: the tenant %s is suspended", self.peer_host, tenant.name)
-            self.close()
-        elif tenant is not None and not tenant.external_logins and (not authentication or authentication.is_external):
-            log.info("closing %s: the tenant %s no longer accepts external logins", self.peer_host, tenant.name)
+        """Close the connection if its principal has joined or left a tenant, or its tenant no longer admits it."""
+        if why := self.login.tenant_problem():
+            log.info("closing %s: %s", self.peer_host, why)
             self.close()
 
     def users_deleted(self, principals: frozenset[str]) -> None:
@@ -214,34 +156,28 @@ class ClientSession(asyncio.BufferedProtocol):
             log.info("closing %s: %s", self.peer_host, why)
             self.close()
 
-    def login_failed(self, why: str) -> None:
-        """TLS client authentication failed."""
-        login_events.login_failed(self._ctx, "TLS", why)
-
     def connection_lost(self, _error: Exception | None) -> None:
         self._closed = True
         if self._admitted:
             self._connections.remove(self)
-            if self._ctx.account is not None:
-                self._ctx.account.connections -= 1
+            self.login.close()
             self._free_resources()
             if self._ctx.on_closed is not None:
                 self._ctx.on_closed()
             self._ctx.detach()
 
     def get_buffer(self, _sizehint: int) -> memoryview:
-        unfinished = self._unfinished
-        if unfinished is None:
-            return self._connections.pool.room
-        return unfinished.view()
+        partial = self._unhandled.partial
+        return self._connections.pool.room if partial is None else partial.view()
 
     def buffer_updated(self, size: int) -> None:
         """No error from receiving or handling a request propagates beyond this method."""
         try:
-            if self._unfinished is None:
+            partial = self._unhandled.partial
+            if partial is None:
                 self._receive(self._connections.pool.shared_view, size)
             else:
-                self._receive_more(size)
+                self._receive_more(partial, size)
         except CorruptData as error:
             self._log_and_finish(error)
         except Exception:
@@ -250,7 +186,7 @@ class ClientSession(asyncio.BufferedProtocol):
 
     def missing(self) -> int:
         """The number of bytes still missing from a partly received request."""
-        return self._unfinished.missing if self._unfinished is not None else 0
+        return 0 if self._unhandled.partial is None else self._unhandled.partial.missing
 
     def eof_received(self) -> bool:
         self._closed = True
@@ -261,7 +197,7 @@ class ClientSession(asyncio.BufferedProtocol):
     def _receive(self, view: memoryview, end: int) -> None:
         """Handle the complete frames in `view` and buffer a trailing partial one."""
         at = 0
-        connections, answers, outbox = self._connections, self._responses, self._outbox
+        connections, responses, outbox = self._connections, self._responses, self._outbox
         self.last_active_ms = connections.now_ms
         frame_max = connections.pool.frame_max
         account = self._ctx.account
@@ -279,7 +215,7 @@ class ClientSession(asyncio.BufferedProtocol):
             if self._closed:
                 return
             left -= 1
-            full = answers.held_bytes or len(answers.queue) > connections.responses_max
+            full = responses.held_bytes or len(responses.queue) > connections.responses_max
             if (full or outbox.waiting or self._mutes or connections.quiescing) and self._must_wait():
                 self._postpone(view[at:end])
                 return
@@ -288,19 +224,17 @@ class ClientSession(asyncio.BufferedProtocol):
                 connections.services.loop.call_soon(self._resume_if_clear)
                 return
         if at < end:
-            self._unfinished = PartialFrame(connections.pool, view[at:end])
+            self._unhandled.begin_frame(view[at:end])
             self._reserve_memory()
 
-    def _receive_more(self, size: int) -> None:
-        unfinished = self._unfinished
-        assert unfinished is not None
-        unfinished.received(size)
+    def _receive_more(self, partial: PartialFrame, size: int) -> None:
+        partial.received(size)
         self.last_active_ms = self._connections.now_ms
-        if not unfinished.complete:
+        if not partial.complete:
             self._reserve_memory()
             return
-        frame = unfinished.frame
-        self._unfinished = None
+        frame = partial.frame
+        self._unhandled.end_frame()
         began_ns = thread_time_ns()
         try:
             self._dispatch(frame, 0, len(frame))
@@ -309,32 +243,18 @@ class ClientSession(asyncio.BufferedProtocol):
                 self._mute(took_ms)
         finally:
             frame.release()
-            unfinished.close()
+            partial.close()
         if not self._closed and self._must_wait():
             self._pause()
 
     def _reserve_memory(self) -> None:
-        """Reserve the next bytes of the unfinished frame, or stop reading until the budget has them."""
-        if self._unfinished is not None and not self._unfinished.reserve():
-            self._awaits_memory = True
+        """Reserve the next bytes of the partial frame, or stop reading until the budget has them."""
+        if not self._unhandled.reserve(self._resume_if_clear):
             self._pause()
-            self._connections.pool.budget.wait(self._memory_freed)
-
-    def _memory_freed(self) -> bool:
-        """Called when the receive budget has room again. Returns whether it is enough to continue."""
-        if self._unfinished is not None and not self._unfinished.reserve():
-            return False
-        self._awaits_memory = False
-        self._resume_if_clear()
-        return True
 
     def _postpone(self, rest: memoryview) -> None:
         """Pause reading and keep the unprocessed bytes for later."""
-        if rest:
-            # A backlog that is handled in many short turns is not copied at each.
-            whole = rest.obj
-            self._backlog = rest if type(whole) is bytes and 2 * len(rest) > len(whole) else bytes(rest)
-            self._connections.pool.charge(len(rest))
+        self._unhandled.keep(rest)
         self._pause()
 
     # -- dispatch
@@ -379,26 +299,26 @@ class ClientSession(asyncio.BufferedProtocol):
         quotas = ctx.services.quotas
         begun = None if quotas is None else ctx.client(quotas).begin(request, end - start, self.last_active_ms)
         try:
-            answer = endpoint.handle(ctx, request, version)
+            response = endpoint.handle(ctx, request, version)
         except KafkaError as error:
-            answer = self._error_response(endpoint, error.code, error.message)
+            response = self._error_response(endpoint, error.code, error.message)
         except CloseConnection as error:
             self._log_and_finish(error)
             return
         except Exception:
             log.exception("%s failed", endpoint.api.name)
-            answer = self._error_response(endpoint, ErrorCode.UNKNOWN_SERVER_ERROR, None)
+            response = self._error_response(endpoint, ErrorCode.UNKNOWN_SERVER_ERROR, None)
         if quotas is not None and begun is not None:
-            answer = apply_quotas(ctx, quotas, endpoint, answer, begun, self._mute)
+            response = apply_quotas(ctx, quotas, endpoint, response, begun, self._mute)
         if account is not None and (wait_ms or key == FETCH or endpoint.api.forwarded):
-            answer = apply_tenant_limits(account, ctx, endpoint, answer, wait_ms, self._mute)
-        if not isinstance(answer, Pending):
-            if answer is not NO_RESPONSE:
-                self._responses.send(answer, correlation, endpoint)
-        elif answer.done:
-            self._responses.send(answer.value, correlation, endpoint)
+            response = apply_tenant_limits(account, ctx, endpoint, response, wait_ms, self._mute)
+        if not isinstance(response, Pending):
+            if response is not NO_RESPONSE:
+                self._responses.send(response, correlation, endpoint)
+        elif response.done:
+            self._responses.send(response.value, correlation, endpoint)
         else:
-            self._responses.wait(answer, correlation, endpoint)
+            self._responses.wait(response, correlation, endpoint)
         if account is not None:
             account.request_time.used += (perf_counter_ns() - began_ns) * account.weight
 
@@ -407,11 +327,11 @@ class ClientSession(asyncio.BufferedProtocol):
         if not endpoint.has_error_code:
             self._finish()
             return NO_RESPONSE
-        answer = endpoint.api.response()
-        answer.error_code = code
+        response = endpoint.api.response()
+        response.error_code = code
         if message is not None and endpoint.has_error_message:
-            answer.error_message = message
-        return answer
+            response.error_message = message
+        return response
 
     def _reject_version(self, key: int, version: int, correlation: int, frame: tuple[memoryview, int, int]) -> None:
         """As in Kafka: ApiVersions gets a v0 response with UNSUPPORTED_VERSION; other APIs close the connection."""
@@ -421,10 +341,10 @@ class ClientSession(asyncio.BufferedProtocol):
         parse_request_header(*frame, self._table.flexible_request(key, version))
         oldest = self._table.ready.get(key << 16) or self._table.resolve(key, 0)
         assert oldest is not None
-        answer = oldest.api.response()
-        answer.error_code = ErrorCode.UNSUPPORTED_VERSION
-        answer.api_keys = [ApiVersion(key, oldest.api.min_version, oldest.api.max_version)]
-        self._responses.send(answer, correlation, oldest)
+        response = oldest.api.response()
+        response.error_code = ErrorCode.UNSUPPORTED_VERSION
+        response.api_keys = [ApiVersion(key, oldest.api.min_version, oldest.api.max_version)]
+        self._responses.send(response, correlation, oldest)
 
     def _rejection_reason(self, key: int, version: int) -> str:
         return f"API {key} version {version} is not supported"
@@ -450,8 +370,8 @@ class ClientSession(asyncio.BufferedProtocol):
         connections = self._connections
         if self._outbox.waiting or connections.quiescing or self._mutes:
             return True
-        answers = self._responses
-        return len(answers.queue) > connections.responses_max or answers.held_bytes > connections.response_bytes_max
+        responses = self._responses
+        return len(responses.queue) > connections.responses_max or responses.held_bytes > connections.response_bytes_max
 
     def _pause(self) -> None:
         if not self._paused and not self._closed:
@@ -467,12 +387,10 @@ class ClientSession(asyncio.BufferedProtocol):
 
     def _resume_if_clear(self) -> None:
         """If nothing blocks it, handle the backlog and resume reading."""
-        if not self._paused or self._closed or self._awaits_memory or self._must_wait():
+        if not self._paused or self._closed or self._unhandled.awaits_memory or self._must_wait():
             return
         self._paused = False
-        backlog, self._backlog = self._backlog, b""
-        if backlog:
-            self._connections.pool.give_back(len(backlog))
+        if backlog := self._unhandled.take_backlog():
             try:
                 self._receive(memoryview(backlog), len(backlog))
             except CorruptData as error:
@@ -502,7 +420,7 @@ class ClientSession(asyncio.BufferedProtocol):
 
     def timeout_reason(self, now_ms: int) -> str:
         """Why the connection has timed out; empty if it has not."""
-        if self.certificate_ends_ms and self._connections.services.clock.wall_ms() > self.certificate_ends_ms:
+        if self.login.certificate_has_expired:
             return "its client certificate has expired"
         config = self._connections.services.config
         stall_ms, idle_ms = config.frame_stall_timeout_ms, config.connections_max_idle_ms
@@ -511,11 +429,11 @@ class ClientSession(asyncio.BufferedProtocol):
             self._last_progress = progress
             self.last_active_ms = now_ms
         silent_ms = now_ms - self.last_active_ms
-        unfinished = self._unfinished
-        if unfinished is not None and not self._paused:
+        partial = self._unhandled.partial
+        if partial is not None and not self._paused:
             if silent_ms > stall_ms:
                 return "its request stalled"
-            if unfinished.too_slow(now_ms, stall_ms):
+            if partial.too_slow(now_ms, stall_ms):
                 return "its request arrives too slowly while other connections wait for memory"
         if self._finishing and silent_ms > stall_ms:
             return "it did not read its last responses"
@@ -549,7 +467,7 @@ class ClientSession(asyncio.BufferedProtocol):
     def _finish(self) -> None:
         """Stop handling requests, and close once all responses are sent."""
         self._closed = True
-        self._drop_input()
+        self._unhandled.discard()
         if self._responses.queue or self._outbox.waiting:
             self._finishing = self._paused = True
             self._transport.pause_reading()
@@ -562,20 +480,7 @@ class ClientSession(asyncio.BufferedProtocol):
         self._finishing = False
         self._transport.abort()
 
-    def _drop_input(self) -> None:
-        """Discard received bytes that were not handled."""
-        pool = self._connections.pool
-        if self._awaits_memory:
-            self._awaits_memory = False
-            pool.budget.stop_waiting(self._memory_freed)
-        if self._unfinished is not None:
-            self._unfinished.close()
-            self._unfinished = None
-        if self._backlog:
-            pool.give_back(len(self._backlog))
-            self._backlog = b""
-
     def _free_resources(self) -> None:
         self._outbox.close()
-        self._drop_input()
+        self._unhandled.discard()
         self._responses.close()

@@ -162,16 +162,15 @@ class TlsListeners:
             self.handshakes.ended(transport, session.peer_host, problem)
             if problem:
                 if listener.identifies and problem != CLIENT_DISCONNECTED:  # a port probe is not a failed login
-                    session.login_failed(f"the TLS handshake failed: {problem}")
+                    session.login.certificate_rejected(f"the TLS handshake failed: {problem}")
                 return
             try:
-                session.certificate_ends_ms = self._certificate_end_ms(transport.tls)
+                ends_ms = self._certificate_end_ms(transport.tls)
                 who = listener.principal(transport.tls)
             except PermissionError as error:
-                session.login_failed(str(error))
+                session.login.certificate_rejected(str(error))
                 raise
-            if who is not None:
-                session.login_succeeded(*who)
+            session.handshake_succeeded(ends_ms, *who or ())
 
         session.connection_made(transport)  # type: ignore[arg-type]
         if not transport.is_closing():

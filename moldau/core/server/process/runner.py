@@ -20,6 +20,7 @@ from moldau.core.server.config.broker_config import BrokerConfig
 from moldau.core.server.config.node_config import NodeConfig, parse_node_config
 from moldau.core.server.monitoring import log_format
 from moldau.core.server.monitoring.control_socket import ControlSocket
+from moldau.core.server.node.environment import NodeEnvironment
 from moldau.core.server.process.container_init import is_pid_1, with_init
 from moldau.core.server.process.systemd_notify import READY, STOPPING, failed_start, notifier
 from moldau.core.server.subprocesses.console_process import ConsoleProcess
@@ -115,7 +116,7 @@ def loop_factory(name: str) -> Callable[[], asyncio.AbstractEventLoop]:
 
 async def _serve(configs: NodeConfig, report: Callable[[str], None] | None) -> int:
     tell = notifier()
-    broker = BrokerServer(configs)
+    broker = BrokerServer(NodeEnvironment(configs))
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):

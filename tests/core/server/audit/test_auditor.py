@@ -102,7 +102,7 @@ def strict(tmp_path: Path) -> Iterator[InProcessBroker]:
 
 def test_a_disk_that_fails(strict: InProcessBroker, tmp_path: Path) -> None:
     """Nothing administrative happens that nobody could tell of; records come and go."""
-    auditor = strict.broker.auditor
+    auditor = strict.broker.handling.auditor
     assert auditor is not None
     assert auditor._files is not None
     write: Callable[[Sequence[AuditWrite]], None] = auditor._files.write
@@ -135,8 +135,8 @@ def test_a_directory_that_cannot_be_used_stops_the_start(tmp_path: Path) -> None
 
 def test_nothing_stands_before_the_handlers_without_one(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as broker:
-        assert broker.broker.auditor is None
-        assert broker.broker.table.handler(3).__module__ == "moldau.core.server.handlers.metadata"
+        assert broker.broker.handling.auditor is None
+        assert broker.broker.handling.table.handler(3).__module__ == "moldau.core.server.handlers.metadata"
 
 
 def test_logins_are_written_down_without_any_secret(tmp_path: Path) -> None:

@@ -31,7 +31,7 @@ def test_it_proves_its_owner(tmp_path: Path, mechanism: ScramMechanism) -> None:
                 assert answer.error_code == 0
                 assert 0 < answer.session_lifetime_ms <= MS_PER_DAY
                 assert broker.on_loop(
-                    lambda: {session._ctx.principal for session in broker.broker._connections._sessions}  # type: ignore[attr-defined]
+                    lambda: {session._ctx.principal for session in broker.broker.listeners.clients._sessions}  # type: ignore[attr-defined]
                 ) == {"User:alice"}
         with broker.connect() as wire:
             assert by_token(wire, made.token_id, bytes(64), mechanism).error_code == 58

@@ -287,7 +287,7 @@ def test_a_fetch_session_ends_with_its_tenant(site: Site) -> None:
 def test_a_member_is_no_ordinary_user_while_only_the_stored_metadata_has_its_tenant(site: Site) -> None:
     """A controller listens with the ACLs and tenants on its disk before it knows what is committed."""
     assert isinstance(site.server, InProcessBroker)
-    services = site.server.broker._services
+    services = site.server.broker.handling.services
     assert services is not None
     committed = services.authorizer
     services.authorizer = TenantAuthorizer({}, {"other": Tenant(name="other", admins=frozenset({"User:app"}))})

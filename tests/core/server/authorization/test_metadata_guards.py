@@ -38,7 +38,7 @@ def test_answers_are_kept_for_all_who_see_the_same(broker: InProcessBroker, me: 
     def names(wire: Wire) -> list[str | None]:
         return [topic.name for topic in wire.call(MetadataRequest(None), MetadataResponse, 13).topics]
 
-    cache = broker.broker._services.answer_cache  # type: ignore[union-attr]
+    cache = broker.broker.handling.services.answer_cache  # type: ignore[union-attr]
     broker.on_loop(cache.clear)
     seen = [names(stranger), names(stranger), names(me), names(stranger)]
     assert seen[:2] == [["open"], ["open"]]

@@ -186,7 +186,7 @@ def test_no_answer_names_what_its_reader_may_not_see(broker: InProcessBroker) ->
 @pytest.mark.parametrize("name", ["ListGroups", "CreateTopics"])
 def test_what_a_guard_forgets_is_redacted(broker: InProcessBroker, name: str) -> None:
     """The check itself: a listing without its guard, and the text of a refusal, which no guard looks at."""
-    table = broker.broker.table
+    table = broker.broker.handling.table
     (api,) = (api for api in APIS.values() if api.name == name)
     plain = DispatchTable().handler(api.key)
     forgetful = GUARDS[api.key](plain) if name == "CreateTopics" else plain
@@ -215,13 +215,13 @@ def test_what_members_say_is_left_out_for_strangers_to_their_topics(broker: InPr
 
 
 def test_metrics_name_what_their_reader_may_see(broker: InProcessBroker) -> None:
-    endpoint = broker.broker.monitoring.endpoint
+    endpoint = broker.broker.listeners.monitoring.endpoint
     assert endpoint is not None
     quotas = ClientQuotaManager(QuotaConfig())
     quotas.update({frozenset({("user", None)}): {PRODUCE: 1.0}})
-    clock = broker.broker.monitoring._services.clock
+    clock = broker.broker.listeners.monitoring._services.clock
     ClientMeters(quotas, clock, f"User:{HIDDEN[4]}", "").begin(ProduceRequest(), 100, 0)
-    broker.on_loop(lambda: setattr(broker.broker.monitoring._services, "quotas", quotas))
+    broker.on_loop(lambda: setattr(broker.broker.listeners.monitoring._services, "quotas", quotas))
     page = ask(endpoint.host, endpoint.port, "/metrics").body
     assert not [name for name in HIDDEN if name in page]
     with Wire(broker.host, broker.port) as wire:
@@ -232,6 +232,6 @@ def test_metrics_name_what_their_reader_may_see(broker: InProcessBroker) -> None
         allow(wire, "*", AclResourceType.CLUSTER, CLUSTER_NAME, AclOperation.DESCRIBE)
         users = [each["user"] for each in samples(broker).labels_of("kafka_server_quota_byte_rate")]
         withdraw(wire, "*")  # other tests go on with the stranger
-    broker.on_loop(lambda: setattr(broker.broker.monitoring._services, "quotas", None))
+    broker.on_loop(lambda: setattr(broker.broker.listeners.monitoring._services, "quotas", None))
     assert users == [HIDDEN[4]]
     assert {"consumergroup": HIDDEN[2], "topic": HIDDEN_TOPICS[0], "partition": "0"} in labels

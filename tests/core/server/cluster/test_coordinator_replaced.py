@@ -91,7 +91,7 @@ def test_a_coordinator_that_was_replaced_for_a_moment_ends_its_transaction() -> 
     cluster.world.run(500)
 
     held: list[Pending[ErrorCode]] = []
-    markers = cluster.broker(first).transactions._markers
+    markers = cluster.broker(first).coordinators.transactions._markers
     write = markers._write
 
     def hold(_where: TopicPartition, _marker: TxnMarker) -> Pending[ErrorCode]:

@@ -63,7 +63,7 @@ def test_only_what_was_asked_for(wire: Wire) -> None:
 
 
 def test_a_directory_that_failed(held: Held) -> None:
-    failing = held.broker.on_loop(lambda: held.broker.broker._opened[0])
+    failing = held.broker.on_loop(lambda: held.broker.broker.directories.opened[0])
     failing.offline = True
     try:
         told = ask(held.wire, None)

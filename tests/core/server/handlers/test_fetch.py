@@ -246,7 +246,7 @@ def test_a_waiting_fetch_keeps_no_slice_and_says_what_it_weighs(held: Held) -> N
         file = partition.log.segments[-1].file
         assert file is not None
         assert file.references == 1
-        budget = held.broker.broker._connections.send_budget
+        budget = held.broker.broker.listeners.clients.send_budget
         assert budget.used > 1000 * 100
         produce(held.wire, topic, SMALL)
         (answer,) = reader.receive(sent, FetchResponse, 12).responses

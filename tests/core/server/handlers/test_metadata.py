@@ -279,7 +279,7 @@ def test_clients_are_told_the_advertised_address_or_the_one_they_came_by(tmp_pat
 
 def test_questions_are_answered_from_the_cache_until_topics_change(held: Held) -> None:
     topic = new_topic(held.wire)
-    cache = held.broker.on_loop(lambda: held.broker.broker._connections.services.answer_cache)
+    cache = held.broker.on_loop(lambda: held.broker.broker.listeners.clients.services.answer_cache)
     cache.clear()
     first = whole(held.wire, named(topic.name))
     assert len(cache) == 1
@@ -295,7 +295,7 @@ def test_questions_are_answered_from_the_cache_until_topics_change(held: Held) -
 
 
 def test_long_questions_are_nobody_elses(held: Held) -> None:
-    cache = held.broker.on_loop(lambda: held.broker.broker._connections.services.answer_cache)
+    cache = held.broker.on_loop(lambda: held.broker.broker.listeners.clients.services.answer_cache)
     cache.clear()
     ask(held.wire, named(*(f"absent-{number}" for number in range(handler.CACHED_TOPICS_MAX + 1))))
     assert len(cache) == 0

@@ -195,7 +195,7 @@ def test_a_codec_that_is_set_later(wire: Wire) -> None:
 
 def test_a_process_that_is_killed_costs_no_batch(held: Held) -> None:
     topic = new_topic(held.wire, compression_type="zstd")
-    pool = held.broker.broker._recoder
+    pool = held.broker.broker.env.recoder
     assert pool.started == 0
     assert seen(produce(held.wire, topic, batch(b"small"))) == (0, 0, 0)
     assert pool.started == 0, "small ones need none"
@@ -217,7 +217,7 @@ def test_a_process_that_is_killed_costs_no_batch(held: Held) -> None:
 def test_a_batch_that_takes_too_long_is_answered_and_not_appended(held: Held) -> None:
     topic = new_topic(held.wire, compression_type="zstd")
     assert seen(produce(held.wire, topic, batch(LARGE))) == (0, 0, 0)
-    (pid,) = held.broker.broker._recoder.pids
+    (pid,) = held.broker.broker.env.recoder.pids
     os.kill(pid, signal.SIGSTOP)
     late = held.wire.send(produce_request(topic, batch(LARGE), timeout_ms=1), 9)
     (answer,) = held.wire.receive(late, ProduceResponse, 9).responses

@@ -101,11 +101,11 @@ def test_a_listener_without_connections_counts_none(tmp_path: Path) -> None:
 def test_requests_are_timed_now_and_then_while_somebody_listens(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path, {"moldau.metrics.listener": "127.0.0.1:0"}) as broker, broker.connect() as wire:
         topic = new_topic(wire)
-        table = broker.broker.table
+        table = broker.broker.handling.table
         for _ in range(3):
             produce(wire, topic, BATCH)
             fetch_one(wire, topic)
-            broker.on_loop(lambda: broker.broker.monitoring.tick(0))
+            broker.on_loop(lambda: broker.broker.listeners.monitoring.tick(0))
         timed = [len(table.counts[key].times) for key in (0, 1)]
         assert all(2 <= count <= 3 for count in timed), timed
         page = samples(broker)
@@ -121,9 +121,9 @@ def test_requests_are_timed_now_and_then_while_somebody_listens(tmp_path: Path) 
 def test_nothing_is_timed_where_nobody_listens(broker: InProcessBroker) -> None:
     with broker.connect() as wire:
         topic = new_topic(wire)
-        broker.on_loop(lambda: broker.broker.monitoring.tick(0))
+        broker.on_loop(lambda: broker.broker.listeners.monitoring.tick(0))
         produce(wire, topic, BATCH)
-    assert not any(counts.times for counts in broker.broker.table.counts.values())
+    assert not any(counts.times for counts in broker.broker.handling.table.counts.values())
 
 
 def test_totals_stay_when_a_topic_goes(broker: InProcessBroker) -> None:
@@ -162,7 +162,7 @@ def test_a_restart_counts_from_zero_but_keeps_offsets(tmp_path: Path) -> None:
 def test_many_partitions_come_in_small_pieces_up_to_the_limit(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path, {"moldau.metrics.partitions.max": "250"}) as broker, broker.connect() as wire:
         new_topic(wire, partitions=300)
-        pieces = broker.on_loop(lambda: list(broker.broker.monitoring._exporter.pieces()))
+        pieces = broker.on_loop(lambda: list(broker.broker.listeners.monitoring._exporter.pieces()))
     assert max(piece.count("\n") for piece in pieces) <= exporter.LINES_PER_PIECE
     page = Samples("".join(pieces))
     assert len(page.labels_of("kafka_log_log_size")) == 250

@@ -61,7 +61,7 @@ def test_positions_beyond_the_limit_are_left_out(tmp_path: Path) -> None:
         coordinator(wire)
         commit(wire, "one", topic.name, *([0] * 100))
         commit(wire, "two", topic.name, *([0] * 100))
-        pieces = broker.on_loop(lambda: list(broker.broker.monitoring._exporter.pieces()))
+        pieces = broker.on_loop(lambda: list(broker.broker.listeners.monitoring._exporter.pieces()))
     page = Samples("".join(pieces))
     assert len(page.labels_of("kafka_consumergroup_lag")) == 120
     assert page.get("moldau_metrics_left_out") == 80 + 31  # and one partition is that of the offsets

@@ -107,7 +107,7 @@ def test_what_is_not_here_is_asked_of_its_leader() -> None:
 def test_a_broker_reads_its_log(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path, SETTINGS) as broker, broker.connect() as wire:
         topic = new_topic(wire, partitions=3)
-        now_ms = broker.on_loop(broker.broker.monitoring._services.clock.wall_ms)
+        now_ms = broker.on_loop(broker.broker.listeners.monitoring._services.clock.wall_ms)
         for age_s in (5000, 4000, 3000):
             assert produce(wire, topic, make_batch(timestamp=now_ms - age_s * 1000)).error_code == 0
         coordinator(wire)

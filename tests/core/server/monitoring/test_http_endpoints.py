@@ -38,7 +38,7 @@ def topic(*partitions: PartitionImage) -> TopicImage:
 
 
 def get(broker: InProcessBroker, path: str) -> Answer:
-    endpoint = broker.broker.monitoring.endpoint
+    endpoint = broker.broker.listeners.monitoring.endpoint
     assert endpoint is not None
     return ask(endpoint.host, endpoint.port, path)
 
@@ -54,7 +54,7 @@ def test_metrics_and_health_pages_are_served_until_the_stop(tmp_path: Path, loop
         ready = get(broker, "/readyz")
         facts = json.loads(ready.body)
         assert (ready.status, facts["ready"], facts["reasons"], facts["node_id"]) == (200, True, [], 1)
-        endpoint = broker.broker.monitoring.endpoint
+        endpoint = broker.broker.listeners.monitoring.endpoint
         assert broker.errors == []
     assert endpoint is not None
     with pytest.raises(ConnectionRefusedError):
@@ -67,7 +67,7 @@ def test_who_cannot_serve_says_why(tmp_path: Path) -> None:
         ready = get(broker, "/readyz")
         assert ready.status == 503
         assert json.loads(ready.body)["reasons"] == [f"the log directory {tmp_path} is offline"]
-        broker.on_loop(lambda: setattr(broker.broker._connections, "quiescing", True))
+        broker.on_loop(lambda: setattr(broker.broker.listeners.clients, "quiescing", True))
         assert json.loads(get(broker, "/readyz").body)["reasons"][0] == "it is stopping"
         assert Samples(get(broker, "/metrics").body).get("kafka_server_kafkaserver_brokerstate") == 6
         assert get(broker, "/livez").status == 200
@@ -76,7 +76,7 @@ def test_who_cannot_serve_says_why(tmp_path: Path) -> None:
 def test_who_is_behind_is_not_ready_for_the_next_restart(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path, LISTENER) as broker, broker.connect() as wire:
         new_topic(wire)
-        writer = broker.broker._services.controller.writer
+        writer = broker.broker.handling.services.controller.writer
         in_sync = writer.image
         writer.image = behind = replace(writer.image, topics_by_name={"orders": topic(IN_SYNC, BEHIND)})
         assert get(broker, "/readyz").status == 200
@@ -164,7 +164,7 @@ def test_the_broker_works_on_while_ten_thousand_partitions_are_written_down(tmp_
 
 def test_it_is_off_unless_asked_for(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as broker:
-        assert broker.broker.monitoring.endpoint is None
+        assert broker.broker.listeners.monitoring.endpoint is None
 
 
 def test_a_listener_that_cannot_be(tmp_path: Path) -> None:

@@ -11,7 +11,6 @@ from typing import Any, cast
 import pytest
 
 from moldau.core.base.errors import StorageError
-from moldau.core.base.executors import InlineExecutor
 from moldau.core.base.file_descriptors import connection_fd_limit, reserved_for_connections
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from moldau.core.server.config.broker_config import BrokerConfig
@@ -63,9 +62,9 @@ def test_so_many_connections_in_all(
         assert served(second)
         for _ in range(3):
             assert open_wires(broker).closed_by_broker()
-        assert broker.on_loop(lambda: broker.broker._connections.count) == 2
+        assert broker.on_loop(lambda: broker.broker.listeners.clients.count) == 2
         first.close()
-        while broker.on_loop(lambda: broker.broker._connections.count) == 2:
+        while broker.on_loop(lambda: broker.broker.listeners.clients.count) == 2:
             pass
         assert served(open_wires(broker))
         assert served(second)
@@ -77,7 +76,7 @@ def test_so_many_connections_in_all(
 @pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
 def test_what_goes_to_this_machine_is_not_paced(tmp_path: Path, loop: str) -> None:
     with start(tmp_path, loop) as broker:
-        (listener,) = broker.broker._connections._servers[0].sockets
+        (listener,) = broker.broker.listeners.clients._servers[0].sockets
         assert listener.getsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, 16).rstrip(b"\0") == b"reno"
 
 
@@ -90,7 +89,7 @@ def test_so_many_connections_of_one_address(tmp_path: Path, loop: str, open_wire
         assert served(other)
         assert open_wires(broker, "127.0.0.2").closed_by_broker()
         other.close()
-        while broker.on_loop(lambda: broker.broker._connections.count) == 2:
+        while broker.on_loop(lambda: broker.broker.listeners.clients.count) == 2:
             pass
         assert served(open_wires(broker, "127.0.0.2"))
 
@@ -174,9 +173,7 @@ class Soon:
 def connections_of(*members: Member, **config: Any) -> tuple[ConnectionManager, Soon]:
     loop = Soon()
     services = SimpleNamespace(config=BrokerConfig(**config), clock=ManualClock(), loop=loop, quotas=None)
-    connections = ConnectionManager(
-        cast(Any, services), cast(Any, None), InlineExecutor(), ClientQuotaManager(QuotaConfig())
-    )
+    connections = ConnectionManager(cast(Any, services), cast(Any, None), ClientQuotaManager(QuotaConfig()))
     for member in members:
         member.connections = connections
         assert connections.admit(cast(Any, member))

@@ -130,7 +130,7 @@ def test_nothing_is_served_while_it_is_not_known_who_asks(broker: InProcessBroke
             elif prelude != "nothing":
                 handshake(wire)
                 assert token(wire, ALICE).error_code == 0
-                broker.on_loop(lambda: [_expired(session) for session in broker.broker._connections._sessions])
+                broker.on_loop(lambda: [_expired(session) for session in broker.broker.listeners.clients._sessions])
                 if prelude != "expired":
                     assert handshake(wire).error_code == 0
             wire.send_frame(frame(api.request(), api.min_version, 7))
@@ -149,7 +149,7 @@ def test_the_log_says_that_a_login_is_missing(broker: InProcessBroker, caplog: p
             if expired:
                 handshake(wire)
                 assert token(wire, ALICE).error_code == 0
-                broker.on_loop(lambda: [_expired(session) for session in broker.broker._connections._sessions])
+                broker.on_loop(lambda: [_expired(session) for session in broker.broker.listeners.clients._sessions])
             wire.send_frame(struct.pack(">hhihb", 3, version, 1, -1, 0))
             assert wire.closed_by_broker()
         assert words in caplog.text
@@ -196,7 +196,7 @@ def test_a_session_that_is_over_serves_sasl_only(broker: InProcessBroker) -> Non
     with broker.connect() as wire, broker.connect() as other:
         for each in (wire, other):
             assert by_scram(each, "dave", "pencil", ScramMechanism.SCRAM_SHA_512).session_lifetime_ms == SESSION_MS
-        broker.on_loop(lambda: [session._shut_gate() for session in broker.broker._connections._sessions])  # type: ignore[attr-defined]
+        broker.on_loop(lambda: [session._shut_gate() for session in broker.broker.listeners.clients._sessions])  # type: ignore[attr-defined]
         assert by_scram(wire, "dave", "pencil", ScramMechanism.SCRAM_SHA_512).error_code == 0
         assert served(wire)
         other.send(MetadataRequest(topics=[]), 9)
@@ -226,7 +226,7 @@ def test_a_session_is_renewed_behind_a_join_that_outlasts_it(broker: InProcessBr
         leader.call(FindCoordinatorRequest("outlasts"), FindCoordinatorResponse, 3)  # which makes the groups' topic
         member = leader.call(join, JoinGroupResponse, 3).member_id
         joining = wire.send(join, 3)
-        sessions = broker.broker._connections._sessions
+        sessions = broker.broker.listeners.clients._sessions
         wait_until("it waits", lambda: broker.on_loop(lambda: any(each._responses.queue for each in sessions)))  # type: ignore[attr-defined]
         broker.on_loop(lambda: [_an_hour_ago(each) for each in sessions])
         renewing = wire.send(SaslHandshakeRequest("PLAIN"), 1)
@@ -247,7 +247,7 @@ def test_a_fetch_does_not_outlast_the_session(broker: InProcessBroker) -> None:
             token(each, ALICE)
         topic = new_topic(writer)
         wire.send(fetch_request(topic, max_wait_ms=60_000), 12)
-        sessions = broker.broker._connections._sessions
+        sessions = broker.broker.listeners.clients._sessions
         wait_until("it waits", lambda: broker.on_loop(lambda: any(each._responses.queue for each in sessions)))  # type: ignore[attr-defined]
         broker.on_loop(lambda: [each._session_expired() for each in list(sessions)])  # type: ignore[attr-defined]
         assert wire.closed_by_broker()
@@ -262,7 +262,9 @@ def test_a_fetch_that_waits_leaves_time_to_renew_the_session(broker: InProcessBr
         topic = new_topic(alice)
         assert by_scram(wire, "erin", "pencil", ScramMechanism.SCRAM_SHA_512).session_lifetime_ms == SESSION_MS
         # Two seconds are left of it by the clock that bounds the wait; the connection itself stays open.
-        broker.on_loop(lambda: [_ago(session, SESSION_MS - 2000) for session in broker.broker._connections._sessions])
+        broker.on_loop(
+            lambda: [_ago(session, SESSION_MS - 2000) for session in broker.broker.listeners.clients._sessions]
+        )
         asked = wire.send(fetch_request(topic, max_wait_ms=60_000), 12)
         assert wire.receive(asked, FetchResponse, 12).error_code == 0
         assert served(wire)
@@ -289,7 +291,7 @@ def test_another_user_cannot_take_a_session_over(broker: InProcessBroker) -> Non
     with broker.connect() as wire:
         handshake(wire)
         token(wire, ALICE)
-        broker.on_loop(lambda: [_an_hour_ago(session) for session in broker.broker._connections._sessions])
+        broker.on_loop(lambda: [_an_hour_ago(session) for session in broker.broker.listeners.clients._sessions])
         assert handshake(wire).error_code == 0
         assert token(wire, b"\0bob\0b").error_code == ErrorCode.SASL_AUTHENTICATION_FAILED
         assert wire.closed_by_broker()

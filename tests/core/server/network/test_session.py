@@ -140,7 +140,7 @@ def test_others_have_their_turn_while_many_requests_of_one_wait(
 
     def receive() -> tuple[bool, int, int]:
         session._receive(memoryview(stream), len(stream))
-        return session._paused, len(session._backlog), server.connections.pool.budget.used
+        return session._paused, len(session._unhandled.backlog), server.connections.pool.budget.used
 
     rest = 3 * (4 + len(SMALL))
     assert server.broker.on_loop(receive) == (True, rest, rest)

@@ -106,7 +106,7 @@ def test_frames_wait_for_room_and_go_on_when_there_is_some(tight: SessionServer)
         wire.send_bytes(struct.pack(">i", len(content)) + content[:half])
     tight.until(lambda: tight.connections.pool.budget.contended)
     sessions = [tight.session_of(wire) for wire in wires]
-    assert any(session._awaits_memory for session in sessions)
+    assert any(session._unhandled.awaits_memory for session in sessions)
     tight.tick(STALL_MS // 2)
     for wire, content in zip(wires, contents, strict=True):
         wire.send_bytes(content[half:])
@@ -117,7 +117,7 @@ def test_frames_wait_for_room_and_go_on_when_there_is_some(tight: SessionServer)
 
 def has_read(session: ClientSession, size: int) -> bool:
     """Whether so many bytes of its first request came."""
-    return session._unfinished is not None and session._unfinished.filled == size
+    return session._unhandled.partial is not None and session._unhandled.partial.filled == size
 
 
 def test_who_waits_for_room_is_not_stalled_and_leaves_the_line_with_the_connection(tight: SessionServer) -> None:
@@ -127,9 +127,9 @@ def test_who_waits_for_room_is_not_stalled_and_leaves_the_line_with_the_connecti
     for wire in wires:
         wire.socket.setblocking(False)
         sent.append((tight.session_of(wire), wire.socket.send(content)))
-    tight.until(lambda: all(each._awaits_memory or has_read(each, size) for each, size in sent))
+    tight.until(lambda: all(each._unhandled.awaits_memory or has_read(each, size) for each, size in sent))
     assert tight.connections.pool.budget.contended
-    waiting = [wire for wire in wires if tight.session_of(wire)._awaits_memory]
+    waiting = [wire for wire in wires if tight.session_of(wire)._unhandled.awaits_memory]
     going = [wire for wire in wires if wire not in waiting]
     assert waiting
     assert going
@@ -150,7 +150,7 @@ def test_a_request_that_stalls_is_cut(server: SessionServer, part: int) -> None:
     content = frame(MetadataRequest([]), 1, 7)
     wire.send_bytes((struct.pack(">i", len(content)) + content)[:part])
     session = server.session_of(wire)
-    server.until(lambda: session._unfinished is not None)
+    server.until(lambda: session._unhandled.partial is not None)
     server.tick(STALL_MS - 1000)
     server.broker.turns()
     assert not session._closed

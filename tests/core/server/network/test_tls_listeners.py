@@ -72,7 +72,7 @@ def broker(site: Site, tmp_path_factory: pytest.TempPathFactory) -> Iterator[InP
 
 
 def principals(broker: InProcessBroker) -> set[str]:
-    sessions = broker.broker._connections._sessions
+    sessions = broker.broker.listeners.clients._sessions
     return broker.on_loop(lambda: {session._ctx.principal for session in sessions})  # type: ignore[attr-defined]
 
 
@@ -116,7 +116,7 @@ def test_a_name_that_no_rule_fits_is_not_let_in(site: Site, broker: InProcessBro
 def test_handshakes_that_nobody_ends_stop_nobody(site: Site, tmp_path: Path) -> None:
     clock = ManualClock()
     with InProcessBroker(tmp_path, site.settings(**{"moldau.tls.handshakes.max": "5"}), clock=clock) as broker:
-        handshakes = broker.broker.tls.handshakes
+        handshakes = broker.broker.listeners.tls.handshakes
         idle = [socket.create_connection((broker.host, broker.port)) for _ in range(20)]
         with over_tls(broker) as wire:
             assert served(wire)
@@ -158,7 +158,7 @@ def test_the_audit_log_tells_who_was_refused_and_not_who_only_knocked(site: Site
         with broker.connect() as wire:
             wire.send_bytes(b"GET / HTTP/1.0\r\n\r\n")
             assert wire.closed_by_broker()
-        wait_until("both are over", lambda: broker.broker.tls.handshakes.failed == 2)
+        wait_until("both are over", lambda: broker.broker.listeners.tls.handshakes.failed == 2)
     told = "".join(path.read_text() for path in audit.iterdir())
     assert told.count("the TLS handshake failed") == told.count("the client does not use TLS") == 1
 
@@ -188,7 +188,7 @@ def test_files_that_change_are_taken_and_broken_ones_are_not(tmp_path: Path) -> 
             replaced(site.broker, "second")
             wait_until("the new certificate is shown", lambda: shown(broker) == "CN=second")
             Path(site.broker).write_text("half a file")
-            broker.on_loop(broker.broker.tls.reload)
+            broker.on_loop(broker.broker.listeners.tls.reload)
             assert shown(broker) == "CN=second"
             assert served(old)
         assert broker.errors == []

@@ -407,7 +407,7 @@ def test_a_pattern_matches_transactional_ids_without_the_prefix(red: Wire, blue:
 
 
 def test_requests_are_counted_and_sampled_with_everybodys(site: Site, red: Wire) -> None:
-    topic, table = new_topic(red), broker_of(site).broker.table
+    topic, table = new_topic(red), broker_of(site).broker.handling.table
     produce(red, topic, batches.build([b"x"]), version=10)
     endpoint = table.ready[PRODUCE << 16 | 10]
     before = endpoint.requests, len(endpoint.times)
@@ -423,7 +423,7 @@ def test_requests_are_counted_and_sampled_with_everybodys(site: Site, red: Wire)
 
 def test_a_replaced_handler_serves_open_connections(site: Site, red: Wire) -> None:
     broker, key = broker_of(site), schema_of(FindCoordinatorRequest).key
-    table, seen = broker.broker.table, []
+    table, seen = broker.broker.handling.table, []
     ask(red, FindCoordinatorRequest("g"), 3)
     handler = table.handler(key)
 

@@ -30,7 +30,7 @@ MARKER = TxnMarker(7, 0, True, 3)
 def test_a_marker_is_committed_or_refused(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
         topic = new_topic(wire)
-        write = broker.broker._marker_writer.write
+        write = broker.broker.coordinators.marker_writer.write
 
         def answer(name: str, index: int) -> Pending[ErrorCode]:
             return broker.on_loop(lambda: write((name, index), MARKER))
@@ -50,7 +50,7 @@ def test_what_was_decided_before_a_stop_is_marked_after_it(tmp_path: Path) -> No
         topic, me = new_topic(wire), Producer(wire.call, "pay")
         me.begin()
         other = new_topic(wire)  # it is led behind the coordinator's topic
-        markers = broker.broker.transactions._markers
+        markers = broker.broker.coordinators.transactions._markers
         broker.on_loop(lambda: setattr(markers, "_write", lambda _where, _marker: Pending()))  # none gets there
         for each in (topic, other):
             me.sequence = 0
@@ -83,11 +83,11 @@ def test_a_group_coordinator_that_is_not_ready_answers_as_a_partition_does(tmp_p
     """Apache Kafka's coordinators never send a marker again that was refused with a coordinator's error."""
     with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
         Producer(wire.call, "pay").group_ready("group")
-        groups = broker.broker.groups
+        groups = broker.broker.coordinators.groups
         index = groups.partition_for("group")
         place = ("__consumer_offsets", index)
         broker.on_loop(lambda: groups.on_partition_lost(index))
-        answer = broker.on_loop(lambda: broker.broker._marker_writer.write(place, MARKER))
+        answer = broker.on_loop(lambda: broker.broker.coordinators.marker_writer.write(place, MARKER))
         assert answer.value is ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 

@@ -320,7 +320,7 @@ def test_a_later_request_takes_the_place_of_one_that_waits(
 
 
 def waiter_of(held: Held, session_id: int) -> Any:
-    services = held.broker.broker._connections.services
+    services = held.broker.broker.listeners.clients.services
     return held.broker.on_loop(lambda: getattr(services.fetch_sessions.get(session_id), "waiter", None))
 
 
@@ -368,7 +368,7 @@ def test_a_session_that_has_to_go_answers_who_waits(held: Held) -> None:
         sent = reader.send(max_wait_ms=LONG_MS)
         while waiter_of(held, reader.id) is None:
             pass
-        services = held.broker.broker._connections.services
+        services = held.broker.broker.listeners.clients.services
         held.broker.on_loop(lambda: services.fetch_sessions.remove(reader.id))
         assert reader.take(sent) == Answer(0, reader.id, [])
         assert reader.take(reader.send()).code == ErrorCode.FETCH_SESSION_ID_NOT_FOUND

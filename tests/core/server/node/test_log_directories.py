@@ -24,7 +24,7 @@ from moldau.core.protocol.messages.metadata import (
     MetadataResponsePartition,
 )
 from moldau.core.server.config.node_config import parse_node_config
-from moldau.core.server.log_directories import log_dir_paths
+from moldau.core.server.node.log_directories import log_dir_paths
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.log.log_batches import make_batch
 from tests.support.wire.connection import Wire

@@ -1,0 +1,95 @@
+"""Ties a connection to the tenant of its principal, and says when a change of the metadata or the time ends that."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from moldau.core.server.audit import login_events
+from moldau.core.server.authentication.deleted_tenants import leftover_problem
+from moldau.core.server.dispatch.api_registry import DispatchTable
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.security.tenants.authorizer import TenantAuthorizer
+from moldau.security.tenants.logins import external_login_problem, login_problem
+
+
+class SessionLogin:
+    """What a connection logged in as. Its methods raise PermissionError to reject the client."""
+
+    __slots__ = ("_certificate_ends_ms", "_ctx", "_tenant_id")
+
+    def __init__(self, ctx: RequestContext) -> None:
+        self._ctx = ctx
+        self._tenant_id: str | None = None
+        self._certificate_ends_ms = 0  # by the wall clock; 0 without a client certificate
+
+    def accept_certificate(self, ends_ms: int, principal: str | None, tenant: str | None) -> None:
+        """Take the expiry of the client's certificate, and the principal and tenant that it names, if any."""
+        self._certificate_ends_ms = ends_ms
+        if principal is None:
+            return
+        ctx = self._ctx
+        problem = login_problem(ctx.image.tenants, principal, tenant) or leftover_problem(ctx, principal)
+        if not problem and ctx.authentication is None:
+            problem = external_login_problem(ctx.image.tenants, principal)
+        if problem:
+            login_events.login_failed(ctx, "TLS", problem, principal.partition(":")[2])
+            raise PermissionError(problem)
+        login_events.tls_login_succeeded(ctx, principal)
+
+    def certificate_rejected(self, why: str) -> None:
+        """Audit a failed TLS client authentication."""
+        login_events.login_failed(self._ctx, "TLS", why)
+
+    @property
+    def certificate_has_expired(self) -> bool:
+        return 0 < self._certificate_ends_ms < self._ctx.clock.wall_ms()
+
+    def enter_tenant(self, mute: Callable[[int], None]) -> DispatchTable | None:
+        """Return the dispatch table of the tenant whose principal has just logged in, or None if it has no tenant."""
+        ctx = self._ctx
+        tenant, table_of, authorizer = ctx.tenant, ctx.services.tenant_table, ctx.services.authorizer
+        if tenant is None:
+            # At its start a controller takes rights from the stored metadata, which is ahead of the committed one.
+            if isinstance(authorizer, TenantAuthorizer) and authorizer.confines(ctx.principal):
+                raise PermissionError(f"{ctx.principal} belongs to a tenant that this node has not loaded yet")
+            self._tenant_id = None
+            return None
+        if table_of is None or ctx.on_controller_listener:
+            raise PermissionError(f"{ctx.principal} belongs to a tenant, and this listener serves none")
+        if authorizer is None:
+            raise PermissionError(f"{ctx.principal} belongs to a tenant, and tenants need authorizer.class.name")
+        self._join_account(mute)
+        self._tenant_id = tenant.id
+        return table_of(tenant)
+
+    def _join_account(self, mute: Callable[[int], None]) -> None:
+        """Count this connection for its tenant, once, unless the tenant has too many."""
+        ctx = self._ctx
+        account = ctx.find_account()
+        if account is None or ctx.account is not None:
+            return
+        # A SASL client has been checked and delayed within its login, where it can be told why.
+        problem = account.connection_problem() if ctx.authentication is None else None
+        if problem is not None:
+            raise PermissionError(problem)
+        ctx.account = account
+        account.connections += 1
+        mute(account.login() if ctx.authentication is None else ctx.authentication.throttle_ms)
+
+    def tenant_problem(self) -> str:
+        """Return why the connection must close after a change of tenants, or an empty string."""
+        authentication, tenant = self._ctx.authentication, self._ctx.tenant
+        if authentication is not None and not authentication.authenticated:
+            return ""
+        if (None if tenant is None else tenant.id) != self._tenant_id:  # its names mean other things now
+            return f"the tenant of {self._ctx.principal} was created or deleted"
+        if tenant is not None and tenant.suspended:
+            return f"the tenant {tenant.name} is suspended"
+        if tenant is not None and not tenant.external_logins and (not authentication or authentication.is_external):
+            return f"the tenant {tenant.name} no longer accepts external logins"
+        return ""
+
+    def close(self) -> None:
+        """Stop counting the connection for its tenant."""
+        if self._ctx.account is not None:
+            self._ctx.account.connections -= 1

@@ -1,0 +1,99 @@
+"""What a node takes from its process: loop, clock, disk, randomness, threads and sockets.
+
+The cluster simulation replaces this class, and runs everything else as it is.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Callable
+from typing import TYPE_CHECKING, TypeVar
+
+from moldau.core.base.clock import Clock, SystemClock
+from moldau.core.base.executors import Executor, ThreadExecutor
+from moldau.core.base.files import Files, OsFiles
+from moldau.core.base.pending import Pending
+from moldau.core.log.log_dirs.log_directory import DirectoryExecutors, LogDirectory
+from moldau.core.net.network_client import NetworkClient
+from moldau.core.server.authentication.inter_node_login import inter_node_logins
+from moldau.core.server.subprocesses.recompression_pool import RecompressionPool
+
+if TYPE_CHECKING:
+    from moldau.core.server.config.broker_config import ListenerAddress
+    from moldau.core.server.config.node_config import NodeConfig
+    from moldau.core.server.network.connections import ConnectionManager, SessionFactory
+
+T = TypeVar("T")
+
+
+class NodeEnvironment:
+    """Creates a node's threads, child processes and log directories, and releases them in `close`."""
+
+    def __init__(self, configs: NodeConfig, files: Files | None = None, clock: Clock | None = None) -> None:
+        self.configs = configs
+        self.files = files or OsFiles()
+        if isinstance(self.files, OsFiles):
+            self.files.reserve_descriptors(configs.broker.reserved_descriptors)
+        self.clock = clock or SystemClock()
+        self.loop = asyncio.get_running_loop()
+        self.random: Callable[[int], bytes] = os.urandom
+        logins = inter_node_logins(configs.given, configs.broker, configs.cluster)
+        self.links = NetworkClient(self.loop, f"node-{configs.broker.node_id}", logins)
+        self.recoder = RecompressionPool(self.loop, configs.broker.recoder_processes_max)
+        self._workers: list[ThreadExecutor] = []
+        self._directories: list[LogDirectory] = []
+
+    def soon(self, call: Callable[[], None]) -> None:
+        """Run `call` in the next loop iteration."""
+        self.loop.call_soon(call)
+
+    def later(self, delay_ms: int, call: Callable[[], None]) -> None:
+        """Run `call` after a delay."""
+        self.loop.call_later(delay_ms / 1000, call)
+
+    def worker(self, name: str, threads: int = 1) -> Executor:
+        """Start a thread pool."""
+        self._workers.append(ThreadExecutor(self.loop, name, threads))
+        return self._workers[-1]
+
+    def log_directory(self, path: str) -> LogDirectory:
+        """Create the object of a log directory, with its threads, without opening it."""
+        directory = LogDirectory(
+            path,
+            self.files,
+            self.clock,
+            self.configs.directory,
+            workers=DirectoryExecutors(*map(self.worker, DirectoryExecutors._fields)),
+            call_soon=self.loop.call_soon,
+            defaults=self.configs.topics,
+        )
+        self._directories.append(directory)
+        return directory
+
+    async def listen(
+        self, endpoint: ListenerAddress, connections: ConnectionManager, make_session: SessionFactory, *, shared: bool
+    ) -> int:
+        """Accept connections at `endpoint`, and return the port."""
+        return await connections.listen(endpoint, make_session, shared=shared)
+
+    def close(self) -> None:
+        """Release connections to other nodes, child processes, threads, files and directory locks."""
+        self.links.close()
+        self.recoder.close()
+        for worker in self._workers:
+            worker.close()
+        for directory in self._directories:
+            directory.close()
+
+
+async def wait_for_pending(pending: Pending[T]) -> T:
+    """Await a `Pending`."""
+    future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
+
+    def tell(value: T) -> None:
+        if not future.done():  # the waiter may have been cancelled
+            future.set_result(value)
+
+    pending.then(tell)
+    return await future

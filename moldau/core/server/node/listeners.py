@@ -1,0 +1,119 @@
+"""A node's listeners for clients, controllers and monitoring, with their connections and TLS keys."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Mapping
+from typing import TYPE_CHECKING, TypeVar
+
+from moldau.core.base.errors import ConfigError
+from moldau.core.log.write_path.inline_sync import InlineSyncPolicy
+from moldau.core.server.authentication.deleted_users import deleted_principals
+from moldau.core.server.config.broker_config import BROKER, CONTROLLER, ListenerAddress, metrics_endpoint
+from moldau.core.server.config.node_config import NodeConfig, parse_node_config
+from moldau.core.server.monitoring.http_endpoints import MonitoringEndpoints
+from moldau.core.server.network.connections import ConnectionManager, listen_error
+from moldau.core.server.network.sasl_session import SaslSession
+from moldau.core.server.network.session import ClientSession
+from moldau.core.server.network.tls_listeners import TlsListeners
+from moldau.core.server.quotas.client_quotas import ClientQuotaManager
+
+if TYPE_CHECKING:
+    from moldau.core.metadata.image.metadata_image import MetadataImage
+    from moldau.core.server.cluster.membership import ClusterMembership
+    from moldau.core.server.dispatch.api_registry import DispatchTable
+    from moldau.core.server.dispatch.services import BrokerServices
+    from moldau.core.server.node.environment import NodeEnvironment
+
+T = TypeVar("T")
+
+
+class Listeners:
+    """Opens and closes the listeners. Opening raises StorageError if an address cannot be used."""
+
+    def __init__(self, env: NodeEnvironment, live: NodeConfig, services: BrokerServices, table: DispatchTable) -> None:
+        self._env = env
+        self._directories = services.replicas.directories.opened
+        self.endpoints: list[ListenerAddress] = []  # for clients; on a controller-only node, for controllers
+        self.clients = ConnectionManager(services, table, ClientQuotaManager(env.configs.quotas))
+        self.clients.apply_quotas(services.controller.image.quotas)
+        self.all = [self.clients]  # also the connections of the controller listeners, once those are open
+        for directory in self._directories:
+            directory.writer.on_backpressure = self._pace_clients
+            directory.writer.durable_rounds.inline_policy = InlineSyncPolicy(self.clients)
+        self.monitoring = MonitoringEndpoints(services, self.clients, lambda: self._directories)
+        services.trial = self._check_settings
+        self.tls = TlsListeners(env.loop, env.clock, env.configs.tls_limits, env.configs.tls)
+        self.tls.load(live.tls)  # apply dynamic settings stored before this start
+        self.monitoring.watch_tls(self.tls)
+
+    async def open_for_clients(self) -> None:
+        config = self._env.configs.broker
+        for endpoint in config.endpoints():
+            self.endpoints.append(await self._open(endpoint, self.clients))
+        for endpoint in config.shared_endpoints():
+            await self._open(endpoint, self.clients, shared=True)
+
+    async def open_for_controllers(self, member: ClusterMembership) -> None:
+        config = self._env.configs.broker
+        if CONTROLLER not in config.process_roles or not config.controller_endpoints():
+            return
+        controllers = member.serve()
+        self.all.append(controllers)
+        for endpoint in config.controller_endpoints():
+            opened = await self._open(endpoint, controllers)
+            if BROKER not in config.process_roles:
+                self.endpoints.append(opened)
+
+    async def open_for_monitoring(self) -> None:
+        endpoint = metrics_endpoint(self._env.configs.broker)
+        if endpoint is not None:
+            await self._or_stop_listening(endpoint, self.monitoring.listen(endpoint))
+
+    async def _open(
+        self, endpoint: ListenerAddress, connections: ConnectionManager, *, shared: bool = False
+    ) -> ListenerAddress:
+        sasl = self._env.configs.sasl.get(endpoint.name)
+
+        def make_session(connections: ConnectionManager, name: str) -> ClientSession:
+            return ClientSession(connections, name) if sasl is None else SaslSession(connections, name, sasl)
+
+        factory = self.tls.secured(make_session) if endpoint.name in self._env.configs.tls else make_session
+        port = await self._or_stop_listening(endpoint, self._env.listen(endpoint, connections, factory, shared=shared))
+        return endpoint._replace(port=port)
+
+    async def _or_stop_listening(self, endpoint: ListenerAddress, opening: Awaitable[T]) -> T:
+        try:
+            return await opening
+        except (OSError, UnicodeError) as error:
+            self.stop_listening()
+            raise listen_error(endpoint, error) from error
+
+    def _pace_clients(self) -> None:
+        """While a disk lags, turn off request pipelining: producers are slowed down instead of rejected."""
+        self.clients.serialize_requests(any(directory.writer.backpressure for directory in self._directories))
+
+    def _check_settings(self, settings: Mapping[str, str]) -> str | None:
+        """Return why this node could not run with `settings`, or None if it could."""
+        try:
+            return self.tls.problem(parse_node_config(settings).tls)
+        except ConfigError as error:
+            return str(error)
+
+    def image_changed(self, image: MetadataImage, before: MetadataImage) -> None:
+        """Close the connections whose tenant changed or whose user was deleted."""
+        deleted = deleted_principals(image, before)
+        for connections in self.all:
+            if image.tenants is not before.tenants:
+                connections.tenants_changed()
+            if deleted:
+                connections.users_deleted(deleted)
+
+    def stop_listening(self) -> None:
+        """Stop accepting connections; open ones continue."""
+        for connections in self.all:
+            connections.stop_listening()
+
+    def close(self) -> None:
+        for connections in self.all:
+            connections.close()
+        self.monitoring.close()

@@ -1,0 +1,130 @@
+"""What serves a node's requests: the dispatch tables, and the services that handlers use, with their authorizer."""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING
+
+from moldau.core.replication.fetch_sessions import FetchSessionCache
+from moldau.core.server.audit.auditor import create_auditor
+from moldau.core.server.authentication.login_services import LoginServices
+from moldau.core.server.authorization.guards import create_authorizer, install_guards
+from moldau.core.server.authorization.topic_guards import install_produce_fast_path
+from moldau.core.server.config.broker_config import BROKER
+from moldau.core.server.dispatch.api_registry import DispatchTable
+from moldau.core.server.dispatch.forwarding import install_forwarding
+from moldau.core.server.dispatch.response_cache import ResponseCache
+from moldau.core.server.dispatch.services import BrokerServices
+from moldau.core.server.tenant_limits.holdings import HoldingsMeter
+from moldau.core.server.tenant_limits.limiter import TenantLimiter
+from moldau.core.server.tenant_limits.usage_handler import install_usage_handler
+from moldau.core.server.tenants.table import TenantTables
+from moldau.core.server.transactions.add_partitions import AddPartitionsToTxnManager
+from moldau.core.server.transactions.partition_verification import PartitionVerifier
+
+if TYPE_CHECKING:
+    from moldau.core.metadata.controller.quorum_controller import QuorumController
+    from moldau.core.metadata.image.metadata_image import MetadataImage
+    from moldau.core.replication.replica_manager import ReplicaManager
+    from moldau.core.server.cluster.membership import ClusterMembership
+    from moldau.core.server.config.dynamic_config import DynamicBrokerConfig
+    from moldau.core.server.config.node_config import NodeConfig
+    from moldau.core.server.node.coordinators import Coordinators
+    from moldau.core.server.node.environment import NodeEnvironment
+
+COLD_READ_THREADS = 2
+
+
+class RequestHandling:
+    """Builds the handlers' services, and keeps their settings and access rights current.
+
+    The ACLs of `stored`, the metadata on disk, apply until the committed image has caught up with it: controllers
+    listen before they know what is committed, and without ACLs they might allow everything.
+    """
+
+    def __init__(
+        self,
+        env: NodeEnvironment,
+        live: DynamicBrokerConfig,
+        controller: QuorumController,
+        member: ClusterMembership,
+        replicas: ReplicaManager,
+        coordinators: Coordinators,
+        stored: MetadataImage | None,
+    ) -> None:
+        configs, config = env.configs, env.configs.broker
+        groups, transactions = coordinators.groups, coordinators.transactions
+        self._config = config
+        self._member = member
+        self._stored = stored
+        table = self.table = DispatchTable()
+        if config.authorizer_class_name:
+            install_guards(table)
+        self.logins = LoginServices(configs, controller, env.clock, env.random, env.worker)
+        services = self.services = BrokerServices(
+            config=live.current.broker,
+            clock=env.clock,
+            loop=env.loop,
+            controller=controller,
+            replicas=replicas,
+            groups=groups,
+            transactions=transactions,
+            config_view=live.view,
+            apis=table.apis,
+            advertised=config.advertised(),
+            answer_cache=ResponseCache(),
+            producer_ids=coordinators.producer_ids,
+            admissions=PartitionVerifier(
+                AddPartitionsToTxnManager(transactions, replicas, lambda: controller.image),
+                lambda: live.current.transactions.verifies,
+            ),
+            marker_writer=coordinators.marker_writer,
+            fetch_sessions=FetchSessionCache(
+                config.fetch_session_slots,
+                config.fetch_session_cache_bytes,
+                env.random,
+                configs.tenant_limits.fetch_sessions_percentage,
+            ),
+            cold_reads=env.worker("cold-reads", COLD_READ_THREADS),
+            authorizer=create_authorizer(config, self._acl_image(controller.image)),
+            logins=self.logins,
+            to_controller=member.channel("forwarding"),
+            controller_table=member.table,
+        )
+        self.tenant_limits = services.tenant_limits = TenantLimiter(
+            configs.tenant_limits,
+            env.clock,
+            lambda: controller.image,
+            HoldingsMeter(replicas, groups, transactions),
+            (config.node_id, os.urandom(8).hex()),
+            replicas.peers.send if replicas.peers is not None and BROKER in config.process_roles else None,
+        )
+        controller.on_limit_reached = self.tenant_limits.rejected
+        self.auditor = create_auditor(configs.audit, services, table, (env.files, env.worker), env.random(4).hex())
+        install_forwarding(table)
+        if config.authorizer_class_name:
+            install_usage_handler(table, self.tenant_limits.exchange)
+            install_produce_fast_path(table)
+        self.tenant_tables = TenantTables(table, services)
+        services.tenant_table = self.tenant_tables.of
+
+    def reconfigure(self, configs: NodeConfig) -> None:
+        """Apply dynamically changed settings."""
+        for services in filter(None, (self.services, self._member.services)):
+            services.config = configs.broker
+
+    def image_changed(self, image: MetadataImage, before: MetadataImage) -> None:
+        """Apply changed ACLs and tenants, also on the controller listeners."""
+        caught_up = self._stored is not None and image.offset >= self._stored.offset
+        if caught_up or image.acls is not before.acls or image.tenants is not before.tenants:
+            authorizer = create_authorizer(self._config, self._acl_image(image), self.services.authorizer)
+            for services in filter(None, (self.services, self._member.services)):
+                services.authorizer = authorizer
+        if image.tenants is not before.tenants:
+            self.tenant_tables.update(image.tenants, before.tenants)
+            self.tenant_limits.tenants_changed()
+
+    def _acl_image(self, image: MetadataImage) -> MetadataImage:
+        if self._stored is not None and image.offset >= self._stored.offset:
+            self._stored = None
+        return self._stored or image
