@@ -23,7 +23,7 @@ _SUBJECT_RIGHTS = (AclOperation.READ, AclOperation.WRITE, AclOperation.ALTER)
 
 
 class RegistryRequest(NamedTuple):
-    """A request, its caller and the current state. `context`: the schema context in the path, or the default one.
+    """A request, its caller and the current state.
 
     `tenant`: the one whose schemas `view` has. `is_shared`: `view` has only those of another tenant's topic.
     `shared_views` returns this request as such a one, for each shared topic that the caller may read.
@@ -32,7 +32,6 @@ class RegistryRequest(NamedTuple):
     request: RestRequest
     caller: Caller
     view: RegistryView
-    context: str
     tenant: TenantKey | None = None
     is_shared: bool = False
     shared_views: Callable[[], list[RegistryRequest]] = list
@@ -40,6 +39,16 @@ class RegistryRequest(NamedTuple):
     @property
     def state(self) -> RegistryState:
         return self.view.state
+
+    @property
+    def context(self) -> str:
+        """The schema context in the path, or the default one. `/contexts/abc` means `.abc`.
+
+        Earlier releases stored that path's subjects as `:abc:NAME`, which is a name in the default context. While any
+        of these is stored, the result has no dot, so that they are still found.
+        """
+        given = self.request.path.get("context", "").strip(":") or DEFAULT_CONTEXT
+        return given if given.startswith(".") or self.state.has_name_with_prefix(f":{given}:") else f".{given}"
 
     @property
     def subject(self) -> str:
@@ -106,8 +115,17 @@ class RegistryRequest(NamedTuple):
         return self.qualified(self.request.path.get("subject", "")) or None
 
     def qualified(self, name: str) -> str:
-        found = subjects.parse(name)
-        return str(found._replace(context=self.context) if found.context == DEFAULT_CONTEXT else found)
+        """Return the name in the path's context, unless it has one of its own."""
+        subject = subjects.parse(name)
+        if subject.context != DEFAULT_CONTEXT:
+            return str(subject)
+        context = self.context
+        in_context = str(subject._replace(context=context))
+        if context.startswith(".") or self.state.has_name(in_context):
+            return in_context
+        # A name without the dot must not hide what the real context has.
+        dotted = str(subject._replace(context=f".{context}"))
+        return dotted if self.state.has_name(dotted) else in_context
 
     def text(self, name: str) -> str | None:
         """A parameter of the query. Confluent's Python client writes some of the names with underscores."""

@@ -27,7 +27,6 @@ from moldau.registry.rest.auth import CallerAuthenticator
 from moldau.registry.rest.request_context import RegistryHandler, RegistryRequest
 from moldau.registry.rest.writes import WriteHandlers
 from moldau.registry.store.topic import SchemasTopic
-from moldau.registry.subjects import DEFAULT_CONTEXT
 from moldau.registry.tenants import administration
 from moldau.registry.tenants.decisions import TenantSchemaLimits
 from moldau.registry.tenants.directory import TenantDirectory
@@ -141,8 +140,7 @@ class RegistryRestApi:
             try:
                 media_types.check(request)
                 caller = self._access.caller(request.headers.get("Authorization"))
-                context = request.path.get("context", DEFAULT_CONTEXT).strip(":") or DEFAULT_CONTEXT
-                asked = RegistryRequest(request, caller, self._topic.view, context)
+                asked = RegistryRequest(request, caller, self._topic.view)
                 found = answer(asked if self._tenants is None else routed(self._tenants, asked))
             except RegistryError as refusal:
                 body = {"error_code": refusal.code, "message": str(refusal)}

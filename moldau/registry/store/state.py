@@ -230,6 +230,15 @@ class RegistryState:
             if subjects.matches(name, prefix) and (deleted or any(not each.is_deleted for each in versions.values()))
         )
 
+    def has_name(self, name: str) -> bool:
+        """Whether a version, even a soft-deleted one, or a setting is stored under this name."""
+        return name in self._subjects or any(self.setting(kind, name) for kind in (KeyType.CONFIG, KeyType.MODE))
+
+    def has_name_with_prefix(self, prefix: str) -> bool:
+        """Whether `has_name` holds for any name that begins with this text."""
+        names = [*list(self._subjects), *(key.name or "" for key in list(self._settings))]
+        return any(name.startswith(prefix) for name in names)
+
     def has_subjects(self, scope: str | None) -> bool:
         """Whether a subject, a context, or (None) the registry has a version that is not deleted."""
         return any(_in_scope(name, scope) for name in self.subjects())

@@ -25,6 +25,39 @@ def test_contexts(api: Api) -> None:
     assert api.get("/config") == {"compatibilityLevel": "BACKWARD"}
 
 
+def test_a_context_in_the_path_needs_no_dot(api: Api) -> None:
+    api.register("s", '"int"')
+    record = '{"type": "record", "name": "R", "fields": []}'
+    assert api.ask("POST", "/contexts/lab/subjects/r/versions", {"schema": record}) == (200, {"id": 1})
+    referring = {"schema": '["R"]', "references": [{"name": "R", "subject": "r", "version": 1}]}
+    assert api.ask("POST", "/contexts/lab/subjects/s/versions", referring) == (200, {"id": 2})
+    assert api.get("/contexts") == [".", ".lab"]
+    assert api.get("/contexts/lab/subjects") == [":.lab:r", ":.lab:s"]
+    assert api.get("/contexts/lab/schemas/ids/1") == api.get("/contexts/.lab/schemas/ids/1")
+
+
+def test_subjects_that_were_stored_without_the_dot_stay_reachable(api: Api) -> None:
+    api.register(":lab:old", '"int"')
+    api.register(":.lab:old", '"long"')
+    assert api.get("/contexts/lab/subjects/old/versions/1")["schema"] == '"int"'
+    assert api.get("/contexts/lab/schemas/ids/1?subject=old") == {"schema": '"int"'}
+    assert api.ask("POST", "/contexts/lab/subjects/new/versions", {"schema": '"string"'}) == (200, {"id": 2})
+    assert api.get("/contexts/lab/subjects") == [":lab:new", ":lab:old"]
+    assert api.get("/contexts/.lab/subjects") == [":.lab:old"]
+
+
+def test_a_setting_that_was_stored_without_the_dot_still_applies(api: Api) -> None:
+    api.ask("PUT", "/config/:lab:s", {"compatibility": "NONE"})
+    for schema in ('"int"', '"string"'):
+        assert api.ask("POST", "/contexts/lab/subjects/s/versions", {"schema": schema})[0] == 200
+
+
+def test_a_later_name_without_the_dot_hides_no_subject_of_the_context(api: Api) -> None:
+    api.ask("POST", "/contexts/lab/subjects/s/versions", {"schema": '"long"'})
+    api.register(":lab:other", '"int"')
+    assert api.get("/contexts/lab/schemas/ids/1?subject=s") == {"schema": '"long"'}
+
+
 def test_contexts_that_are_empty_can_be_deleted(api: Api) -> None:
     api.register(":.lab:s", '"int"')
     assert api.get("/contexts?contextPrefix=.l") == [".lab"]
