@@ -20,12 +20,12 @@ _SMALL_ID = b"\0\0"  # how data with an imported schema id begins
 def output_headers(records: RecordColumns, policy: ErrorPolicy, value_type: ValueType) -> pl.Series | None:
     """The headers that the results of these records inherit. A mark has no effect on bytes that a step has changed."""
     origins, topic = policy.origins, policy.source.topic
-    has_schemas = policy.source.format in REGISTRY_FORMATS
-    is_raw = value_type.type is bytes and not has_schemas
-    if origins is None or not (is_raw or has_schemas) or not origins.may_be_foreign(topic):
+    is_raw = value_type.type is bytes and policy.source.format not in REGISTRY_FORMATS
+    copies_keys = records.keys.bin.starts_with(_SMALL_ID).any()  # whatever the format of the values
+    if origins is None or not (is_raw or copies_keys) or not origins.may_be_foreign(topic):
         return records.headers
     copies_values = is_raw and any(schema_id < UNIQUE_IDS_FROM for schema_id in schema_ids(records))
-    if not copies_values and not records.keys.bin.starts_with(_SMALL_ID).any():
+    if not copies_values and not copies_keys:
         return records.headers
     values = records.values if copies_values else repeat(None)
     cells = repeat(None) if records.headers is None else records.headers.to_list()

@@ -768,6 +768,20 @@ def test_a_key_that_a_stream_passes_on_keeps_its_owners_schema(served: Served) -
     assert key.value == OF_RED
 
 
+def test_a_key_that_a_json_stream_passes_on_keeps_its_owners_schema(served: Served) -> None:
+    for name, fields in (("red", OF_RED), ("blue", OF_BLUE)):
+        import_payment(served.client(f"{name}/admin"), "pay-key", fields)
+    share_payments(served)
+    produce_form.send(served.site.connection("red/admin"), "pay", PAYMENT, json.dumps(OF_RED).encode(), [])
+    app, blue = App("json-copy"), served.site.connection("blue/admin")
+    app.stream("red-pay", value=Payment).to("out")
+    StreamWorker(app.plan(), blue, ShutdownFlag(), once=True).run()
+    copy = first_record(blue, "out")
+    key = SchemaDecoder(served.client("blue/admin")).decode(PAYMENT, copy.headers(), is_key=True, topic="out")
+    assert key is not None
+    assert key.value == OF_RED
+
+
 def test_a_copy_is_marked_by_name_while_the_cluster_is_unreachable(monkeypatch: pytest.MonkeyPatch) -> None:
     def unreachable(_: Connection) -> None:
         raise Unreachable("no broker answers")
