@@ -17,7 +17,7 @@ from moldau.cli.common.output import confirm, emit_object, emit_rows, message, t
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound
-from moldau.client.groups.lag import unread_records
+from moldau.client.groups.lag import PartitionLag, unread_records
 from moldau.client.groups.offset_reset import (
     OffsetBounds,
     OffsetChange,
@@ -63,6 +63,7 @@ def describe(connection: Connection, output: str, name: str) -> None:
     cluster = Admin(connection)
     item = group_details(connection, cluster, name)
     emit_object(output, item, lambda: _group_lines(item))
+    _warn_of_offsets_after_end(item)
 
 
 @group.command("lag")
@@ -76,6 +77,7 @@ def show_lag(connection: Connection, output: str, names: tuple[str, ...]) -> Non
     for name in names or [item.name for item in cluster.groups()]:
         item = group_details(connection, cluster, name)
         behind = [row for row in item["offsets"] if row["lag"]]
+        _warn_of_offsets_after_end(item)
         if _has_offline(item):
             incomplete.append(name)
         rows.append(
@@ -320,6 +322,15 @@ def _text(key: PartitionKey) -> str:
 
 def _has_offline(item: dict[str, Any]) -> bool:
     return any(row["end"] is None for row in item["offsets"])
+
+
+def _warn_of_offsets_after_end(item: dict[str, Any]) -> None:
+    parts = (PartitionLag(row["topic"], row["partition"], row["committed"], row["end"]) for row in item["offsets"])
+    if places := [f"{part.topic}-{part.partition}" for part in parts if part.is_after_end]:
+        message(
+            f"warning: the offset of group {item['name']} is after the log end in {', '.join(places)}, so its lag "
+            "there is unknown and it may skip records; choose an offset with `moldau group reset`"
+        )
 
 
 def _group_lines(item: dict[str, Any]) -> Iterator[str]:

@@ -59,6 +59,11 @@ class PartitionLag:
         return (count := self.count) is None or count.is_exact
 
     @property
+    def is_after_end(self) -> bool:
+        """Whether the committed offset is after the log end. `records` is then 0, although records may be unread."""
+        return self.committed is not None and self.end is not None and self.committed > self.end
+
+    @property
     def lost(self) -> int:
         if self.committed is None or self.start is None:
             return 0
@@ -88,6 +93,11 @@ class GroupLag:
     def offline(self) -> int:
         """How many partitions have no known end offset. `records` leaves them out."""
         return sum(part.end is None for part in self.partitions)
+
+    @property
+    def after_end(self) -> int:
+        """How many partitions have a committed offset after their log end."""
+        return sum(part.is_after_end for part in self.partitions)
 
     @property
     def lost(self) -> int:

@@ -151,8 +151,12 @@ def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int) -> I
         name = lag.group.name
         page: tuple[tuple[str, ...], dict[str, str]] = (("groups", "show"), {"group": name})
         seconds, members = lag.seconds(now_ms) or 0.0, len(lag.group.members)
+        if lag.after_end:
+            text = f"Group {name} may skip records: its offset is after the log end in {lag.after_end} of its partitions"
+            step = "Stop its consumers and reset its offsets. The topic may have been restored or truncated."
+            yield HealthFinding(Severity.WARNING, text, step, *page)
         if lag.lost:
-            text = f"Group {name} lost up to {lag.lost} records: retention deleted them before they were read"
+            text = f"Group {name} lost up to {lag.lost} records: they were deleted before they were read"
             if members:
                 step = "Increase the topic's retention, or add members to the group."
                 yield HealthFinding(Severity.PROBLEM, text, step, *page)

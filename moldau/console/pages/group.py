@@ -50,6 +50,7 @@ def show(context: PageContext) -> Response:
             "seconds": None if part.waiting_since_ms is None else max(0, found.at_ms - part.waiting_since_ms) / 1000,
             "is_exact": part.is_exact,
             "lost": part.lost,
+            "is_after_end": part.is_after_end,
             "member": owner.client_id if (owner := owners.get((part.topic, part.partition))) else None,
         }
         for part in lag.partitions

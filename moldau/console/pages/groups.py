@@ -31,6 +31,7 @@ def group_row(watch: ClusterMonitor, found: ClusterSnapshot, lag: GroupLag) -> d
         "is_exact": lag.is_exact,
         "offline": lag.offline,
         "lost": lag.lost,
+        "after_end": lag.after_end,
         "direction": series.direction(),
         "caught_up_s": lag.records / -change if change is not None and change < -0.1 else None,
         "line": polyline(points, points[0][0], now_s) if points else "",

@@ -196,3 +196,12 @@ def test_a_lag_without_an_offline_partition_is_not_exact(
     out, err = capsys.readouterr()
     assert json.loads(out)[0]["lag_is_exact"] is False
     assert err == "The lag leaves out offline partitions: billing\n"
+
+
+@pytest.mark.parametrize("command", ["describe", "lag"])
+def test_an_offset_after_the_log_end_is_reported(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    monkeypatch.setattr(cluster, "offsets", lambda *_, **__: {("a", 0): 6, ("a", 1): 5, ("b", 0): 3})
+    assert run(["group", command, "billing"]) == Exit.OK
+    assert "the offset of group billing is after the log end in a-0, so" in capsys.readouterr().err

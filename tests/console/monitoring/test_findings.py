@@ -98,7 +98,14 @@ def test_groups_are_judged_by_where_they_go() -> None:
         (Severity.NOTE, "1 group with unread records and no members: g")
     ]
     lost = found(groups=(group(age_s=5, start=400),))
-    assert lost == [(Severity.PROBLEM, "Group g lost up to 300 records: retention deleted them before they were read")]
+    assert lost == [(Severity.PROBLEM, "Group g lost up to 300 records: they were deleted before they were read")]
+
+
+def test_an_offset_after_the_log_end_is_a_warning() -> None:
+    parts = (PartitionLag("orders", 0, 500, 100), PartitionLag("orders", 1, 100, 100))
+    assert found(groups=(GroupLag(group().group, parts),)) == [
+        (Severity.WARNING, "Group g may skip records: its offset is after the log end in 1 of its partitions")
+    ]
 
 
 def test_lost_records_of_a_group_without_members_are_a_warning() -> None:

@@ -38,6 +38,16 @@ def test_a_group_with_its_partitions(full: Full) -> None:
     assert full.web.get("/groups/show?group=nobody").status == 404
 
 
+def test_an_offset_after_the_log_end_is_marked(full: Full, group: str) -> None:
+    with BrokerPool(Connection.build(full.around.bootstrap, "")) as brokers:
+        commit(brokers, group, {("orders", 1): 10**9})
+    page = full.web.get(f"/groups/show?group={group}").text
+    assert "after the log end in 1 of its partitions" in page
+    assert page.count("after the end") == 1
+    for path in ("/groups", "/topics/orders/consumers"):
+        assert f"{group} offset after the log end" in full.web.get(path).text
+
+
 def test_names_of_groups_stay_text(full: Full) -> None:
     page = full.web.client.get("/c/here/groups/show", params={"group": HOSTILE})
     assert page.status_code == 200

@@ -32,6 +32,7 @@ def show(context: PageContext) -> Response:
                     "is_exact": here.is_exact,
                     "seconds": here.seconds(found.at_ms),
                     "unknown": here.unknown,
+                    "after_end": here.after_end,
                 }
             )
     page = paginate(rows, context.query, "-records", COLUMNS)
