@@ -16,7 +16,7 @@ class Picky(Lines):
             raise BadSettings({"topic": "it is the file"})
 
 
-def test_settings_that_do_not_go_together() -> None:
+def test_check_rejects_conflicting_settings() -> None:
     with pytest.raises(BadSettings, match="topic: it is the file"):
         Picky("c", {"file": "a", "topic": "a"})
 

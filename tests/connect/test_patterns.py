@@ -18,7 +18,7 @@ from tests.support.apps.log_transforms import chain_of
 SLOW, SLOW_TEXT = r"(a|aa)+$", "a" * 80 + "!"
 
 
-def test_named_groups_in_both_syntaxes() -> None:
+def test_named_groups_work_in_java_and_python_syntax() -> None:
     found = Pattern("p", r"(?<a>\w)(?P<b>[(?<x>])(?<!z)\k<a>").match("q?q")
     assert found is not None
     assert found.groupdict() == {"a": "q", "b": "?"}

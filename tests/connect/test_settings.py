@@ -32,7 +32,7 @@ def problems(**settings: str) -> dict[str, str]:
     return raised.value.problems
 
 
-def test_defaults_and_given_values() -> None:
+def test_settings_are_parsed_or_take_their_defaults() -> None:
     plain = Full("c", {"topic": "t"})
     assert (plain.mode, plain.rows, plain.wait, plain.fields, plain.strict) == ("bulk", 100, 1.5, [], False)
     assert plain.password is None
@@ -87,6 +87,6 @@ def test_a_setting_is_not_assigned_to() -> None:
         Full("c", {"topic": "t"}).topic = "other"
 
 
-def test_a_type_that_nothing_parses() -> None:
+def test_an_unsupported_setting_type_is_rejected() -> None:
     with pytest.raises(TypeError):
         Setting("a", dict, doc="")

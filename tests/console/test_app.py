@@ -26,7 +26,7 @@ def test_the_start_leads_to_the_first_page(web: Web) -> None:
     assert web.client.get("/static/console.css").headers["cache-control"] == "private, max-age=86400"
 
 
-def test_what_is_not_there(web: Web) -> None:
+def test_unknown_pages_and_clusters_are_not_found(web: Web) -> None:
     assert web.client.get("/nowhere").status_code == 404
     other = web.client.get("/c/%3Cb%3E/topics")
     assert other.status_code == 404
@@ -52,14 +52,14 @@ def test_a_link_on_another_site_asks_again_as_our_own(web: Web) -> None:
     assert "Topics" in web.get("/topics", **{"sec-fetch-site": "cross-site"}).text
 
 
-def test_a_cluster_that_is_away() -> None:
+def test_an_unreachable_cluster_gives_503() -> None:
     with refusing_port() as port, Web({"away": f"127.0.0.1:{port}"}) as web:
         page = web.get("/topics")
     assert page.status == 503
     assert "no broker answers" in page.text
 
 
-def test_below_the_path_of_a_proxy(broker: InProcessBroker) -> None:
+def test_links_and_cookies_follow_the_path_of_a_proxy(broker: InProcessBroker) -> None:
     address = f"127.0.0.1:{broker.port}"
     with Web({"here": address}, ConsoleOptions(root="/kafka", public="example.com", secure=True)) as web:
         kept = web.client.get("/kafka/c/here/topics")
@@ -125,7 +125,7 @@ def test_who_wants_in_logs_in_as_the_clusters_user(closed: InProcessBroker) -> N
         assert "Log in to here" in web.get("/topics").text
 
 
-def test_a_login_that_the_broker_takes_back(closed: InProcessBroker) -> None:
+def test_a_login_that_the_broker_revokes_ends_the_session(closed: InProcessBroker) -> None:
     with Web({"here": f"127.0.0.1:{closed.port}"}) as web:
         log_in(web, "alice", "secret")
         (login,) = web.site.sessions.logins()

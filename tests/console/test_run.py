@@ -28,6 +28,6 @@ def test_a_cluster_that_is_away_does_not_stop_the_start() -> None:
     assert "will try again" in said
 
 
-def test_an_address_that_is_taken() -> None:
+def test_a_port_in_use_is_a_config_error() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken, pytest.raises(ConfigError, match="cannot listen"):
         run([], "127.0.0.1", taken.getsockname()[1], ConsoleOptions(), print)

@@ -56,7 +56,7 @@ def test_the_clusters_authority_is_trusted_for_the_registry(tmp_path: Path) -> N
     listener.close()
 
 
-def test_a_registry_that_is_not_told_who_asks() -> None:
+def test_a_registry_that_demands_a_login_raises_the_matching_error() -> None:
     """Its own words ask for a login that the user has given."""
     refusal = RestResponse(b'{"error_code": 401, "message": "login"}', 401)
     listener = RestServer("127.0.0.2", 0, [route("GET", "/subjects", lambda _: refusal)])

@@ -106,7 +106,9 @@ class Browser:
         return self._connection.getresponse()
 
 
-def test_pages_of_a_large_cluster(console: Console, broker: MoldauBroker, result: Result) -> None:
+def test_pages_of_a_large_cluster_load_within_the_time_limit(
+    console: Console, broker: MoldauBroker, result: Result
+) -> None:
     times: dict[str, list[float]] = {path: [] for path in PAGES}
     with Browser(console, broker) as browser:
         for path in PAGES:

@@ -29,7 +29,9 @@ def every_offset_is_a_record(_connection: object, committed: dict, ends: dict) -
     return {key: RecordCount(max(0, ends[key] - offset)) for key, offset in committed.items() if key in ends}
 
 
-def test_list(cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_list_shows_the_state_and_type_of_each_group(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(group_admin, "group_states", lambda _connection: {"billing": "stable", "next": "reconciling"})
     assert run(["group", "list"]) == Exit.OK
     assert capsys.readouterr().out.splitlines()[1:] == [
@@ -52,7 +54,7 @@ def test_describe_shows_members_offsets_and_lag(cluster: FakeCluster, capsys: py
     assert lines[-1] == "m-1     client     /127.0.0.1  a-0,a-1"
 
 
-def test_a_group_whose_members_wait_for_partitions(
+def test_describe_shows_the_target_assignment_of_a_waiting_member(
     cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     member = MemberDescription(
@@ -71,7 +73,7 @@ def test_a_group_whose_members_wait_for_partitions(
     ]
 
 
-def test_describe_as_json(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_describe_as_json_has_offsets_lag_and_members(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["group", "describe", "billing", "--output", "json"]) == Exit.OK
     item = json.loads(capsys.readouterr().out)
     assert (item["name"], item["state"], item["lag"]) == ("billing", "stable", 3)
@@ -86,12 +88,12 @@ def test_describe_as_json(cluster: FakeCluster, capsys: pytest.CaptureFixture[st
     assert item["members"][0]["assignment"] == ["a-0", "a-1"]
 
 
-def test_what_is_not_there(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_describing_a_missing_group_is_not_found(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["group", "describe", "nope"]) == Exit.NOT_FOUND
     assert "group nope does not exist" in capsys.readouterr().err
 
 
-def test_lag_of_all(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_lag_sums_up_the_partitions_of_a_group(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["group", "lag", "billing"]) == Exit.OK
     assert capsys.readouterr().out.splitlines()[1].split() == ["billing", "stable", "1", "3", "1"]
 
@@ -108,7 +110,9 @@ def test_reset_shows_its_plan_first(cluster: FakeCluster, capsys: pytest.Capture
     assert cluster.orders == []
 
 
-def test_reset(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_reset_commits_the_latest_offsets_or_those_of_a_time(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str]
+) -> None:
     cluster.held["a"] = a_topic("a")
     assert run(["group", "reset", "new", "--to", "latest", "-t", "a", "--yes"]) == Exit.OK
     assert cluster.orders == [("commit", "new", {("a", 0): 10, ("a", 1): 5})]
@@ -116,7 +120,7 @@ def test_reset(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None
     assert cluster.orders[1:] == [("at", {("a", 1): 99}), ("commit", "new", {("a", 1): 4})]
 
 
-def test_reset_from_a_file(cluster: FakeCluster, tmp_path: Path) -> None:
+def test_reset_reads_offsets_from_a_file_in_any_encoding(cluster: FakeCluster, tmp_path: Path) -> None:
     file = tmp_path / "plan.csv"
     cluster.held["a"] = a_topic("a", 2)
     for form, content in {"plain": b"a,0,2\na,1,99\n", **saved("a,0,2\na,1,99\n")}.items():
@@ -126,7 +130,7 @@ def test_reset_from_a_file(cluster: FakeCluster, tmp_path: Path) -> None:
         assert cluster.orders == [("commit", "new", {("a", 0): 2, ("a", 1): 5})], form
 
 
-def test_a_file_that_names_what_is_not_there(
+def test_a_reset_file_with_an_unknown_topic_or_partition_commits_nothing(
     cluster: FakeCluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     file = tmp_path / "plan.csv"
@@ -148,7 +152,7 @@ def test_a_file_that_names_what_is_not_there(
         (["new", "--to", "end"], Exit.USAGE, "pass --yes"),
     ],
 )
-def test_resets_that_are_refused(
+def test_an_invalid_or_unconfirmed_reset_commits_nothing(
     cluster: FakeCluster, capsys: pytest.CaptureFixture[str], arguments: list[str], code: Exit, word: str
 ) -> None:
     cluster.held["a"] = a_topic("a")
@@ -166,7 +170,7 @@ def test_partitions_without_a_leader_are_named(cluster: FakeCluster, capsys: pyt
     assert cluster.orders == [("commit", "new", {("a", 0): 10})]
 
 
-def test_delete(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_delete_removes_a_group_except_in_a_dry_run(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["group", "delete", "billing", "--dry-run"]) == Exit.OK
     assert cluster.orders == []
     assert run(["group", "delete", "billing", "--yes"]) == Exit.OK
@@ -174,7 +178,7 @@ def test_delete(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> Non
     assert run(["group", "delete", "nope", "--yes"]) == Exit.NOT_FOUND
 
 
-def test_delete_offsets(
+def test_delete_offsets_removes_only_the_selected_offsets(
     cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked: list[object] = []

@@ -48,7 +48,7 @@ def test_postgresql_urls_become_connection_parameters(url: str, expected: dict[s
         ("sslcert=/c&sslkey=/k&sslpassword=p", {"sslcert": "/c", "sslkey": "/k", "sslpassword": "p"}),
     ],
 )
-def test_tls_as_the_jdbc_driver_has_it(query: str, expected: dict[str, str]) -> None:
+def test_jdbc_tls_options_map_to_libpq_parameters(query: str, expected: dict[str, str]) -> None:
     assert parameters(f"jdbc:postgresql:shop?{query}") == {"dbname": "shop", **expected}
 
 

@@ -14,7 +14,7 @@ from moldau.connect.sql.values import ColumnKind
 ODD = 'it\'s "a" %s ? :name; ß'
 
 
-def test_tables_and_columns_of_any_name(tmp_path: Path) -> None:
+def test_tables_and_columns_may_have_any_name(tmp_path: Path) -> None:
     database = SQLite(SQLiteAddress(str(tmp_path / "a.db")), writes=True)
     name = TableName(None, ODD)
     try:

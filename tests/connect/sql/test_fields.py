@@ -39,7 +39,9 @@ def _text(*values: str | None) -> tuple[Schema, list[Any]]:
         ),
     ],
 )
-def test_columns_with_a_type(column: Any, values: list[Any], schema: Schema, expected: list[Any]) -> None:
+def test_column_types_map_to_schemas_and_values(
+    column: Any, values: list[Any], schema: Schema, expected: list[Any]
+) -> None:
     assert field(column, values) == (schema, expected)
 
 
@@ -86,7 +88,7 @@ def test_for_a_registry_the_column_of_sqlite_counts(column: Any, values: list[An
         (sa.Text(), False),
     ],
 )
-def test_types_that_are_read_as_text(column: Any, as_text: bool) -> None:
+def test_types_without_a_connect_equivalent_are_read_as_text(column: Any, as_text: bool) -> None:
     assert is_read_as_text(column) is as_text
 
 

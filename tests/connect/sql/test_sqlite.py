@@ -54,7 +54,7 @@ def test_an_exception_undoes_rows_and_tables(database: SQLite) -> None:
         assert database.find(NAME) is None
 
 
-def test_types_that_sqlite_does_not_have(database: SQLite) -> None:
+def test_decimals_and_times_are_stored_in_sqlite_forms(database: SQLite) -> None:
     columns = {
         "decimal": sa.Numeric(),
         "date": sa.Date(),

@@ -68,7 +68,7 @@ def test_values_are_converted_to_the_kind_of_their_column(
         (ColumnKind.JSON, "{"),
     ],
 )
-def test_values_that_would_lose_something(kind: ColumnKind, value: Any) -> None:
+def test_a_lossy_conversion_is_rejected(kind: ColumnKind, value: Any) -> None:
     with pytest.raises(ValueError, match=f"is not {kind.value}$"):
         convert(kind, [None, value])
 
@@ -112,6 +112,8 @@ def test_sql_types_map_to_column_kinds(column: sa.types.TypeEngine[Any], kind: C
         (Schema("decimal", scale=2), [Decimal("1.00")], sa.Numeric),
     ],
 )
-def test_types_of_new_columns(schema: Schema | None, values: list[Any], expected: type | None) -> None:
+def test_a_new_column_gets_its_type_from_the_schema_or_the_values(
+    schema: Schema | None, values: list[Any], expected: type | None
+) -> None:
     found = column_type(schema, values)
     assert found is None if expected is None else type(found) is expected

@@ -169,14 +169,16 @@ def test_a_source_without_schemas_can_name_its_schema() -> None:
         ),
     ],
 )
-def test_change_events_without_schemas_and_the_former_settings(own: dict[str, str], values: list[Any]) -> None:
+def test_schemaless_change_events_are_unwrapped_with_the_former_settings(
+    own: dict[str, str], values: list[Any]
+) -> None:
     created = {"op": "c", "source": {"table": "t"}, "before": None, "after": {"id": 1}}
     events = [created, {**created, "op": "d", "before": {"id": 1}, "after": None}, None]
     result = chain_of(("ExtractNewRecordState", own)).apply([Record("t", each) for each in events])
     assert [each.value for each in result.records] == values
 
 
-def test_an_outbox_row_without_a_schema() -> None:
+def test_a_schemaless_outbox_row_is_routed() -> None:
     row = {"id": 7, "aggregatetype": "order", "aggregateid": "o1", "payload": '{"total": 3}'}
     event = {"op": "c", "source": {}, "before": None, "after": row, "ts_ms": 5}
     result = chain_of(("EventRouter", {"table.expand.json.payload": "true"})).apply([Record("outbox", event)])

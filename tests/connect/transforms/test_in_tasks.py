@@ -151,7 +151,7 @@ def previewed(rig: ConnectRig, path: Path, config: dict[str, str], *options: str
     return result.stdout
 
 
-def test_preview_of_a_source(rig: ConnectRig, tmp_path: Path) -> None:
+def test_a_source_preview_shows_what_each_transform_does(rig: ConnectRig, tmp_path: Path) -> None:
     rig.grow(9)
     text = previewed(rig, tmp_path / "c.json", rig.source() | functions("by_remainder", routed=True), "-n", "4")
     dropped, routed, doubled, rejected = text.strip().split("\n\n")
@@ -161,7 +161,7 @@ def test_preview_of_a_source(rig: ConnectRig, tmp_path: Path) -> None:
     assert rejected.endswith("LookupError: no threes")
 
 
-def test_preview_of_a_sink(rig: ConnectRig, tmp_path: Path) -> None:
+def test_a_sink_preview_shows_steps_and_unreadable_records(rig: ConnectRig, tmp_path: Path) -> None:
     produce(rig, "a b")
     rig.produce(b"{")
     good, bad = json.loads(previewed(rig, tmp_path / "c.json", rig.sink() | functions("words"), "-o", "json"))

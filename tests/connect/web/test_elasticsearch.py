@@ -88,7 +88,7 @@ def test_a_replay_does_not_bring_back_old_or_deleted_documents(search: SearchApi
     assert search.documents(index) == {"a": {"v": 1}}
 
 
-def test_versions_from_a_header_and_upserts(search: SearchApi, index: str) -> None:
+def test_a_header_supplies_the_version_and_upserts_merge_fields(search: SearchApi, index: str) -> None:
     records = records_of({"a": 1}, {"b": 2}, {"c": 3}, keys="kkk")
     versioned = [
         structs.replace(each, headers=[("v", text)]) for each, text in zip(records, [b"9", b"8", b"x"], strict=True)
@@ -375,7 +375,7 @@ def test_it_uses_the_node_that_is_up_and_logs_in(fake: FakeSearch) -> None:
 
 
 @pytest.mark.slow
-def test_in_a_worker_with_a_router_and_dead_letters(rig: ConnectRig, fake: FakeSearch) -> None:
+def test_a_worker_routes_documents_and_dead_letters_the_rejected_ones(rig: ConnectRig, fake: FakeSearch) -> None:
     producer = rig.connection.producer({})
     for value in (b'{"n": 1}', b'{"n": "one"}'):
         producer.produce("lines", value, timestamp=1_700_000_000_000)

@@ -83,7 +83,7 @@ def test_request_bodies_follow_the_format_and_size_settings(
     assert server.requests[0].headers["Content-Encoding"] == more.get("compression_type")
 
 
-def test_the_method_headers_and_variables_of_the_url(server: WebServer) -> None:
+def test_requests_use_the_configured_method_headers_and_url_variables(server: WebServer) -> None:
     more = {"request_method": "put", "headers": "content-type: a/b|X-Key:c:d", "bearer_token": "t"}
     done = Delivery(sink(server, "/${topic}/${key}", **more)).run(records_of(1, 2, 3, 4, keys=["a/b", "a/b", "..", 5]))
     assert [(each.method, each.path, each.body) for each in server.requests] == [

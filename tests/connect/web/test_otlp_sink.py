@@ -55,7 +55,7 @@ def attributes(pairs: Any) -> dict[str, Any]:
 
 
 @PROTOCOLS
-def test_the_fields_of_a_log_record(server: WebServer, protocol: str) -> None:
+def test_record_fields_map_to_otlp_fields_and_attributes(server: WebServer, protocol: str) -> None:
     others = {"n": -5, "x": math.inf, "b": b"\xff", "no": None, "deep": {"a": [True, 1.5, "x" * 300]}, "span_id": "x"}
     log = {"timestamp": 1_700_000_000_123, "severity": "error", "message": "no", "trace_id": "ab" * 16, **others}
     relayed = {"resource.host": "a", "scope.name": "lib", "scope.kind": "b", "trace_flags": 1, "big": 1 << 70}

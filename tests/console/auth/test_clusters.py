@@ -21,15 +21,15 @@ def test_credentials_of_a_profile_are_nobodys() -> None:
     assert (token["security.protocol"], token["sasl.mechanism"]) == ("sasl_ssl", "OAUTHBEARER")
 
 
-def test_a_cluster_without_logins(broker: InProcessBroker) -> None:
+def test_a_cluster_without_sasl_has_no_mechanisms(broker: InProcessBroker) -> None:
     assert ConsoleCluster("x", Connection.build(f"127.0.0.1:{broker.port}", "")).mechanisms() == ()
 
 
-def test_a_cluster_that_is_away() -> None:
+def test_an_unreachable_cluster_raises_not_listening() -> None:
     with refusing_port() as port, pytest.raises(NotListening, match="no broker answers"):
         ConsoleCluster("x", Connection.build(f"127.0.0.1:{port}", "")).mechanisms()
 
 
 @pytest.mark.parametrize("token", ["", "a.b.c", "a.e30.c", "a.W10.c", "a.\u00e9.c"])
-def test_a_token_that_names_nobody(token: str) -> None:
+def test_a_token_without_a_subject_gets_the_mechanism_name(token: str) -> None:
     assert subject_of(token) == "OAUTHBEARER"

@@ -40,6 +40,6 @@ def test_what_matters_comes_first() -> None:
     ]
 
 
-def test_from_a_form_to_settings() -> None:
+def test_a_form_becomes_settings_and_keeps_the_stored_password() -> None:
     form = {"csrf": "x", "set.a": " 1 ", "set.b": "", "set.password": "", "more": "c=3\n# no\n"}
     assert config_of(form, {"password": "old", "b": "2"}) == {"a": "1", "password": "old", "c": "3"}

@@ -34,10 +34,10 @@ def test_form_fields_become_a_reset_target(kind: str, value: str, target: ResetT
 @pytest.mark.parametrize(
     ("kind", "value"), [("offset", "-1"), ("offset", "latest"), ("ago", "-5"), ("shift", "x"), ("no", "")]
 )
-def test_what_a_field_cannot_hold(kind: str, value: str) -> None:
+def test_an_invalid_reset_field_is_rejected(kind: str, value: str) -> None:
     with pytest.raises(PageError):
         target_of(kind, value, NOW_MS)
 
 
-def test_a_plan_as_text() -> None:
+def test_a_plan_is_written_as_csv_lines() -> None:
     assert plan_text([OffsetChange("a", 0, None, 5), OffsetChange("a", 1, 2, 7)]) == "a,0,5\na,1,7"

@@ -14,7 +14,7 @@ def test_the_same_bytes_come_back(data: bytes | None) -> None:
     assert from_field("value", field.form, field.text.replace("\n", "\r\n")) == data  # as browsers send lines
 
 
-def test_headers_line_by_line() -> None:
+def test_headers_round_trip_through_form_text() -> None:
     headers = [("a", b"1"), ("b", None), ("c", b"\xff"), ("d", b"base64:x"), ("e", b" x"), ("f", b"x: y")]
     assert headers_from(headers_text(headers)) == headers
 
@@ -34,6 +34,6 @@ def test_names_of_headers_stay_what_they_are() -> None:
 
 
 @pytest.mark.parametrize("wrong", ["value: base64:?", ": x"])
-def test_what_is_no_header(wrong: str) -> None:
+def test_a_malformed_header_line_is_rejected(wrong: str) -> None:
     with pytest.raises(PageError):
         headers_from(wrong)

@@ -38,7 +38,7 @@ def test_the_id_stands_before_the_data(registry: RegistryClient, schema: str) ->
     assert parse("AVRO", ORDER).decode(data[5:]) == {"id": "a"}
 
 
-def test_what_does_not_fit(registry: RegistryClient) -> None:
+def test_a_missing_subject_or_an_unfitting_value_is_rejected(registry: RegistryClient) -> None:
     with pytest.raises(PageError, match="Enter a subject"):
         encode(registry, "", "{}")
     with pytest.raises(InvalidData, match="truncated"):

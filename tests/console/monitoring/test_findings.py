@@ -46,11 +46,11 @@ def series(columns: int, name: str, first: float, per_second: float, *more: floa
     return trends
 
 
-def test_nothing_is_wrong() -> None:
+def test_a_healthy_cluster_has_no_findings() -> None:
     assert found() == []
 
 
-def test_partitions_and_brokers() -> None:
+def test_down_brokers_and_unhealthy_partitions_are_reported() -> None:
     parts = (PartitionInfo(0, -1, (3,), ()), PartitionInfo(1, 1, (1, 3), (1,)), PartitionInfo(2, 1, (1, 2, 3), (1, 2)))
     assert found(state(*parts)) == [
         (Severity.PROBLEM, "Broker 3 is down"),
@@ -61,7 +61,7 @@ def test_partitions_and_brokers() -> None:
     assert found(state(controller=-1)) == [(Severity.PROBLEM, "The cluster has no active controller")]
 
 
-def test_controllers_that_are_silent() -> None:
+def test_a_silent_controller_is_a_warning() -> None:
     replicas = tuple(QuorumNodeInfo(node, "", "voter", 1, 0, 9000 if node == 3 else 10) for node in (1, 2, 3))
     assert found(quorum=QuorumInfo(1, 1, 1, replicas)) == [(Severity.WARNING, "No contact to controller 3")]
 
@@ -70,7 +70,7 @@ def disk(usable: int, error: int = 0) -> LogDirDescription:
     return LogDirDescription(1, "/data", error, 5, GIB, 100 * GIB, usable)
 
 
-def test_disks() -> None:
+def test_failed_full_and_filling_disks_are_reported() -> None:
     assert found(directories=(disk(50 * GIB),)) == []
     assert found(directories=(disk(-1),)) == []
     assert found(directories=(disk(0, 56),))[0][1].startswith("Log directory /data of broker 1 has failed")
@@ -114,7 +114,7 @@ def test_lost_records_of_a_group_without_members_are_a_warning() -> None:
     assert "lost up to 300 records" in text
 
 
-def test_connectors() -> None:
+def test_failed_and_waiting_connectors_are_reported() -> None:
     tasks = (TaskStatus(0, "RUNNING", "w"), TaskStatus(1, "FAILED", "w", "no"))
     connectors = [
         ConnectorStatus("a", "sink", "RUNNING", "w", tasks, {}),

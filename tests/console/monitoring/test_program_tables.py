@@ -66,7 +66,7 @@ def read() -> Iterator[Read]:
         yield rows
 
 
-def test_a_topic_read_as_a_table_and_its_totals(read: Read) -> None:
+def test_a_table_and_its_totals_are_looked_up_and_sorted(read: Read) -> None:
     assert read("latest", key="boat-2") == [{"_key": "boat-2", "town": "Melnik", "price": "712"}]
     assert [row["_key"] for row in read("latest", sort="-price")] == ["boat-2", "boat-1", "boat-0"]
     assert read("per-town", key="Prague") == [{"town": "Prague", "n": "2", "dearest": "711"}]
@@ -78,7 +78,7 @@ def test_all_sessions_of_a_key_are_shown_with_their_times(read: Read) -> None:
     assert len(read("visits")) == 3
 
 
-def test_the_state_of_a_processor(read: Read) -> None:
+def test_the_state_of_a_processor_is_looked_up_by_key(read: Read) -> None:
     assert read("last-trip", key="Melnik") == [{"_key": "Melnik", "state": '{"town": "Melnik", "price": 712}'}]
 
 

@@ -26,7 +26,7 @@ def test_a_day_keeps_its_peaks_in_bounded_memory() -> None:
     ("per_second", "direction"),
     [(5.0, TrendDirection.GROWING), (-5.0, TrendDirection.FALLING), (0.01, TrendDirection.STEADY)],
 )
-def test_where_a_lag_goes(per_second: float, direction: TrendDirection) -> None:
+def test_the_direction_of_a_trend_follows_its_slope(per_second: float, direction: TrendDirection) -> None:
     series = TimeSeries(1)
     assert series.direction() is None
     for step in range(20):
@@ -42,7 +42,7 @@ def test_one_late_commit_does_not_turn_it_around() -> None:
     assert series.direction() is TrendDirection.GROWING
 
 
-def test_names_that_ended_and_too_many_names() -> None:
+def test_series_that_ended_are_dropped_and_their_number_is_bounded() -> None:
     trends = Trends(1, names_max=2)
     trends.add(0.0, {"a": (1.0,), "b": (2.0,)})
     trends.add(10.0, {"a": (1.0,), "c": (9.0,), "d": (5.0,)})

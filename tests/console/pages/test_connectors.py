@@ -21,7 +21,7 @@ def test_failed_connectors_come_first(full: Full) -> None:
     assert page.text.index("broken") < page.text.index("reader")
 
 
-def test_why_a_task_failed_and_no_password(full: Full) -> None:
+def test_a_failed_task_shows_its_error_and_no_password(full: Full) -> None:
     page = full.web.get("/connectors/show?connector=broken")
     assert "cannot connect to PostgreSQL" in page.text
     assert "connection.password hidden" in page.text
@@ -53,7 +53,7 @@ def test_a_stopped_connector_can_begin_anew(full: Full) -> None:
     until(lambda: any(task.state == "RUNNING" for task in client.connector("reader").tasks))
 
 
-def test_a_new_connector_from_a_form(full: Full) -> None:
+def test_a_connector_is_created_from_the_form(full: Full) -> None:
     assert "FileStreamSource" in full.web.get("/connectors/edit").text
     form = full.web.get("/connectors/edit?class=FileStreamSource")
     assert 'name="set.file"' in form.source
@@ -90,7 +90,7 @@ def test_errors_do_not_quote_masked_records(full: Full, tmp_path: Path, masked: 
     assert ("ConnectionError: the text is hidden" in page) == hidden
 
 
-def test_a_sink_that_failed_before_its_first_commit(full: Full) -> None:
+def test_a_sink_that_failed_before_its_first_commit_shows_its_lag(full: Full) -> None:
     until(lambda: "State failed" in full.web.get("/connectors/show?connector=broken").text)
     assert re.search(r"Lag 3\s00\d", full.web.get("/connectors/show?connector=broken").text)
 

@@ -152,7 +152,7 @@ def check_browsing(web: Web) -> None:
 
 
 @pytest.mark.slow
-def test_streams_timelines_and_parked_events(team: Team) -> None:
+def test_streams_timelines_and_parked_events_can_be_browsed(team: Team) -> None:
     with console(team) as web:
         check_browsing(web)
         for query in ("", "name=long&upto=-1", f"name=long&upto={'9' * 30}"):

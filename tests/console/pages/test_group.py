@@ -30,7 +30,7 @@ def committed(full: Full, group: str) -> dict[int, int]:
         return {part: offset for (_, part), offset in one_group(brokers, group).committed.items()}
 
 
-def test_a_group_with_its_partitions(full: Full) -> None:
+def test_the_page_shows_the_partitions_and_lag_of_a_group(full: Full) -> None:
     page = full.web.get("/groups/show?group=billing")
     assert "orders 0 0" in page.text
     assert "The group has no members." in page.text
@@ -81,7 +81,7 @@ def test_a_reset_writes_what_it_showed(full: Full, group: str, asked: str, new: 
         ("to=sideways", "is not a reset strategy"),
     ],
 )
-def test_what_cannot_be_meant(full: Full, group: str, asked: str, why: str) -> None:
+def test_an_invalid_reset_is_explained(full: Full, group: str, asked: str, why: str) -> None:
     assert why in full.web.get(f"/groups/reset?group={group}&{asked}").text
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.console.pages.conftest import Full
 
 
-def test_the_furthest_behind_first(full: Full) -> None:
+def test_groups_are_sorted_by_lag_and_their_names_escaped(full: Full) -> None:
     page = full.web.get("/groups")
     assert page.text.index("billing") < page.text.index("onerror")
     assert "<img src=x" not in page.source

@@ -103,7 +103,7 @@ def test_a_field_with_a_declared_type_is_reported_by_its_name() -> None:
     assert _table(plan, plan.tables["top"]).fields == {"id": ["id"], "most": ["salary"]}
 
 
-def test_a_cluster_without_programs(web: Web) -> None:
+def test_a_cluster_without_programs_says_so(web: Web) -> None:
     assert "No stream program runs on this cluster" in web.get("/programs").text
     for path in ("/programs/show?program=x", "/programs/table?program=x&table=y", "/projections/show?projection=x"):
         assert web.get(path).status == 404

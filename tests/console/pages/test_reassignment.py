@@ -28,6 +28,6 @@ def test_a_plan_begins_with_where_partitions_are_going(full: Full, monkeypatch: 
     assert "orders-0 needs 2 brokers" in page
 
 
-def test_plans_that_cannot_be(full: Full) -> None:
+def test_an_unreadable_plan_is_explained(full: Full) -> None:
     assert "The plan cannot be read" in full.web.post("/brokers/moves", {"plan": "{"}).text
     assert "0 reassignments cancelled" in full.web.post("/brokers/moves/cancel", {}).text

@@ -10,7 +10,7 @@ from tests.support.console.full_stack import LARGER, ORDER
 OTHER = ORDER.replace('"string"', '"int"')
 
 
-def test_versions_and_their_difference(full: Full) -> None:
+def test_versions_are_listed_and_compared(full: Full) -> None:
     assert "orders-value" in full.web.get("/schemas?q=ORDERS").text
     page = full.web.get("/schemas/show?subject=orders-value&version=2&with=1")
     assert 'class="added">+      &#34;name&#34;: &#34;n&#34;' in page.source
@@ -27,7 +27,7 @@ def test_a_schema_is_checked_before_it_is_registered(full: Full) -> None:
     assert "Compatible" in full.web.post("/schemas", {**form, "text": LARGER, "action": "check"}).text
 
 
-def test_a_subject_from_its_first_version_to_its_end(full: Full) -> None:
+def test_a_subject_is_registered_configured_and_deleted(full: Full) -> None:
     done = full.web.post("/schemas", {"subject": "new-value", "kind": "AVRO", "text": ORDER, "references": ""})
     assert "The schema was registered for new-value with id " in done.text
     assert (
@@ -43,7 +43,7 @@ def test_a_subject_from_its_first_version_to_its_end(full: Full) -> None:
     assert "new-value" not in full.web.get("/schemas").text
 
 
-def test_what_is_no_schema(full: Full) -> None:
+def test_an_invalid_schema_is_rejected_and_escaped(full: Full) -> None:
     for text in ("", "{", "<script>"):
         refused = full.web.post("/schemas", {"subject": "bad", "kind": "AVRO", "text": text})
         assert refused.status in (400, 422)

@@ -59,7 +59,7 @@ def test_a_schemas_problem_tells_nothing_of_a_masked_record() -> None:
     assert "cannot read" in open_one.value.problem
 
 
-def test_keys_and_headers_too() -> None:
+def test_keys_and_headers_are_masked() -> None:
     mask = TopicMask(key=[FieldMask(whole=True)], headers={"token": HIDDEN})
     record = shown(b"v", mask, b"secret", (("Token", b"secret"), ("other", None)))
     assert "secret" not in repr(record)
@@ -75,7 +75,7 @@ def test_objects_give_the_same_bytes_again() -> None:
     )  # fmt: skip
 
 
-def test_json_over_several_lines() -> None:
+def test_json_objects_are_pretty_printed() -> None:
     assert pretty(plain(b'{"a":[1]}')) == '{\n  "a": [\n    1\n  ]\n}'
     assert pretty(plain(b"12")) == "12"
 

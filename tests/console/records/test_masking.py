@@ -60,11 +60,11 @@ def test_rules_for_the_same_topic_are_combined(tmp_path: Path) -> None:
         '[other]\na = 1\n[[mask]]\ntopics = ["a"]\nvalue = true',
     ],
 )
-def test_a_file_that_is_not_understood(tmp_path: Path, text: str) -> None:
+def test_a_malformed_rules_file_is_rejected(tmp_path: Path, text: str) -> None:
     with pytest.raises(ConfigError, match="mask"):
         read(written(tmp_path, text))
 
 
-def test_a_file_that_is_not_there(tmp_path: Path) -> None:
+def test_a_missing_rules_file_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="No such file"):
         read(str(tmp_path / "none"))

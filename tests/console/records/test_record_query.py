@@ -42,6 +42,6 @@ def test_times_are_utc(at: str, ms: int) -> None:
         {"filter": "value."},
     ],
 )
-def test_what_cannot_be_asked(query: dict[str, str]) -> None:
+def test_an_invalid_search_is_rejected(query: dict[str, str]) -> None:
     with pytest.raises(PageError):
         parse_search("t", query)

@@ -90,7 +90,7 @@ def happened(log: Log, clock: Any = None, **asked: Any) -> tuple[list[tuple[int,
     raise AssertionError("no end")
 
 
-def test_the_newest_of_all_partitions_and_no_more_is_read() -> None:
+def test_the_newest_records_are_found_without_reading_more_than_needed() -> None:
     log = Log({0: 10_000, 1: 9_999, 2: 5})
     found, end = happened(log, limit=3)
     assert (found, end.complete) == ([(0, 9999), (1, 9998), (0, 9998)], False)
@@ -149,7 +149,7 @@ def test_a_search_begins_at_the_requested_offset_or_time(asked: dict[str, Any], 
     assert (found[0], len(found)) == (first, 4)
 
 
-def test_an_offset_that_is_no_more() -> None:
+def test_an_offset_or_partition_out_of_range_is_handled() -> None:
     assert happened(Log({0: 10}, {0: 5}), start="offset", at=2, limit=1)[0] == [(0, 5)]
     assert happened(Log({0: 10}), start="offset", at=99, limit=1)[0] == []
     assert "the topic has 1 partitions" in happened(Log({0: 10}), partitions=(7,))[1].reason

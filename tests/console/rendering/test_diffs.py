@@ -5,7 +5,7 @@ from __future__ import annotations
 from moldau.console.rendering.diffs import DiffLine, differences, pretty
 
 
-def test_changed_lines_with_their_neighbours() -> None:
+def test_a_diff_shows_changed_lines_with_their_context() -> None:
     before = "\n".join("abcdefghijklmnop")
     assert differences(before, before) == []
     found = differences(before, before.replace("b", "B").replace("o\np", "o"))

@@ -27,7 +27,7 @@ def providers(**parameters: str) -> ConfigProviders:
     return ConfigProviders(texts, {"PORT": "9092", "HOME": "/root"})
 
 
-def test_each_finds_its_own(tmp_path: Path) -> None:
+def test_file_directory_and_environment_references_are_expanded(tmp_path: Path) -> None:
     (tmp_path / "tls.properties").write_text("# a comment\nkey.password = s3cret\n")
     (tmp_path / "token").write_text("abc")
     (tmp_path / "typed").write_text("abc\r\n")

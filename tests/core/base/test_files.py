@@ -56,7 +56,7 @@ def test_a_gather_has_a_bound(disk: Disk) -> None:
     files.close(handle)
 
 
-def test_writes_at_positions_and_cuts(disk: Disk) -> None:
+def test_files_are_written_at_positions_and_truncated(disk: Disk) -> None:
     files, root = disk
     handle = files.open_write(f"{root}/index")
     assert files.pwrite(handle, b"abcdef", 0) == 6
@@ -82,7 +82,7 @@ def test_a_closed_handle_is_an_error(disk: Disk) -> None:
     assert caught.value.errno == errno.EBADF
 
 
-def test_what_is_not_there(disk: Disk) -> None:
+def test_a_missing_path_raises_file_not_found(disk: Disk) -> None:
     files, root = disk
     for call in (files.open_read, files.read_file, files.unlink, files.list, files.modified_ms, files.remove_directory):
         with pytest.raises(FileNotFoundError):
@@ -119,7 +119,7 @@ def test_directories_are_created_renamed_and_removed(disk: Disk) -> None:
     assert files.list(f"{root}/c") == []
 
 
-def test_space_on_a_disk(disk: Disk) -> None:
+def test_space_reports_total_and_free_bytes(disk: Disk) -> None:
     files, root = disk
     total, free = files.space(root)
     assert total >= free > 0

@@ -33,7 +33,7 @@ def test_anything_else_is_not_a_uuid(text: str) -> None:
         uuid_from_text(text)
 
 
-def test_sixteen_bytes_it_takes() -> None:
+def test_a_random_uuid_needs_sixteen_bytes() -> None:
     with pytest.raises(ValueError, match="16"):
         random_uuid(b"short")
 

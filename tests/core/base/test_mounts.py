@@ -17,7 +17,7 @@ TABLE = """25 30 0:23 / /proc rw,relatime shared:5 - proc proc rw
 """
 
 
-def test_rows_of_the_table() -> None:
+def test_the_type_of_a_mount_is_found_by_its_id() -> None:
     assert [type_of_mount(TABLE, mount) for mount in ("30", "412", "413", "41", "")] == [
         "ext4",
         "fuse.sshfs",

@@ -27,7 +27,7 @@ def test_what_is_not_unicode_does_not_break_the_page() -> None:
     assert labelled((), ()) == ""
 
 
-def test_a_family_without_labels() -> None:
+def test_a_metric_without_labels_is_rendered() -> None:
     assert Metric("c_total", "counter", (), "h").alone(3) == "# HELP c_total h\n# TYPE c_total counter\nc_total 3\n"
 
 
@@ -40,7 +40,7 @@ def test_gauges_are_read_at_each_scrape() -> None:
     assert gauges.text().endswith('lag 7\nlag{topic="a\\"b",task="0"} 3\n')
 
 
-def test_a_histogram_in_seconds() -> None:
+def test_a_histogram_is_rendered_in_seconds() -> None:
     histogram = Histogram((1, 10, 100))
     for value in (0, 1, 2, 10, 11, 5000):
         histogram.add(value)

@@ -75,7 +75,7 @@ def test_a_stream_hands_on_bytes_that_are_no_text() -> None:
         (b"\n\n", [b"", b""]),
     ],
 )
-def test_line_ends_of_a_stream(content: bytes, lines: list[bytes]) -> None:
+def test_lines_are_the_same_however_the_stream_is_cut(content: bytes, lines: list[bytes]) -> None:
     assert lines_of(content) == lines_of(*(content[at : at + 1] for at in range(len(content)))) == lines
 
 

@@ -56,7 +56,7 @@ def test_only_plain_batches_are_read_the_quick_way() -> None:
     ("key", "end"),
     [(b"\0\0\0\1", ControlRecordType.COMMIT), (b"\0\0\0\0", ControlRecordType.ABORT), (b"\0\0\0\2", None), (b"", None)],
 )
-def test_how_a_transaction_ends(key: bytes, end: ControlRecordType | None) -> None:
+def test_a_control_batch_tells_commit_from_abort(key: bytes, end: ControlRecordType | None) -> None:
     data = build_batch([Record(0, 1, key, b"")], control=True)
     assert batches.transaction_end(batches.read(data)) is end
 

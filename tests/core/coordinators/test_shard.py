@@ -22,7 +22,7 @@ def test_replies_are_kept_in_order() -> None:
     assert (out.records, out.after_commit) == ([], False)
 
 
-def test_the_log_of_tests_is_one() -> None:
+def test_the_memory_log_appends_and_replays_batches() -> None:
     log: ShardLog = MemoryShardLog()
     assert (log.append(BATCH), log.append(BATCH), log.end_offset, log.committed_offset) == (0, 2, 4, 4)
     assert list(log.batches()) == [BATCH, BATCH]

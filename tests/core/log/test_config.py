@@ -74,7 +74,7 @@ def test_valid_values_are_parsed() -> None:
     assert config.durability == PAGE_CACHE
 
 
-def test_what_makes_a_topic_durable() -> None:
+def test_durable_and_compacted_follow_from_the_settings() -> None:
     assert LogConfig().durable
     assert not LogConfig(durability=PAGE_CACHE).durable
     assert LogConfig(durability=PAGE_CACHE, flush_messages=1).durable
@@ -111,7 +111,7 @@ def test_error_messages_have_the_wording_of_kafka(key: str, value: str, says: st
     assert str(caught.value).startswith(says)
 
 
-def test_options_of_a_directory() -> None:
+def test_directory_options_are_parsed_and_validated() -> None:
     config = parse(DirectoryConfig, {"moldau.log.sync.method": "syncfs", "producer.id.expiration.ms": "1"})
     assert (config.sync_method, config.producer_id_expiration_ms) == ("syncfs", 1)
     with pytest.raises(ConfigError):

@@ -92,7 +92,7 @@ def test_a_file_that_is_replaced_while_it_goes_stays_as_it_was() -> None:
     assert files.read_file("/d/file") == b"content"
 
 
-def test_a_directory_that_goes_during_its_sync() -> None:
+def test_a_fence_during_a_directory_sync_raises_files_gone() -> None:
     files, fenced = prepared()
     with pytest.raises(FileNotFoundError) as missing:
         fenced.sync_directory("/nowhere")
@@ -102,7 +102,7 @@ def test_a_directory_that_goes_during_its_sync() -> None:
         fenced.sync_directory("/nowhere")
 
 
-def test_which_errors_mean_that_the_disk_is_lost() -> None:
+def test_io_errors_are_disk_failures_and_a_full_disk_is_not() -> None:
     assert is_disk_failure(OSError(errno.EIO, "broken"))
     assert is_disk_failure(FileNotFoundError(errno.ENOENT, "the whole log directory"))
     assert is_disk_failure(StorageError("a sync failed"))

@@ -24,7 +24,7 @@ def epochs() -> LeaderEpochCache:
         (8, (-1, -1)),
     ],
 )
-def test_where_an_epoch_ended(asked: int, answered: tuple[int, int]) -> None:
+def test_the_end_offset_of_an_epoch_is_found(asked: int, answered: tuple[int, int]) -> None:
     assert epochs().end_offset_for(asked, 50) == answered
 
 
@@ -36,7 +36,7 @@ def test_the_leaders_epoch_counts_before_its_first_append() -> None:
     assert LeaderEpochCache().end_offset_for(0, 0) == (-1, -1)
 
 
-def test_the_epoch_of_an_offset() -> None:
+def test_the_epoch_of_an_offset_is_found() -> None:
     known = epochs()
     assert [known.epoch_at(offset) for offset in (9, 10, 19, 20, 34, 35, 99)] == [-1, 2, 2, 4, 4, 7, 7]
 

@@ -38,7 +38,7 @@ def test_a_slice_holds_everything_up_to_the_bound() -> None:
     piece.release()
 
 
-def test_ends_of_the_log() -> None:
+def test_a_read_at_the_end_is_empty_and_beyond_it_out_of_range() -> None:
     rig = LogRig()
     log = filled(rig, 3)
     append(log, [b"not written"])
@@ -155,5 +155,5 @@ def test_replay_stops_at_a_flipped_bit() -> None:
         next(batches)
 
 
-def test_the_size_of_a_log() -> None:
+def test_the_size_of_a_log_is_the_sum_of_its_segments() -> None:
     assert filled(LogRig(), 10, LogConfig(segment_bytes=4 * SIZE)).size == 10 * SIZE

@@ -344,7 +344,7 @@ def test_a_cut_needs_quiet() -> None:
         log.truncate_to(0)
 
 
-def test_cutting_the_end_off() -> None:
+def test_truncation_removes_the_end_and_survives_a_crash() -> None:
     rig = LogRig()
     log = rig.log(config=SMALL)
     for n in range(10):

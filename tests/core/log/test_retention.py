@@ -58,7 +58,7 @@ def test_retention_by_size_deletes_the_oldest_segments(retention_bytes: int, lef
     ("retention_ms", "now", "left"),
     [(-1, 1 << 50, [0, 4, 8]), (1000, 4000, [0, 4, 8]), (1000, 4001, [4, 8]), (0, 7500, [8]), (DAY, 2 * DAY, [10])],
 )
-def test_by_age_of_the_newest_record(retention_ms: int, now: int, left: list[int]) -> None:
+def test_retention_by_time_uses_the_newest_record_of_a_segment(retention_ms: int, now: int, left: list[int]) -> None:
     rig = LogRig()
     log = filled(rig, 10, retention_ms=retention_ms)
     delete_old_segments(log, TIMESTAMP + now)

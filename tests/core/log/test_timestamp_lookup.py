@@ -37,7 +37,7 @@ def found(log: PartitionLog, at: int, upto: int | None = None) -> tuple[int, int
 
 
 @pytest.mark.parametrize("segment_bytes", [1 << 20, 300])
-def test_the_first_record_that_is_not_older(segment_bytes: int) -> None:
+def test_a_lookup_finds_the_first_record_at_or_after_a_time(segment_bytes: int) -> None:
     config = LogConfig(segment_bytes=segment_bytes, index_interval_bytes=150)
     log = filled(LogRig(), [[0, 10], [20], [15, 40, 30], [50], [50], [45], [70]], config)
     assert found(log, -5) == (0, 0)
@@ -116,7 +116,7 @@ def test_the_brokers_time_counts_for_the_whole_batch() -> None:
 
 
 @pytest.mark.parametrize("segment_bytes", [1 << 20, 300])
-def test_when_a_record_was_written_as_far_as_its_batch_says(segment_bytes: int) -> None:
+def test_the_time_at_an_offset_comes_from_its_batch_and_leaves_no_file_open(segment_bytes: int) -> None:
     config = LogConfig(segment_bytes=segment_bytes, index_interval_bytes=150)
     log = filled(LogRig(), [[0, 10], [20], [15, 40, 30], [50], [70]], config)
     open_before = [segment.file is not None for segment in log.segments]
@@ -133,7 +133,7 @@ def test_a_log_that_is_broken_there_does_not_say_when() -> None:
         timestamp_lookup.timestamp_at_offset(log, 1)
 
 
-def test_records_without_a_timestamp() -> None:
+def test_records_without_a_timestamp_are_not_found_by_time() -> None:
     rig = LogRig()
     log = rig.log()
     append(log, [b"a"], timestamp=-1)
@@ -150,7 +150,7 @@ def test_a_time_index_entry_that_does_not_fit_is_passed_over(caplog: pytest.LogC
     assert "does not match the log" in caplog.text
 
 
-def test_searching_after_a_restart() -> None:
+def test_timestamps_are_found_after_a_kill_and_after_a_shutdown() -> None:
     rig = LogRig()
     filled(rig, [[n] for n in range(40)], LogConfig(segment_bytes=900, index_interval_bytes=200))
     rig.kill()

@@ -31,7 +31,7 @@ def test_files_become_shorter_and_fewer() -> None:
     assert rig.disk.read_file(f"{log.directory}/leader-epoch-checkpoint").splitlines()[-1] == b"6 5"
 
 
-def test_the_files_of_a_segment() -> None:
+def test_a_segment_has_a_path_for_each_of_its_files() -> None:
     assert [path[-14:] for path in segment_paths("/d", 7)] == [
         "0000000007.log",
         "00000007.index",

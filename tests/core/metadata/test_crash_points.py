@@ -78,7 +78,7 @@ STOPS: dict[str, Callable[[MemoryFiles], None]] = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("how", STOPS)
-def test_a_stop_at_every_point(how: str) -> None:
+def test_metadata_recovers_from_a_crash_at_every_point(how: str) -> None:
     whole = Life()
     fuse = CrashTrigger(whole.files, None)
     whole.live()
@@ -98,4 +98,4 @@ def test_a_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(MemoryFiles, "sync_data", lambda _self, _handle: None)
     monkeypatch.setattr(MemoryFiles, "sync_filesystem", lambda _self, _handle: None)
     with pytest.raises((AssertionError, StorageError)):
-        test_a_stop_at_every_point("power")
+        test_metadata_recovers_from_a_crash_at_every_point("power")

@@ -145,7 +145,7 @@ def test_a_format_that_was_interrupted_is_done_again() -> None:
     )
 
 
-def test_files_that_cannot_be_read() -> None:
+def test_damaged_bootstrap_and_meta_files_are_rejected_by_name() -> None:
     files, _ = formatted()
     files.write_file("/d/bootstrap.checkpoint", b"x")
     with pytest.raises(StorageError, match=r"bootstrap\.checkpoint"):
@@ -157,7 +157,7 @@ def test_files_that_cannot_be_read() -> None:
         prepare_directories(formatter(files), ["/d"], 1, "")
 
 
-def test_a_directory_formatted_for_another_release_of_kafkas() -> None:
+def test_a_bootstrap_file_of_another_metadata_version_is_rejected() -> None:
     """What begins in an older format could not be read at the second start."""
     files, _ = formatted()
 

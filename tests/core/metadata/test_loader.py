@@ -49,7 +49,7 @@ def test_records_of_a_transaction_wait_for_its_end() -> None:
     assert aborted.image().features == {}
 
 
-def test_something_else_is_corrupt() -> None:
+def test_a_value_that_is_not_a_metadata_record_is_corrupt() -> None:
     with pytest.raises(CorruptData, match="NewTopic"):
         load([NewTopic("a")])
 

@@ -75,7 +75,7 @@ def ask_silent(*, hangs_up: bool, timeout_ms: int) -> RequestOutcome:
     return asyncio.run(run())
 
 
-def test_requests_to_a_broker(tmp_path: Path) -> None:
+def test_requests_to_a_broker_get_responses(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as broker:
         answers = ask(NodeAddress("127.0.0.1", broker.port, "PLAINTEXT"), requests=3)
         assert [answer.controller_id for answer in answers] == [1, 1, 1]
@@ -111,11 +111,11 @@ def test_requests_to_a_closed_port_fail_as_refused() -> None:
     assert ask(NodeAddress("127.0.0.1", free_port(), "PLAINTEXT"), requests=2) == [RequestFailure.REFUSED] * 2
 
 
-def test_a_listener_that_says_nothing() -> None:
+def test_a_request_to_a_silent_listener_times_out() -> None:
     assert ask_silent(hangs_up=False, timeout_ms=20) is RequestFailure.TIMED_OUT
 
 
-def test_a_listener_that_hangs_up() -> None:
+def test_a_request_to_a_listener_that_hangs_up_is_lost() -> None:
     assert ask_silent(hangs_up=True, timeout_ms=LONG_MS) is RequestFailure.LOST
 
 
@@ -128,7 +128,7 @@ def test_a_listener_that_hangs_up() -> None:
         (PLAINTEXT, False),
     ],
 )
-def test_a_listener_with_sasl(tmp_path: Path, login: NodeLogin, gets_in: bool) -> None:
+def test_a_sasl_listener_needs_the_right_login(tmp_path: Path, login: NodeLogin, gets_in: bool) -> None:
     with InProcessBroker(tmp_path, SASL) as broker:
         (outcome,) = ask(NodeAddress("127.0.0.1", broker.port, "SASL_PLAINTEXT"), login)
     if gets_in:
@@ -137,7 +137,7 @@ def test_a_listener_with_sasl(tmp_path: Path, login: NodeLogin, gets_in: bool) -
         assert outcome in (RequestFailure.LOGIN, RequestFailure.LOST)
 
 
-def test_a_listener_with_tls(tmp_path: Path) -> None:
+def test_a_tls_listener_needs_a_trusted_certificate(tmp_path: Path) -> None:
     site = Site(tmp_path / "site")
     with InProcessBroker(tmp_path / "data", site.settings()) as broker:
         address = NodeAddress("127.0.0.1", broker.port, "SSL")
@@ -155,7 +155,7 @@ def test_a_link_that_cannot_be_secured_is_tried_again() -> None:
     assert ask(NodeAddress("127.0.0.1", free_port(), "SSL"), NodeLogin(unreadable)) == [RequestFailure.LOGIN]
 
 
-def test_a_host_that_cannot_be_one() -> None:
+def test_a_request_to_an_invalid_host_name_is_lost() -> None:
     assert ask(NodeAddress("x" * 64, 9092, "PLAINTEXT")) == [RequestFailure.LOST]
 
 

@@ -112,7 +112,7 @@ def test_a_late_response_ends_the_connection(rig: Rig) -> None:
     assert rig.transport.aborted
 
 
-def test_an_api_that_the_other_node_does_not_serve(rig: Rig) -> None:
+def test_an_unsupported_api_fails_only_its_request(rig: Rig) -> None:
     heard: list[RequestOutcome] = []
     rig.channel.send(SaslAuthenticateRequest(b"x"), heard.append, FAR)
     assert heard == []

@@ -171,7 +171,7 @@ def test_a_slice_that_must_be_proven_waits_for_the_disk(content: tuple[int, byte
     run(body)
 
 
-def test_a_peer_that_is_gone(content: tuple[int, bytes]) -> None:
+def test_a_closed_peer_breaks_the_queue_and_releases_its_slice(content: tuple[int, bytes]) -> None:
     handle, _ = content
 
     async def body(ends: Ends) -> None:

@@ -175,7 +175,7 @@ def test_who_does_not_speak_tls_is_not_heard(loop: str, noise: bytes) -> None:
     run(loop, body)
 
 
-def test_a_pause_before_the_handshake_is_over(loop: str) -> None:
+def test_data_sent_during_a_paused_handshake_arrives_after_the_resume(loop: str) -> None:
     async def body(ear: Ear, far: socket.socket) -> None:
         await until(lambda: hasattr(ear, "transport"))
         ear.transport.pause_reading()

@@ -11,7 +11,7 @@ from moldau.core.offline.dump import dump_file
 from moldau.core.protocol.batch import Record, build_batch
 
 
-def test_what_is_no_file_of_a_log_directory(tmp_path: Path) -> None:
+def test_an_unknown_kind_of_file_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "notes.txt").write_text("x")
     with pytest.raises(StorageError, match="is not a segment"):
         dump_file(str(tmp_path / "notes.txt"), records=False, complain=print)

@@ -26,7 +26,7 @@ from tests.support.brokers.in_process import InProcessBroker
 from tests.support.security.sasl_logins import by_scram
 
 
-def test_which_directories_there_are(tmp_path: Path) -> None:
+def test_the_directories_include_the_metadata_directory(tmp_path: Path) -> None:
     settings = {"log.dirs": f"{tmp_path}/a,{tmp_path}/b", "metadata.log.dir": f"{tmp_path}/m"}
     assert directories_of(settings) == [f"{tmp_path}/{name}" for name in "abm"]
     with pytest.raises(ConfigError):
@@ -77,7 +77,7 @@ def begun_with(directory: Path) -> VoterSet | None:
     return from_record(dict(header.control)[ControlType.KRAFT_VOTERS])
 
 
-def test_controllers_that_begin_together(tmp_path: Path) -> None:
+def test_initial_controllers_are_formatted_with_the_same_voters(tmp_path: Path) -> None:
     for id in (1, 2, 3):
         directory = tmp_path / str(id)
         settings = {**NODE, "log.dirs": str(directory), "node.id": str(id)}
@@ -122,7 +122,7 @@ def test_a_controller_that_joins_others_names_nobody(tmp_path: Path) -> None:
         (InitialQuorum(initial_controllers=f"{CONTROLLERS},{CONTROLLERS}"), {}, "repeats a node id"),
     ],
 )
-def test_what_a_quorum_cannot_begin_with(
+def test_an_invalid_initial_quorum_is_rejected_before_anything_is_written(
     tmp_path: Path, quorum: InitialQuorum, more: dict[str, str], problem: str
 ) -> None:
     with pytest.raises(ConfigError, match=problem):

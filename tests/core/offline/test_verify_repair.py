@@ -113,7 +113,7 @@ def test_segments_that_overlap_are_said_and_left_alone(tmp_path: Path) -> None:
     assert [problem.repair for problem in found.problems if "below offset 8" in problem.what] == [""]
 
 
-def test_batches_of_a_file(tmp_path: Path) -> None:
+def test_each_batch_of_a_file_is_checked_for_damage(tmp_path: Path) -> None:
     path = partition(tmp_path, segments=1)
     file = path / f"{0:020d}.log"
     content = bytearray(file.read_bytes())

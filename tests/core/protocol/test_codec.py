@@ -19,7 +19,7 @@ from tests.support.wire.sample_message import Point, Sample, full
 @pytest.mark.parametrize("cls", [*message_values.ALL, Sample], ids=lambda cls: cls.__name__)
 @settings(max_examples=5, deadline=None)
 @given(seed=st.integers(0, 1 << 32))
-def test_round_trip_of_every_version(cls: type[Any], seed: int) -> None:
+def test_every_message_round_trips_in_every_version(cls: type[Any], seed: int) -> None:
     for version in message_values.versions_of(cls):
         made = message_values.arbitrary(cls, version, Random(seed))
         encoded = codec.encoder(cls, version)(made)

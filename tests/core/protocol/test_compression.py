@@ -43,7 +43,7 @@ def test_data_round_trips_through_each_codec(codec: CompressionCodec, data: byte
 @pytest.mark.parametrize("codec", PACKED, ids=lambda codec: codec.name)
 @settings(max_examples=20, deadline=None)
 @given(data=st.binary(max_size=300), more=st.integers(1, 300))
-def test_round_trip_of_any_bytes(codec: CompressionCodec, data: bytes, more: int) -> None:
+def test_any_bytes_round_trip_through_each_codec(codec: CompressionCodec, data: bytes, more: int) -> None:
     assert decompress(codec.number, compress(codec.name, data * more)) == data * more
 
 

@@ -79,7 +79,7 @@ def test_malformed_bytes_mean_what_they_mean_to_the_codec(version: int, seed: in
 
 
 @pytest.mark.parametrize("version", VERSIONS)
-def test_any_other_request_is_the_codecs(version: int) -> None:
+def test_other_requests_are_handled_as_by_the_general_codec(version: int) -> None:
     part, names = FetchPartition(0, fetch_offset=1), ForgottenTopic(topic_id=ID, partitions=[1])
     others = [message_values.arbitrary(FetchRequest, version, Random(seed)) for seed in range(50)]
     others += (
@@ -107,7 +107,7 @@ def test_any_other_request_is_the_codecs(version: int) -> None:
 
 @pytest.mark.parametrize("version", range(SINCE, 19))
 @pytest.mark.parametrize("size", [1, 126, 127, 20_000])
-def test_its_answer_is_the_codecs(version: int, size: int) -> None:
+def test_the_response_bytes_equal_those_of_the_general_codec(version: int, size: int) -> None:
     records = bytes(size)
     part = PartitionData(3, 0, 1 << 40, 1 << 39, 17, aborted_transactions=None, records=records)
     response = FetchResponse(session_id=99, responses=[FetchableTopicResponse(topic_id=ID, partitions=[part])])

@@ -13,7 +13,7 @@ from tests.support.wire import kafka_definitions, message_values
 
 
 @pytest.mark.parametrize("cls", message_values.WIRE, ids=lambda cls: cls.__name__)
-def test_is_what_kafka_defines(cls: type[Any]) -> None:
+def test_each_message_schema_equals_the_kafka_definition(cls: type[Any]) -> None:
     assert kafka_definitions.differences(cls, kafka_definitions.need()[cls.__name__]) == []
 
 

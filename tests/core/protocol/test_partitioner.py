@@ -27,7 +27,7 @@ def test_murmur2_gives_the_known_hashes(key: bytes, hashed: int) -> None:
 
 
 @given(st.binary(max_size=70))
-def test_another_client_has_the_same(key: bytes) -> None:
+def test_murmur2_agrees_with_another_client(key: bytes) -> None:
     assert murmur2(key) == other_murmur2(key) & 0xFFFF_FFFF
 
 

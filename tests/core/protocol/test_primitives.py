@@ -48,13 +48,13 @@ def test_short_zigzag_varints_are_read_like_the_same_with_padding() -> None:
 
 
 @given(st.integers(-(1 << 63), (1 << 63) - 1))
-def test_zigzag_round_trip_of_64_bits(value: int) -> None:
+def test_zigzag_varints_of_64_bits_round_trip(value: int) -> None:
     encoded = zigzag(value)
     assert read_zigzag64(memoryview(encoded), 0) == (value, len(encoded))
 
 
 @given(st.integers(-(1 << 31), (1 << 31) - 1))
-def test_zigzag_round_trip_of_32_bits(value: int) -> None:
+def test_zigzag_varints_of_32_bits_round_trip(value: int) -> None:
     encoded = zigzag(value)
     assert read_zigzag(encoded, 0) == (value, len(encoded))
 
@@ -84,7 +84,7 @@ def test_a_string_has_at_most_32767_bytes() -> None:
         long_text(uvarint(32_769) + bytes(40_000), 0, 0x81)
 
 
-def test_compact_strings_of_any_length_and_null() -> None:
+def test_compact_strings_are_decoded_including_null_and_bad_utf8() -> None:
     assert long_text(b"\x03ab", 0, 3) == ("ab", 3)
     assert long_text(b"\x00", 0, 0) == (None, 1)
     assert long_text(b"\xff\xff\xff\xff\x0f", 0, 0xFF) == (None, 5)

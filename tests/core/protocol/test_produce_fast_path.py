@@ -80,7 +80,7 @@ def test_malformed_bytes_mean_what_they_mean_to_the_codec(version: int, seed: in
 
 
 @pytest.mark.parametrize("version", VERSIONS)
-def test_any_other_request_is_the_codecs(version: int) -> None:
+def test_other_requests_are_decoded_as_by_the_general_codec(version: int) -> None:
     two = [PartitionProduceData(0, b"a"), PartitionProduceData(1, b"b")]
     whole = request_of(version, "t", None)
     others = [
@@ -97,7 +97,7 @@ def test_any_other_request_is_the_codecs(version: int) -> None:
 
 @pytest.mark.parametrize("version", FLEXIBLE)
 @pytest.mark.parametrize("name", ["t", "a-topic.of_more", "ž" * 20])
-def test_its_answer_is_the_codecs(version: int, name: str) -> None:
+def test_the_response_bytes_equal_those_of_the_general_codec(version: int, name: str) -> None:
     data = codec.encoder(ProduceRequest, version)(request_of(version, name, b"abc", index=7))
     made, _ = produce_fast_path.decoder(ProduceRequest, version)(memoryview(data), 0, len(data))
     assert isinstance(made, SingleBatchProduce)

@@ -11,7 +11,7 @@ from tests.support.registry.memory_registry import MemoryLeader, MemoryTopic
 from tests.support.registry.registry_api import Api
 
 
-def test_contexts(api: Api) -> None:
+def test_a_context_has_its_own_ids_and_config(api: Api) -> None:
     api.register("s", '"int"')
     assert api.ask("POST", "/contexts/.lab/subjects/s/versions", {"schema": '"long"'}) == (200, {"id": 1})
     assert api.get("/contexts") == [".", ".lab"]
@@ -68,7 +68,7 @@ def test_contexts_that_are_empty_can_be_deleted(api: Api) -> None:
     assert api.get("/contexts") == ["."]
 
 
-def test_metrics(api: Api) -> None:
+def test_metrics_show_leadership_and_the_subject_count(api: Api) -> None:
     api.register("s", '"int"')
     with RegistryClient(f"http://{api.listener.address}") as client:
         text = client.exchange("GET", "/metrics", None, {}).body.decode()
@@ -76,7 +76,7 @@ def test_metrics(api: Api) -> None:
     assert "moldau_registry_subjects 1\n" in text
 
 
-def test_health(api: Api) -> None:
+def test_health_fails_without_a_leader(api: Api) -> None:
     assert api.get("/health")["status"] == "healthy"
     lost = Api(MemoryTopic(), MemoryLeader(MemoryTopic(), ""))
     assert lost.ask("GET", "/health")[0] == 503

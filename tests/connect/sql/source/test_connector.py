@@ -61,7 +61,7 @@ class TestOnAnyDatabase(TestSqlSource):
         return generic
 
 
-def test_rows_by_the_time_of_their_change(target: Target) -> None:
+def test_timestamp_mode_reads_new_and_changed_rows_once(target: Target) -> None:
     """Any number of rows can have the same time."""
     target.sql("CREATE TABLE t (id bigint PRIMARY KEY, made timestamp, changed timestamp)")
     settings = SETTINGS | {"mode": "timestamp", "timestamp.column.name": "changed,made", "batch.max.rows": "3"}
@@ -189,7 +189,7 @@ def test_a_time_is_read_when_its_writers_are_done(postgresql: Target) -> None:
     assert [record.value["id"] for record in topics.records] == [1, 2]
 
 
-def test_the_whole_table_each_time(target: Target) -> None:
+def test_bulk_mode_reads_the_whole_table_in_batches(target: Target) -> None:
     target.sql("CREATE TABLE t (id bigint)")
     target.sql("INSERT INTO t VALUES (1), (2), (3)")
     source = SqlSource("c", {"connection.url": target.url, **SETTINGS, "mode": "bulk", "batch.max.rows": "2"})
@@ -283,7 +283,7 @@ def test_rows_are_the_same_after_a_topic(postgresql: Target, schemas: str, decim
     assert postgresql.sql(f"SELECT {exact} FROM t") == postgresql.sql(f'SELECT {exact} FROM "Shop.orders"')
 
 
-def test_columns_of_sqlite_with_values_of_any_type(sqlite: Target) -> None:
+def test_sqlite_values_are_converted_to_the_type_of_their_column(sqlite: Target) -> None:
     sqlite.sql("CREATE TABLE t (id INTEGER PRIMARY KEY, flag BOOLEAN, day DATE, mixed, price DECIMAL, at TIMESTAMP)")
     sqlite.sql("INSERT INTO t VALUES (1, 1, '2026-03-01', 'x', 1.5, '2026-03-01 12:00:00'), (2, 0, NULL, 7, 2, NULL)")
     topics = MemoryTopics()
@@ -295,7 +295,7 @@ def test_columns_of_sqlite_with_values_of_any_type(sqlite: Target) -> None:
     ]
 
 
-def test_all_tables_or_those_that_are_named(target: Target) -> None:
+def test_all_tables_are_read_unless_a_list_selects_some(target: Target) -> None:
     for name in ("a", "b.c", "moldau_connect_offsets"):
         target.sql(f'CREATE TABLE "{name}" (id bigint PRIMARY KEY)')
         target.sql(f'INSERT INTO "{name}" VALUES (1)')
@@ -321,7 +321,9 @@ def test_all_tables_or_those_that_are_named(target: Target) -> None:
         ('"my table" (a bigint PRIMARY KEY)', {}, "'my table' is not a valid topic name"),
     ],
 )
-def test_tables_that_do_not_fit(target: Target, table: str, more: dict[str, str], why: str) -> None:
+def test_an_unsuitable_table_is_rejected_with_a_reason(
+    target: Target, table: str, more: dict[str, str], why: str
+) -> None:
     target.sql(f"CREATE TABLE {table}")
     source = SqlSource("c", {"connection.url": target.url, **SETTINGS, "mode": "incrementing", **more})
     with pytest.raises(ValueError, match=why):
@@ -343,7 +345,7 @@ def test_tables_that_do_not_fit(target: Target, table: str, more: dict[str, str]
         ({"topic.prefix": "my db "}, "topic.prefix"),
     ],
 )
-def test_settings_that_do_not_go_together(settings: dict[str, str], named: str) -> None:
+def test_conflicting_settings_are_rejected_by_name(settings: dict[str, str], named: str) -> None:
     with pytest.raises(BadSettings) as caught:
         SqlSource("c", {"connection.url": "jdbc:sqlite:/a.db", "mode": "incrementing", **SETTINGS, **settings})
     assert list(caught.value.problems) == [named]
@@ -386,7 +388,7 @@ def test_columns_that_come_while_it_runs_are_read(target: Target, more: dict[str
     source.stop()
 
 
-def test_times_that_python_does_not_have(postgresql: Target) -> None:
+def test_times_outside_the_range_of_python_are_read_as_text(postgresql: Target) -> None:
     postgresql.sql("CREATE TABLE t (id int PRIMARY KEY, day date, at timestamp, until timestamptz)")
     times = ["infinity", "-infinity", "20000-01-01", "0044-03-15 BC", "2026-03-29 02:30:00", None]
     for number, each in enumerate(times):
@@ -402,7 +404,7 @@ def test_times_that_python_does_not_have(postgresql: Target) -> None:
     assert types == ["string"] * 4 + ["timestamp"] * 2
 
 
-def test_the_usual_settings_of_confluents_connectors(postgresql: Target) -> None:
+def test_common_settings_of_the_confluent_connectors_are_accepted(postgresql: Target) -> None:
     postgresql.sql(
         """CREATE TABLE t (id numeric(9) PRIMARY KEY, n numeric(18), price numeric(15, 2), big numeric(16, 2));
         INSERT INTO t VALUES (1, 999999999999999999, 9999999999999.99, 0.1), (2, 'NaN', NULL, NULL)"""

@@ -26,7 +26,7 @@ def test_what_is_skipped_is_open_until_it_comes_or_is_given_up() -> None:
     assert str(gaps) == "7,13:14"
 
 
-def test_settled_when_the_writers_of_then_are_gone() -> None:
+def test_a_barrier_is_over_once_each_earlier_writer_was_seen_to_be_gone() -> None:
     settling = WriterBarrier(9, {"3/1", "4/1"}, 0.0)
     assert not settling.is_over({"3/1", "5/1"}, 1.0, 0.0)
     assert settling.is_over({"5/1", "4/1"}, 2.0, 0.0)  # 4/1 was gone once: this is not the same

@@ -59,7 +59,7 @@ def test_new_rows_wait_where_too_many_numbers_are_open(postgresql: Target, datab
     assert _read(_poller(database, position)) == ([1, 50], {"incrementing": 50})
 
 
-def test_a_position_of_confluents_source(postgresql: Target, database: Database) -> None:
+def test_polling_resumes_from_an_offset_of_the_confluent_source(postgresql: Target, database: Database) -> None:
     postgresql.sql("INSERT INTO t SELECT generate_series(1, 3)")
     assert _read(_poller(database, {"incrementing": 2}))[0] == [3]
 
@@ -142,7 +142,7 @@ def test_a_transaction_that_writes_long_after_its_start_loses_no_row(
     assert "skipped" not in position
 
 
-def test_a_stored_position_with_skipped_times(postgresql: Target, database: Database) -> None:
+def test_skipped_times_in_a_stored_position_are_read_later(postgresql: Target, database: Database) -> None:
     postgresql.sql("ALTER TABLE t ADD at timestamp")
     postgresql.sql("INSERT INTO t VALUES (1, '2026-01-01'), (2, '2026-01-01'), (3, '2026-01-02'), (4, '2026-01-03')")
     last = {"timestamp": "2026-01-03T00:00:00", "incrementing": 4}

@@ -105,7 +105,7 @@ def test_the_query_suffix_filters_or_pages_the_rows(any_target: Target) -> None:
     assert [each.value["id"] for each in read(any_target, {"query.suffix": "LIMIT 1"})] == [1, 2, 3]
 
 
-def test_the_choice_of_tables(server: Target) -> None:
+def test_settings_select_the_schemas_and_tables(server: Target) -> None:
     server.sql("DROP SCHEMA IF EXISTS other" + (" CASCADE" if server.kind == "postgresql" else ""))
     server.sql("CREATE SCHEMA other")
     for name in ("a", "b", "other.c", "other.d"):
@@ -153,7 +153,9 @@ def test_tasks_divide_the_tables_and_new_ones_are_found(sqlite: Target) -> None:
     assert topics_by_task(2) == ["ac", "b"]
 
 
-def test_columns_by_table_and_nullable_ones(sqlite: Target, caplog: pytest.LogCaptureFixture) -> None:
+def test_columns_are_mapped_per_table_and_nullable_ones_reported(
+    sqlite: Target, caplog: pytest.LogCaptureFixture
+) -> None:
     for name, column in (("a", "x int NOT NULL"), ("b", "y int NOT NULL"), ("c", "y int"), ("d", "x int")):
         sqlite.sql(f"CREATE TABLE {name} ({column})")
         sqlite.sql(f"INSERT INTO {name} VALUES (1)")
@@ -200,7 +202,7 @@ def test_timestamp_polling_uses_the_database_time_zone(server: Target) -> None:
 
 
 @pytest.mark.parametrize("mode", ["timestamp", "timestamp+incrementing"])
-def test_polling_by_time_through_the_generic_dialect(postgresql: Target, mode: str) -> None:
+def test_timestamp_polling_works_through_the_generic_dialect(postgresql: Target, mode: str) -> None:
     postgresql.sql("CREATE TABLE t (id int PRIMARY KEY, at timestamp, price numeric(5, 2), doc jsonb)")
     url = postgresql.url.replace("jdbc:postgresql", "postgresql+psycopg")
     settings = BY_TIME | {"connection.url": url, "dialect.name": "GenericDatabaseDialect", "batch.max.rows": "1"}

@@ -79,7 +79,7 @@ def test_a_text_becomes_the_message() -> None:
     assert one_by_one(chain_of("AddFields", {"fields.a": "b"}), ["text"]) == [{"message": "text", "a": "b"}]
 
 
-def test_in_a_source_and_a_sink(rig: ConnectRig, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_field_transforms_run_in_sources_and_sinks(rig: ConnectRig, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("OWNER", "ann@example.com")
     rig.grow(2)
     rig.once(rig.source() | settings_of("AddFields", {"fields.owner": "${env:OWNER}"}))

@@ -22,7 +22,7 @@ def applied(value: Any, settings: dict[str, str] | None = None) -> Any:
 
 
 @pytest.mark.parametrize("value", [LINE, LINE.encode(), {"message": LINE}])
-def test_a_value_that_is_text(value: Any) -> None:
+def test_text_bytes_and_a_message_field_are_parsed_alike(value: Any) -> None:
     assert applied(value) == PARSED
 
 

@@ -104,7 +104,7 @@ def redacted(value: Any, **own: str) -> Any:
 
 
 @pytest.mark.parametrize(("name", "text"), CASES)
-def test_what_a_pattern_finds(name: str, text: str) -> None:
+def test_each_pattern_redacts_and_counts_its_matches(name: str, text: str) -> None:
     chain = chain_of("Redact", {"patterns": name})
     assert one_by_one(chain, [unmarked(text)]) == [X.join(part.rpartition("»")[2] for part in text.split("«"))]
     assert chain.counts[f"transforms.t.{name}"] == text.count("«")
@@ -210,7 +210,9 @@ def test_a_hash_is_the_same_for_the_same_data_and_secret() -> None:
     ("own", "key", "counter"),
     [({}, MAIL, "keys_not_redacted"), ({"keys": "true"}, X, "keys_redacted"), (HASHED, "[email:", "keys_redacted")],
 )
-def test_keys_headers_and_schemas(own: dict[str, str], key: str, counter: str) -> None:
+def test_headers_are_redacted_and_keys_on_request_with_the_schema_kept(
+    own: dict[str, str], key: str, counter: str
+) -> None:
     schema = Schema("struct", fields={"n": Schema("int64"), "absent": Schema("string", default="d")})
     chain = chain_of("Redact", own)
     (record,) = chain.apply([Record("t", {"n": int(CARD)}, MAIL, None, [("h", MAIL.encode())], schema)]).records

@@ -207,7 +207,7 @@ def test_a_secret_in_which_another_pattern_matches_leaves_the_line_whole() -> No
 
 
 @pytest.mark.parametrize("kind", [str, str.encode])
-def test_a_log_record_that_a_converter_passes_as_text(kind: Any) -> None:
+def test_copies_are_masked_in_a_log_record_that_arrives_as_text(kind: Any) -> None:
     given, clean = (kind(json.dumps(log(f"ann,{pin}", user="ann", password=pin))) for pin in ("42", X))
     assert one_by_one(chain_of("Redact", {"patterns": "secret"}), [given]) == [clean]
 

@@ -159,7 +159,9 @@ def test_a_value_is_followed_through_the_pieces_of_a_topic(parser: str, kind: st
 
 
 @pytest.mark.parametrize(("kind", "own"), [STEPS[0], STEPS[3]])
-def test_a_line_that_is_too_long_to_be_read_at_once(kind: str, own: dict[str, str], tmp_path: Path) -> None:
+def test_a_removed_value_is_in_no_piece_of_a_line_above_the_read_limit(
+    kind: str, own: dict[str, str], tmp_path: Path
+) -> None:
     words = 2**19 // 5 - 100
     (tmp_path / "a").write_text(line_of("json", words, 1000, 3, Random(1)) + "\n")
     values = written(tmp_path / "a", {"parser": "json", "line.max.bytes": str(2**19)}, settings_of(kind, own))
@@ -172,7 +174,7 @@ def test_a_piece_continues_only_the_line_of_its_own_key() -> None:
     assert [record.value for record in results[1:]] == ['c" d', '[REDACTED]" d']
 
 
-def test_a_private_key_that_is_logged_line_by_line() -> None:
+def test_a_private_key_is_redacted_across_consecutive_lines() -> None:
     begin, end = (f"-----{word} RSA PRIVATE" + " KEY-----" for word in ("BEGIN", "END"))
     lines = [f"key {begin}", "MIIEow+/", "QUJD==", end, "QUJD", begin, "it was cut off", "QUJD"]
     results = one_by_one(chain_of("Redact", {"patterns": "secret"}), lines)

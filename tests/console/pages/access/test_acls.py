@@ -7,7 +7,7 @@ from tests.console.pages.conftest import Full
 ASKED = "/acls?principal=carol&kind=topic&name=sales&operation="
 
 
-def test_may_somebody_do_something_and_by_which_rule(full: Full) -> None:
+def test_access_is_checked_and_acls_are_created_and_deleted(full: Full) -> None:
     assert "No : the resource has no entries" in full.web.get(f"{ASKED}read").text
     consumer = {"preset": "consumer", "principal": "carol", "name": "sales", "group": "reports"}
     made = full.web.post("/acls", consumer)
@@ -23,7 +23,7 @@ def test_may_somebody_do_something_and_by_which_rule(full: Full) -> None:
     assert "already deleted" in full.web.post("/acls/delete", {"entry": entry}).text
 
 
-def test_what_is_no_entry(full: Full) -> None:
+def test_an_invalid_acl_or_operation_is_rejected(full: Full) -> None:
     assert full.web.post("/acls", {"preset": "producer", "principal": "carol", "name": ""}).status == 400
     assert full.web.post("/acls", {"principal": "", "name": "x"}).status == 400
     assert "there are read" not in full.web.get(f"{ASKED}sing").text

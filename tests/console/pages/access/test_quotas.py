@@ -13,6 +13,6 @@ def test_a_quota_is_set_and_deleted(full: Full) -> None:
     assert "There are no quotas" in full.web.get("/quotas").text
 
 
-def test_what_is_no_quota(full: Full) -> None:
+def test_an_invalid_quota_is_rejected(full: Full) -> None:
     assert "'-1' is not a number above 0" in full.web.post("/quotas", {"user": "a", "value": "-1"}).text
     assert "Enter a user, a client id or an IP address" in full.web.post("/quotas", {"value": "1"}).text

@@ -95,7 +95,7 @@ def test_a_tenants_user_without_rights_is_still_in_its_tenant(site: Site) -> Non
         assert "No Kafka Connect worker is configured" in page
 
 
-def test_a_tenants_services_on_the_command_line() -> None:
+def test_tenant_service_flags_are_parsed_or_rejected() -> None:
     found = _tenant_services(("red:connect=http://c:1/", "red:program=views=http://p:2", "blue:projection=http://q:3"))
     assert found == {
         "red": TenantServices("http://c:1", [PartAddress("views", "http://p:2")]),

@@ -7,7 +7,7 @@ import re
 from tests.console.pages.conftest import Full
 
 
-def test_a_user_from_the_first_password_to_the_end(full: Full) -> None:
+def test_a_user_is_created_changed_and_deleted(full: Full) -> None:
     form = {"name": "alice", "password": "", "mechanism": "SCRAM-SHA-512"}
     made = full.web.post("/users", form)
     assert re.search(r"The password is [\w-]{24} and is shown this once\.", made.text)

@@ -10,7 +10,7 @@ from tests.support.brokers.in_process import InProcessBroker
 from tests.support.console.asgi_client import Web
 
 
-def test_groups_with_their_lag_in_this_topic(web: Web, broker: InProcessBroker) -> None:
+def test_the_page_lists_the_groups_of_a_topic_with_their_lag(web: Web, broker: InProcessBroker) -> None:
     connection = Connection.build(f"127.0.0.1:{broker.port}", "")
     for name in ("read", "unread"):
         web.post("/topics", {"name": name, "partitions": "1", "replicas": ""})

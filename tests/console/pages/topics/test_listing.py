@@ -29,7 +29,7 @@ def test_the_brokers_refusal_is_shown(web: Web) -> None:
     assert "Topic name is invalid" in refused.text
 
 
-def test_a_number_that_is_none(web: Web) -> None:
+def test_an_invalid_partition_count_or_an_empty_name_is_rejected(web: Web) -> None:
     refused = web.post("/topics", {"name": "x", "partitions": "many", "replicas": ""})
     assert (refused.status, "partitions: 'many' is not a number" in refused.text) == (400, True)
     assert web.post("/topics", {"name": " "}).status == 400

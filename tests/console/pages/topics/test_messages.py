@@ -44,7 +44,7 @@ def test_the_stream_brings_rows_and_says_when_it_is_over(filled: str, web: Web) 
     assert web.get("/topics/filled/stream?filter=value.n").status == 400
 
 
-def test_the_page_and_one_record(filled: str, web: Web) -> None:
+def test_a_record_page_escapes_its_value_and_a_missing_one_is_not_found(filled: str, web: Web) -> None:
     assert 'data-stream="/c/here/topics/filled/stream?from=oldest"' in web.get("/topics/filled?from=oldest").source
     assert "The filter cannot be used" in web.get("/topics/filled?filter=value.n").text
     record = web.get("/topics/filled/record?partition=0&offset=0")
@@ -66,7 +66,7 @@ def test_exports_hold_texts_only(filled: str, web: Web) -> None:
     assert web.get("/topics/filled/export?from=live").status == 400
 
 
-def test_cells_that_spreadsheets_would_run() -> None:
+def test_cells_that_look_like_formulas_are_quoted() -> None:
     assert [as_cell(each) for each in ("=1", "+1", "-1", "@a", "\ta", "a=1", "")] == [
         "'=1", "'+1", "'-1", "'@a", "'\ta", "a=1", ""
     ]  # fmt: skip

@@ -59,7 +59,7 @@ def test_a_record_written_with_a_schema_loses_the_schema_id_header_of_its_origin
     assert "__value_schema_id" not in done.text
 
 
-def test_what_cannot_be_written(web: Web) -> None:
+def test_invalid_values_and_targets_are_rejected(web: Web) -> None:
     web.post("/topics", {"name": "refusing", "partitions": "1", "replicas": ""})
     assert web.post("/topics/refusing/produce", {"value_form": "base64", "value": "?"}).status == 400
     assert web.post("/topics/refusing/resend", {"partition": "0", "offset": "0"}).status == 404

@@ -19,14 +19,14 @@ def test_a_change_shows_its_difference_first(web: Web) -> None:
     assert 'value="2000"' not in web.get("/topics/set/settings").source
 
 
-def test_what_the_broker_refuses(web: Web) -> None:
+def test_invalid_or_empty_setting_changes_are_rejected(web: Web) -> None:
     web.post("/topics", {"name": "strict", "partitions": "1", "replicas": ""})
     assert web.post("/topics/strict/settings/review", {"set.retention.ms": "soon"}).status == 400
     assert web.post("/topics/strict/settings/review", {"set.retention.ms": ""}).status == 400
     assert web.post("/topics/strict/settings", {}).status == 400
 
 
-def test_more_partitions_and_the_end(web: Web) -> None:
+def test_partitions_are_added_and_the_topic_is_deleted_by_name(web: Web) -> None:
     web.post("/topics", {"name": "short", "partitions": "1", "replicas": ""})
     assert "short has 3 partitions now" in web.post("/topics/short/partitions", {"total": "3"}).text
     assert web.post("/topics/short/partitions", {"total": "1"}).status == 400

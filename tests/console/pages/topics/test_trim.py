@@ -29,7 +29,7 @@ def test_a_compacted_topic_keeps_its_records(web: Web) -> None:
     assert (refused.status, "while its cleanup.policy has delete" in refused.text) == (400, True)
 
 
-def test_what_cannot_be_deleted(web: Web) -> None:
+def test_an_invalid_trim_is_rejected(web: Web) -> None:
     web.post("/topics", {"name": "bare", "partitions": "1", "replicas": ""})
     assert "there are no records before" in web.post("/topics/bare/trim", {"before": "5"}).text
     assert web.post("/topics/bare/trim", {"partition": "7"}).status == 404

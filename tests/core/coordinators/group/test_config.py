@@ -47,7 +47,7 @@ def test_impossible_values_are_refused() -> None:
         parse(GroupConfig, {"group.max.size": "0"})
 
 
-def test_what_the_offsets_topic_is_made_with() -> None:
+def test_the_offsets_topic_gets_its_configs_from_the_settings() -> None:
     config = parse(GroupConfig, {"offsets.topic.segment.bytes": "1000", "offsets.retention.minutes": "2"})
     assert config.offsets_retention_ms == 120_000
     assert config.offsets_topic_configs() == {
@@ -71,6 +71,6 @@ def test_what_the_offsets_topic_is_made_with() -> None:
         ),
     ],
 )
-def test_settings_that_cannot_be_together(settings: dict[str, Any], says: str | None) -> None:
+def test_conflicting_settings_are_rejected(settings: dict[str, Any], says: str | None) -> None:
     with nullcontext() if says is None else pytest.raises(ConfigError, match=says):
         GroupConfig(**settings).check()

@@ -99,14 +99,14 @@ def unreachable(groups: Groups) -> dict[str, ErrorCode]:
     }
 
 
-def test_a_partition_that_is_not_here() -> None:
+def test_a_lost_partition_responds_not_coordinator() -> None:
     groups = Groups()
     groups.coordinator.on_partition_lost(0)
     assert set(unreachable(groups).values()) == {ErrorCode.NOT_COORDINATOR}
     assert groups.coordinator.list_groups() == []
 
 
-def test_a_partition_that_is_being_loaded() -> None:
+def test_a_loading_partition_responds_load_in_progress_except_to_heartbeats() -> None:
     groups = Groups(commits_by_itself=False)
     groups.commit(1)
     groups.coordinator.on_partition_led(0, groups.log)

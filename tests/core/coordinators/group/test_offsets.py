@@ -75,7 +75,7 @@ def test_deleted_topics_are_forgotten_by_all_groups() -> None:
     ]
 
 
-def test_what_a_group_has_and_how_it_forgets() -> None:
+def test_the_tombstones_of_a_group_cover_its_committed_and_pending_offsets() -> None:
     offsets = OffsetStore()
     other = OffsetKey("other", "t", 0)
     held = OffsetKey("g", "u", 3)

@@ -14,7 +14,7 @@ from moldau.core.protocol.stored.groups import GroupMetadataValue, MemberMetadat
 TOPIC_ID = bytes(range(16))
 
 
-def test_the_bytes_of_an_offset() -> None:
+def test_an_offset_record_has_the_bytes_of_kafka() -> None:
     key = records.offset_key(OffsetKey("g", "t", 3))
     assert key == b"\0\1" + b"\0\1g" + b"\0\1t" + b"\0\0\0\3"
     value = records.offset_value(OffsetAndMetadata(5, 2, "m", 100, topic_id=TOPIC_ID))
@@ -23,7 +23,7 @@ def test_the_bytes_of_an_offset() -> None:
     assert records.offset_value(OffsetAndMetadata(5, 2, "m", 100)).endswith(b"\0")  # no tag for no topic id
 
 
-def test_the_bytes_of_a_group() -> None:
+def test_a_group_record_has_the_bytes_of_kafka() -> None:
     record = records.group_metadata("g", GroupMetadataValue(protocol_type="c", generation=1))
     assert record.key == records.group_key("g") == b"\0\2\0\1g"
     assert record.value is not None

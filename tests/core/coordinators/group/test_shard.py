@@ -67,11 +67,11 @@ def test_without_members_anyone_commits() -> None:
 
 
 @pytest.mark.parametrize(("version", "error"), [(8, ErrorCode.ILLEGAL_GENERATION), (9, ErrorCode.GROUP_ID_NOT_FOUND)])
-def test_a_generation_of_an_unknown_group(version: int, error: ErrorCode) -> None:
+def test_a_commit_to_an_unknown_group_gets_the_error_of_its_version(version: int, error: ErrorCode) -> None:
     assert Groups().commit(5, member="m", generation=1, version=version).error is error
 
 
-def test_a_generation_of_an_empty_group() -> None:
+def test_a_member_commit_to_an_empty_group_gets_unknown_member() -> None:
     groups = Groups()
     groups.leave(*groups.stable(1))
     assert groups.commit(5, member="m", generation=2).error is ErrorCode.UNKNOWN_MEMBER_ID
@@ -298,7 +298,7 @@ def test_offsets_in_topics_that_nobody_reads_can_be_forgotten() -> None:
     assert groups.committed() == {("t", 1): 5, ("u", 0): 5}
 
 
-def test_who_may_not_forget() -> None:
+def test_offsets_of_unknown_groups_and_subscribed_topics_cannot_be_deleted() -> None:
     groups = Groups()
     assert Asked(groups.coordinator.delete_offsets(GROUP, [])).error is ErrorCode.GROUP_ID_NOT_FOUND
     assert Asked(groups.coordinator.delete_offsets("", [])).error is ErrorCode.INVALID_GROUP_ID

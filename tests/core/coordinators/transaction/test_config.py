@@ -27,7 +27,7 @@ def test_impossible_values_are_refused() -> None:
         parse(TransactionConfig, {"transaction.max.timeout.ms": "0"})
 
 
-def test_what_the_topic_is_made_with() -> None:
+def test_the_transaction_topic_has_its_default_configs() -> None:
     assert TransactionConfig().topic_configs() == {
         "cleanup.policy": "compact",
         "compression.type": "uncompressed",

@@ -24,7 +24,7 @@ def between_two(*, commit: bool) -> tuple[Transactions, ProducerIdAndEpoch]:
     return rig, me
 
 
-def test_a_transaction_from_its_beginning_to_its_marker() -> None:
+def test_a_transaction_completes_once_its_marker_is_written() -> None:
     rig = Transactions(holds_markers=True)
     asked = rig.coordinator
     me = value(asked.init("pay", NOBODY, 1000))
@@ -54,7 +54,7 @@ def test_an_empty_id_or_a_timeout_out_of_range_is_rejected() -> None:
     assert [asked.init("pay", NOBODY, ms) for ms in (0, 501)] == [ErrorCode.INVALID_TRANSACTION_TIMEOUT] * 2
 
 
-def test_no_ids_are_to_be_had() -> None:
+def test_init_is_retriable_while_no_producer_ids_are_available() -> None:
     rig = Transactions()
     rig.ids = Refusal(ErrorCode.NOT_CONTROLLER)
     assert value(rig.coordinator.init("pay", NOBODY, 1000)) is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS

@@ -134,7 +134,7 @@ def test_another_coordinator_goes_on() -> None:
     assert rig.done == []
 
 
-def test_who_waits_for_an_end() -> None:
+def test_a_waiter_hears_of_completion_timeout_or_loss() -> None:
     rig = Rig()
     heard: list[bool] = []
     assert not rig.markers.wait("pay", MarkerWaiter(100, heard.append))

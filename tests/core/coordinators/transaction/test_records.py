@@ -38,7 +38,7 @@ def test_a_transaction_round_trips_through_its_record(transaction: TransactionMe
     assert parse_value(stored.value) == transaction
 
 
-def test_an_id_that_expired() -> None:
+def test_an_expired_id_is_stored_as_a_tombstone() -> None:
     assert record("pay", None).value is None
 
 
@@ -49,16 +49,16 @@ def test_the_older_form_is_read() -> None:
 
 
 @pytest.mark.parametrize("wrong", [b"", b"\0\2", b"\0\1broken"])
-def test_what_is_no_value(wrong: bytes) -> None:
+def test_a_malformed_value_raises_corrupt_data(wrong: bytes) -> None:
     with pytest.raises(CorruptData):
         parse_value(wrong)
 
 
-def test_a_state_that_is_none() -> None:
+def test_an_unknown_state_raises_corrupt_data() -> None:
     wrong = TransactionLogValue(producer_id=7, transaction_status=9, transaction_partitions=[])
     with pytest.raises(CorruptData):
         parse_value(b"\0\1" + codec.encoder(TransactionLogValue, 1)(wrong))
 
 
-def test_keys_of_another_type() -> None:
+def test_keys_of_another_type_are_skipped() -> None:
     assert parse_key(b"\0\5abc") is None

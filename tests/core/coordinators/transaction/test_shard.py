@@ -180,7 +180,7 @@ def test_epochs_are_used_up_by_ends() -> None:
     assert rig.add(following) is ErrorCode.NONE
 
 
-def test_a_lost_answer_of_init() -> None:
+def test_a_repeated_init_returns_the_same_epoch() -> None:
     rig = Rig()
     me = rig.init()
     following = rig.init(me)

@@ -31,11 +31,11 @@ PLANTED_SEEDS = 400
 
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("first", SEEDS.pieces())
-def test_what_must_hold_holds(first: int, result: Result) -> None:
+def test_transaction_invariants_hold_on_random_schedules(first: int, result: Result) -> None:
     SEEDS.run(first, lambda seed: Simulation(seed).run(STEPS), result)
 
 
-def test_what_must_hold_holds_where_epochs_run_out(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_transaction_invariants_hold_when_epochs_run_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(state_machine, "LAST_EPOCH", 3)  # 32766 otherwise: no world lasts that long
     for seed in range(max(200, SEEDS.count // 10)):
         run(seed)

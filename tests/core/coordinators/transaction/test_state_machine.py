@@ -82,11 +82,11 @@ def test_a_producer_goes_on_after_an_error() -> None:
 
 
 @pytest.mark.parametrize("state", [S.PREPARE_COMMIT, S.PREPARE_ABORT, S.ONGOING])
-def test_init_has_to_wait(state: TransactionState) -> None:
+def test_init_gets_concurrent_transactions_while_one_is_unfinished(state: TransactionState) -> None:
     assert init(rested(state)) is ErrorCode.CONCURRENT_TRANSACTIONS
 
 
-def test_init_when_epochs_are_used_up() -> None:
+def test_init_allocates_a_new_id_when_epochs_are_used_up() -> None:
     old = rested(S.EMPTY, LAST_EPOCH)
     new = initial(init(old, ProducerIdAndEpoch(7, LAST_EPOCH)))
     assert (new.producer_id, new.epoch, new.previous_producer_id) == (FRESH, 0, 7)
@@ -159,7 +159,7 @@ def test_an_end_of_tv1_is_checked_before_it_waits() -> None:
 
 
 @pytest.mark.parametrize("commit", [True, False])
-def test_an_end_of_tv1(*, commit: bool) -> None:
+def test_a_version_1_end_keeps_the_epoch_and_can_be_repeated(*, commit: bool) -> None:
     old = begun()
     new, caller = ended(end(old, me(old), commit=commit))
     assert (caller, new.epoch, new.partitions) == (me(old), 3, P0)
@@ -192,7 +192,7 @@ def test_a_delayed_end_does_not_touch_the_next_transaction() -> None:
 
 
 @pytest.mark.parametrize("state", [S.EMPTY, S.COMPLETE_COMMIT, S.COMPLETE_ABORT])
-def test_an_end_of_nothing(state: TransactionState) -> None:
+def test_without_a_transaction_only_a_version_2_abort_is_accepted(state: TransactionState) -> None:
     old = rested(state)
     assert end(old, me(old), version=TV2) is ErrorCode.INVALID_TXN_STATE
     new, caller = ended(end(old, me(old), commit=False, version=TV2))
@@ -204,7 +204,7 @@ def test_an_end_of_nothing(state: TransactionState) -> None:
     assert end(old, ProducerIdAndEpoch(7, 2)) is ErrorCode.PRODUCER_FENCED
 
 
-def test_an_end_when_epochs_are_used_up() -> None:
+def test_a_version_2_end_in_the_last_epoch_moves_to_a_new_id() -> None:
     old = begun(TV2, LAST_EPOCH)
     assert state_machine.end_needs_id(old, me(old), TV2)
     assert not state_machine.end_needs_id(old, me(old), 1)
@@ -215,7 +215,7 @@ def test_an_end_when_epochs_are_used_up() -> None:
     assert end(done, me(old), version=TV2) == EndTxnResult(None, caller)
 
 
-def test_what_follows_what_is_guarded() -> None:
+def test_an_illegal_transition_breaks_an_invariant() -> None:
     with pytest.raises(InvariantBroken):
         state_machine.checked_transition(rested(S.EMPTY), rested(S.COMPLETE_COMMIT))
 

@@ -86,7 +86,7 @@ def kill(made: Compactor) -> None:
 
 
 @pytest.mark.parametrize("stop", [lose_power(None), lose_power(1), kill], ids=["power", "torn", "kill"])
-def test_a_stop_at_every_point(stop: Callable[[Compactor], None]) -> None:
+def test_compaction_recovers_from_a_crash_at_every_point(stop: Callable[[Compactor], None]) -> None:
     made, before = filled()
     fuse = Fuse(made, None)
     compact(made)
@@ -114,7 +114,7 @@ def test_a_stop_at_every_point(stop: Callable[[Compactor], None]) -> None:
         assert left == []
 
 
-def test_a_second_stop_while_the_first_is_mended() -> None:
+def test_compaction_recovers_from_a_second_crash_during_recovery() -> None:
     """Whatever a start does with what it finds may be interrupted too."""
     made, before = filled()
     upto = made.log().segments[-1].base_offset

@@ -135,7 +135,7 @@ def test_checkpoints_that_take_long_do_not_follow_each_other_for_ever() -> None:
     assert len(made.child.jobs) == 1
 
 
-def test_page_cache_logs_too() -> None:
+def test_page_cache_logs_are_compacted() -> None:
     made = Compactor(replace(COMPACTED, durability=PAGE_CACHE))
     before = made.fill()
     made.run()
@@ -203,7 +203,7 @@ def test_nothing_to_do_is_looked_for_again_after_the_backoff() -> None:
     assert made.cleaner.stats.looked_ms == looked + 1000
 
 
-def test_what_the_job_says() -> None:
+def test_a_job_describes_the_segments_and_caps_the_map_size() -> None:
     made = Compactor(cleaner=CleanerConfig(dedupe_buffer_size=1 << 40, backoff_ms=0))
     made.fill()
     made.append([(b"key", b"")], producer=ProducerSequence(7, 0, 0))
@@ -233,7 +233,7 @@ def test_appends_and_rolls_go_on_meanwhile() -> None:
 # -- what may come between
 
 
-def test_a_topic_that_is_deleted_meanwhile() -> None:
+def test_deleting_a_topic_stops_its_compaction_without_a_failure() -> None:
     made = Compactor()
     made.fill()
     while not made.child.busy:

@@ -75,7 +75,7 @@ def test_what_is_broken_is_refused_and_never_anything_else(
 
 
 @pytest.mark.parametrize("cut", [1, 3, 10])
-def test_content_that_ends_early(cut: int) -> None:
+def test_truncated_content_or_a_wrong_count_raises_corrupt_data(cut: int) -> None:
     data = build_batch([Record(0, 0, b"key", b"value"), Record(1, 5, b"key", b"value")])[HEADER_SIZE:]
     with pytest.raises(CorruptData):
         list(scan_records(data[:-cut], 2))
@@ -85,6 +85,6 @@ def test_content_that_ends_early(cut: int) -> None:
         list(scan_records(data, 3))
 
 
-def test_a_timestamp_that_is_not_there() -> None:
+def test_a_truncated_timestamp_raises_corrupt_data() -> None:
     with pytest.raises(CorruptData):
         timestamp_delta(b"\x10\0\xff", 0)

@@ -347,7 +347,7 @@ def test_a_batch_that_is_not_whole_ends_the_round(cut: int) -> None:
         rig.clean()
 
 
-def test_a_segment_that_is_gone() -> None:
+def test_a_segment_that_vanishes_raises_file_not_found() -> None:
     rig = CleaningRig(MemoryFiles(), [[batch_of(0, [(b"a", b"1")])], [batch_of(1, [(b"a", b"2")])]])
     run = CleanerRound(rig.files, rig.job(), lambda size: None).run()
     rig.files.unlink(f"{DIRECTORY}/{1:020d}.log")
@@ -356,7 +356,7 @@ def test_a_segment_that_is_gone() -> None:
 
 
 @pytest.mark.parametrize("change", [(0, 1), (16, 1), (24, 0x80)], ids=["offset", "magic", "last offset"])
-def test_headers_that_cannot_be(change: tuple[int, int]) -> None:
+def test_an_impossible_batch_header_raises_corrupt_data(change: tuple[int, int]) -> None:
     position, bits = change
     rig = CleaningRig(MemoryFiles(), [[batch_of(0, [(b"a", b"1"), (b"a", b"2")])]])
     content = bytearray(rig.read(0))

@@ -115,7 +115,7 @@ def test_a_log_that_lost_the_segments_meanwhile_keeps_what_it_has() -> None:
 
 
 @pytest.mark.parametrize("end", ["offline", "deleted"])
-def test_a_log_that_went_away(end: str) -> None:
+def test_a_swap_into_an_offline_or_deleted_log_is_rejected(end: str) -> None:
     case = Case()
     case.replace(case.clean())
     if end == "offline":

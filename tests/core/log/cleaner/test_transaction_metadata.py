@@ -44,7 +44,7 @@ def test_an_emptied_marker_may_go_and_an_unknown_kind_stays() -> None:
     assert not state.marker(7, 2, 5)
 
 
-def test_the_oldest_transaction_that_is_open() -> None:
+def test_first_open_is_the_start_of_the_oldest_open_transaction() -> None:
     state = CleanedTransactionMetadata([])
     assert state.first_open is None
     state.batch(1, 10, 11)

@@ -95,7 +95,7 @@ def test_small_files_of_a_sync_find_room(rig: LogRig) -> None:
 
 
 @pytest.mark.parametrize("end", ["shut_down", "kill"])
-def test_a_start_on_a_full_disk(rig: LogRig, end: str) -> None:
+def test_a_start_on_a_full_disk_accepts_only_metadata_until_there_is_room(rig: LogRig, end: str) -> None:
     if end == "shut_down":
         rig.shut_down()
     else:

@@ -30,7 +30,7 @@ def test_a_second_process_is_refused() -> None:
         rig.open()
 
 
-def test_a_directory_that_cannot_be_used() -> None:
+def test_an_unusable_directory_is_rejected_and_its_lock_released() -> None:
     rig = LogRig()
     rig.disk.kill()
     rig.files.fail("list", PermissionError(errno.EACCES, "no permission", ROOT))
@@ -39,7 +39,7 @@ def test_a_directory_that_cannot_be_used() -> None:
     rig.open()  # the lock was given back
 
 
-def test_whose_directory_it_is() -> None:
+def test_meta_properties_survive_a_kill_and_an_unknown_version_is_rejected() -> None:
     rig = LogRig()
     assert rig.directory.meta is None
     meta = MetaProperties("cluster", 4, ZERO_UUID)
@@ -201,7 +201,7 @@ def test_an_end_waits_for_what_is_under_way() -> None:
     assert log.synced_offset == 1
 
 
-def test_shutting_down_an_offline_directory() -> None:
+def test_the_shutdown_of_an_offline_directory_is_not_clean() -> None:
     rig = LogRig()
     rig.directory.fail("broken")
     assert rig.directory.shut_down().value is False
@@ -327,7 +327,7 @@ def test_empty_checkpoint_files_say_nothing(caplog: pytest.LogCaptureFixture) ->
     assert caplog.text == ""
 
 
-def test_with_threads_on_a_real_disk(tmp_path: Path) -> None:
+def test_records_survive_a_restart_with_real_threads_and_files(tmp_path: Path) -> None:
     config = LogConfig(segment_bytes=20_000, max_message_bytes=1 << 20)
 
     def opened(loop: asyncio.AbstractEventLoop) -> tuple[LogDirectory, list[ThreadExecutor]]:

@@ -83,7 +83,7 @@ def test_what_is_wanted_in_an_offline_directory_is_offline() -> None:
     case.directories.delete_log("a", 0)
 
 
-def test_a_directory_that_could_not_even_be_read() -> None:
+def test_an_unreadable_directory_is_opened_but_not_online() -> None:
     case = Case()
     one, two, three = case.made
     three.meta = None

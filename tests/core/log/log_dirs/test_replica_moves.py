@@ -140,7 +140,7 @@ def test_what_is_appended_during_the_swap_is_written_in_the_new_place(pair: TwoD
     assert (home(pair), log.written_offset, log.synced_offset) == ("/b", 4, 4)
 
 
-def test_there_and_back_and_nothing_written(pair: TwoDirectories) -> None:
+def test_an_empty_log_moves_and_later_moves_back_with_its_records(pair: TwoDirectories) -> None:
     pair.log("empty")
     pair.move("empty")
     pair.settle()
@@ -179,7 +179,7 @@ def test_an_emptied_log_goes_on_where_it_was(pair: TwoDirectories) -> None:
     assert pair.log().end_offset == 11
 
 
-def test_it_ends_with_its_log(pair: TwoDirectories) -> None:
+def test_deleting_a_log_ends_its_move_and_leaves_no_files(pair: TwoDirectories) -> None:
     log = fill(pair)
     pair.cleaned.append(log)
     pair.move()
@@ -188,7 +188,7 @@ def test_it_ends_with_its_log(pair: TwoDirectories) -> None:
     assert (list(pair.moves.to(pair.b)), names(pair)) == ([], [])
 
 
-def test_it_is_called_off(pair: TwoDirectories) -> None:
+def test_a_move_back_to_the_current_directory_cancels_the_move(pair: TwoDirectories) -> None:
     fill(pair)
     pair.copier.closed = True
     pair.cleaned.append(pair.log())
@@ -251,7 +251,7 @@ def test_a_checkpoint_during_a_round_is_not_taken_for_copied(
             assert len(content) == index.flushed * index.layout.size, index.path
 
 
-def test_deleted_and_made_again_during_the_swap(pair: TwoDirectories) -> None:
+def test_a_topic_recreated_during_the_swap_keeps_only_its_new_records(pair: TwoDirectories) -> None:
     fill(pair)
     pair.move()
     pair.turn()
@@ -266,7 +266,7 @@ def test_deleted_and_made_again_during_the_swap(pair: TwoDirectories) -> None:
     assert len(stored(pair.log())) == 1
 
 
-def test_a_disk_that_fails(pair: TwoDirectories) -> None:
+def test_a_failing_target_disk_leaves_the_log_where_it_was(pair: TwoDirectories) -> None:
     log = fill(pair)
     pair.files.fail("open_write", OSError(28, "full"), times=100)
     pair.move()
@@ -301,7 +301,7 @@ def test_a_rename_that_fails_is_taken_back(pair: TwoDirectories) -> None:
     assert (home(pair), log.synced_offset) == ("/b", 11), "and tried again"
 
 
-def test_no_faster_than_allowed() -> None:
+def test_the_next_copy_round_waits_for_the_rate_limit() -> None:
     pair = TwoDirectories(rate=1000)
     fill(pair)
     pair.log("other", CONFIG)
@@ -388,7 +388,7 @@ STOPS: dict[str, Callable[[TwoDirectories], None]] = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("how", "durability"), [*((how, SYNCED) for how in STOPS), ("kill", PAGE_CACHE)])
-def test_a_stop_at_every_point(how: str, durability: str) -> None:
+def test_a_move_recovers_from_a_crash_at_every_point(how: str, durability: str) -> None:
     whole = Life(durability)
     fuse = CrashTrigger(whole.pair.files, None)
     whole.live()
@@ -409,7 +409,7 @@ def test_a_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """Names that change before the copy is on the disk lose records when the power fails."""
     monkeypatch.setattr("moldau.core.log.file_fencing.FencedFiles.sync_data", lambda _files, _handle: None)
     with pytest.raises(AssertionError):
-        test_a_stop_at_every_point("power", SYNCED)
+        test_a_move_recovers_from_a_crash_at_every_point("power", SYNCED)
 
 
 def test_a_target_that_fails_before_it_knows_the_recovery_point_gives_the_log_back(pair: TwoDirectories) -> None:

@@ -52,7 +52,7 @@ def test_a_missing_or_damaged_checkpoint_reads_as_empty(caplog: pytest.LogCaptur
     assert "ignoring /d/points: " in caplog.text
 
 
-def test_which_partitions_it_has(caplog: pytest.LogCaptureFixture) -> None:
+def test_partition_directories_are_listed_and_other_names_ignored(caplog: pytest.LogCaptureFixture) -> None:
     files = MemoryFiles()
     names = ("orders-0", f"orders-1.{UNIQUE}-delete", f"orders-2.{UNIQUE}-stray", "lost+found", "else")
     for name in names:
@@ -63,7 +63,7 @@ def test_which_partitions_it_has(caplog: pytest.LogCaptureFixture) -> None:
     assert f"ignoring /d/{names[2]}: no topic has this partition" in caplog.text
 
 
-def test_one_process_at_a_time() -> None:
+def test_a_directory_can_be_locked_by_one_process_at_a_time() -> None:
     files = MemoryFiles()
     files.make_directory("/d")
     handle = lock_directory(files, "/d")
@@ -88,7 +88,7 @@ def test_a_checkpoint_does_not_speak_for_the_next_partition_of_a_name() -> None:
     assert decode_offsets(files.read_file("/points")) == {here: 7}
 
 
-def test_partitions_between_two_directories() -> None:
+def test_a_start_resolves_moves_that_were_interrupted_between_directories() -> None:
     """A start finds what was on its way here, and what lives elsewhere by now or does not."""
     files = MemoryFiles()
     here = {number: f"/a/orders-{number}.{UNIQUE}" for number in range(3)}

@@ -172,7 +172,7 @@ def test_broken_snapshots_are_refused() -> None:
             ProducerStateManager().load_snapshot(broken)
 
 
-def test_the_newest_batch_of_records_of_each_producer() -> None:
+def test_newest_gives_the_last_data_batch_of_each_producer() -> None:
     states = ProducerStateManager()
     states.replay(7, 3, 10, 4, 100, 99)
     states.replay(7, 3, -1, 0, 105, 99)  # a marker of Kafka's
@@ -305,7 +305,7 @@ def test_open_transactions_of_a_snapshot_are_unstable() -> None:
     assert list(again.unstable.items()) == [(11, OPEN), (12, OPEN)]
 
 
-def test_the_state_before_a_batch() -> None:
+def test_before_returns_the_undo_entries_from_an_offset_on() -> None:
     states = ProducerStateManager()
     assert states.before(0) == []
     states.admit_transactional(7, 0, 0, 0, 10, 1000)

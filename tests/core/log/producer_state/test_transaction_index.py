@@ -20,7 +20,7 @@ def an_index() -> tuple[MemoryFiles, TransactionIndex]:
     return files, index
 
 
-def test_what_ends_behind_an_offset() -> None:
+def test_since_returns_the_transactions_that_end_at_or_after_an_offset() -> None:
     _, index = an_index()
     assert index.since(0) == ENTRIES
     assert index.since(15) == ENTRIES[1:]

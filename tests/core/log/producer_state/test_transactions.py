@@ -108,7 +108,7 @@ def test_a_marker_that_begins_a_segment_is_in_its_index() -> None:
     assert [len(segment.aborted.entries) for segment in rig.log().segments] == [0, 1]
 
 
-def test_what_a_reader_has_to_know() -> None:
+def test_a_read_gets_the_aborted_transactions_that_overlap_it() -> None:
     rig = LogRig()
     log = rig.log()
     a_mixture(log)

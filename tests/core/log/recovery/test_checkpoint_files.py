@@ -64,7 +64,7 @@ def test_meta_properties_of_a_kafka_with_zookeeper_say_what_to_do() -> None:
         checkpoint_files.decode_meta_properties(b"version=0\nbroker.id=0\ncluster.id=a\n")
 
 
-def test_meta_properties_as_java_writes_them() -> None:
+def test_meta_properties_written_by_java_are_parsed() -> None:
     content = b"#\n#Tue Nov 24 15:26:55 UTC 2026\ncluster.id=abc\\=\nnode.id=1\nversion=1\n"
     assert checkpoint_files.decode_meta_properties(content) == MetaProperties("abc=", 1, ZERO_UUID)
     for broken in (b"", b"version=0\ncluster.id=a\nnode.id=1\n", b"version=1\ncluster.id=a\nnode.id=x\n"):
@@ -79,7 +79,7 @@ def test_the_clean_shutdown_file_gives_its_epoch_or_minus_one() -> None:
         assert checkpoint_files.decode_clean_shutdown(content) == -1
 
 
-def test_replacing_without_a_sync() -> None:
+def test_an_unsynced_replacement_is_undone_by_a_crash() -> None:
     files = MemoryFiles()
     files.write_file("/file", b"old and longer")
     checkpoint_files.replace_unsynced(files, "/file", b"new")

@@ -148,7 +148,7 @@ STOPS: dict[str, Callable[[LogRig], object]] = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("how", STOPS)
-def test_a_stop_at_every_point(how: str) -> None:
+def test_the_log_recovers_from_a_crash_at_every_point(how: str) -> None:
     points = count_points()
     assert points > 100
     for at in range(points):
@@ -163,7 +163,7 @@ def test_a_stop_at_every_point(how: str) -> None:
         check(life, power=how != "kill")
 
 
-def test_a_second_stop_while_the_first_is_mended() -> None:
+def test_the_log_recovers_from_a_second_crash_during_recovery() -> None:
     """A start writes too: it may be stopped at any of its own points, and the next one finds the same."""
     points = count_points()
     for at in range(3, points, 7):
@@ -190,4 +190,4 @@ def test_a_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tests.support.faults.memory_files.MemoryFiles.sync_data", lambda _self, _handle: None)
     monkeypatch.setattr("tests.support.faults.memory_files.MemoryFiles.sync_filesystem", lambda _self, _handle: None)
     with pytest.raises(AssertionError):
-        test_a_stop_at_every_point("power")
+        test_the_log_recovers_from_a_crash_at_every_point("power")

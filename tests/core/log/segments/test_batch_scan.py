@@ -37,7 +37,7 @@ def test_a_scan_of_nothing_finds_no_batch_and_no_problem() -> None:
 
 
 @pytest.mark.parametrize("check", [True, False])
-def test_batches_larger_than_what_is_read_at_once(check: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_batches_larger_than_the_read_chunk_are_scanned(check: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(batch_scan, "SCAN_CHUNK", 100)
     monkeypatch.setattr(batch_scan, "HOP_CHUNK", 100)
     content = b"".join(batch_at(n, [b"x" * (37 * n % 300)]) for n in range(40))
@@ -74,7 +74,7 @@ def test_without_the_check_only_headers_count() -> None:
     assert scan(broken + batch_at(1), check=False)[1] == [0, 1]
 
 
-def test_offsets_below_what_is_expected() -> None:
+def test_an_offset_below_the_expected_one_is_a_problem() -> None:
     assert scan(batch_at(5), next_offset=6)[0].problem is not None
     assert scan(batch_at(6), next_offset=6)[0].problem is None
 

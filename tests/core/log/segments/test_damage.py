@@ -56,7 +56,7 @@ def test_deleted_records_are_no_damage_and_end_it() -> None:
     assert (rig.log().damage, rig.log().gaps) == (None, ())
 
 
-def test_a_segment_that_goes_while_the_broker_runs() -> None:
+def test_a_segment_that_vanishes_at_run_time_marks_the_log_as_damaged() -> None:
     rig, directory, bounds = stopped()
     rig.open()
     rig.disk.unlink(segment_paths(directory, bounds[1])[0])

@@ -27,7 +27,7 @@ def offsets(count: int = 0, files: MemoryFiles | None = None) -> OffsetIndex:
 
 
 @pytest.mark.parametrize("flushed", [0, 3, 7])
-def test_the_entry_at_or_below_an_offset(flushed: int) -> None:
+def test_floor_finds_the_entry_at_or_below_an_offset(flushed: int) -> None:
     index = offsets(7)
     flush(index, BASE + 10 * flushed)
     assert index.flushed == flushed
@@ -59,7 +59,7 @@ def test_what_is_found_does_not_depend_on_where_the_halves_meet() -> None:
 
 
 @pytest.mark.parametrize("flushed", [0, 3, 7])
-def test_the_last_entry_below_a_number(flushed: int) -> None:
+def test_last_below_finds_the_entry_under_a_value_of_either_column(flushed: int) -> None:
     index = offsets(7)
     flush(index, BASE + 10 * flushed)
     assert index.last_below(BASE, 0) is None

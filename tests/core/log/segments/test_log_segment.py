@@ -63,7 +63,7 @@ def test_the_file_is_opened_when_needed() -> None:
     assert segment.opened() is segment.opened()
 
 
-def test_finding_the_batch_that_holds_an_offset() -> None:
+def test_find_returns_the_position_of_the_batch_with_an_offset() -> None:
     segment, positions = segment_with(MemoryFiles(), 100, 20, step=3)
     segment.offsets.append(100 + 3 * 10 + 2, positions[10])
     for offset, number in ((100, 0), (102, 0), (103, 1), (129, 9), (132, 10), (133, 11), (159, 19)):
@@ -130,7 +130,7 @@ def test_the_first_timestamp_is_reloaded_from_the_file() -> None:
     assert segment.first_timestamp == TIMESTAMP
 
 
-def test_when_a_segment_is_too_old_to_be_written_to() -> None:
+def test_the_roll_time_follows_jitter_and_the_compaction_lag() -> None:
     files = MemoryFiles()
     segments = [LogSegment(files, "/d", base) for base in range(50)]
     plain = LogConfig(segment_ms=1000)

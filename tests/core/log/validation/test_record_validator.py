@@ -82,7 +82,9 @@ def test_only_topics_that_ask_for_it_have_rules(config: LogConfig, rules: Record
         ({"compression_type": "snappy", "compression_zstd_level": -7}, "snappy", None),
     ],
 )
-def test_codecs_and_levels_of_a_topic(settings: dict[str, object], codec: str, level: int | None) -> None:
+def test_the_codec_and_level_come_from_the_topic_config(
+    settings: dict[str, object], codec: str, level: int | None
+) -> None:
     rules = record_rules_for(LogConfig(**settings))  # type: ignore[arg-type]
     assert rules is not None
     assert (rules.codec, rules.level) == (codec, level)
@@ -208,7 +210,7 @@ def test_malformed_records_get_invalid_record(batch: bytes, rules: RecordRules) 
     assert record_validator.validate_records(rules, batch, NOW, "t-0") == Refusal(ErrorCode.INVALID_RECORD)
 
 
-def test_what_cannot_be_unpacked() -> None:
+def test_undecodable_data_and_compression_bombs_are_rejected() -> None:
     lies = changed(GOOD, ">h", 21, 4)
     assert record_validator.validate_records(KEYED, lies, NOW, "t-0") == Refusal(ErrorCode.UNKNOWN_SERVER_ERROR)
     bomb = build_batch([record(value=bytes(1 << 20))], compression="zstd")

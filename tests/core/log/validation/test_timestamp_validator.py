@@ -57,7 +57,7 @@ def test_the_wrong_records_of_a_refused_batch_are_named() -> None:
 
 
 @pytest.mark.parametrize("values", [[b"v"] * 300, [b"v" * 300_000]], ids=["many", "large"])
-def test_of_a_large_batch_they_are_not(values: list[bytes]) -> None:
+def test_the_wrong_records_of_a_large_batch_are_not_named(values: list[bytes]) -> None:
     old = TIMESTAMP - 2 * HOUR
     batch = build_batch([Record(n, old, None, value) for n, value in enumerate(values)], compression="zstd")
     found = timestamp_validator.check_timestamps(BOUNDED, ManualClock(TIMESTAMP), 0, old, old, batch)

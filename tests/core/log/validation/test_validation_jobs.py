@@ -45,7 +45,7 @@ def test_jobs_are_read_as_they_were_written() -> None:
 
 
 @pytest.mark.parametrize("cut", [3, 20, -1])
-def test_a_job_that_ends_early(cut: int) -> None:
+def test_a_truncated_job_raises_corrupt_data(cut: int) -> None:
     with pytest.raises(CorruptData):
         read_job(io.BytesIO(encode_job(JOBS[0])[:cut]).read)
 
@@ -60,13 +60,13 @@ def test_outcomes_are_cut_from_bytes_as_they_come(step: int) -> None:
 
 
 @pytest.mark.parametrize("head", [b"[]", b"[5, null]", b'["x", null, []]', b"7", b"{", b"[9999, null, []]"])
-def test_what_is_no_outcome(head: bytes) -> None:
+def test_a_malformed_outcome_raises_corrupt_data(head: bytes) -> None:
     frame = len(head).to_bytes(4, "big") + bytes(4) + head
     with pytest.raises(CorruptData):
         ValidationResultReader().feed(frame)
 
 
-def test_a_job_is_done() -> None:
+def test_a_job_recompresses_its_batch() -> None:
     taken = run_job(JOBS[0]._replace(now_ms=6))
     assert isinstance(taken, bytes)
     assert RecordBatch(taken).codec == 4

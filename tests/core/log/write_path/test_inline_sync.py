@@ -35,7 +35,7 @@ def test_a_lone_client_is_believed_after_some_rounds() -> None:
 
 
 @pytest.mark.parametrize(("took_ms", "requests"), [(QUICK_MS + 1, 1), (0, 2)], ids=["slow disk", "company"])
-def test_one_other_round_and_it_begins_anew(took_ms: int, requests: int) -> None:
+def test_a_slow_or_shared_round_restarts_the_count(took_ms: int, requests: int) -> None:
     client = Client()
     client.rounds(ROUNDS + 1)
     client.rounds(1, took_ms, requests)
@@ -52,7 +52,7 @@ def test_company_is_noticed_before_a_round_begins() -> None:
     assert not client.asks()
 
 
-def test_never_where_other_nodes_wait_for_this_one() -> None:
+def test_syncs_are_never_inline_when_there_are_other_nodes() -> None:
     client = Client()
     client.rounds(ROUNDS + 1)
     assert client.inline_policy.allows_inline

@@ -23,7 +23,7 @@ def big(log: PartitionLog, size: int) -> int:
     return append(log, [b"x" * size])
 
 
-def test_one_write_a_turn_and_partition() -> None:
+def test_appends_of_one_turn_share_a_write_per_partition() -> None:
     rig = LogRig()
     logs = [rig.log("orders", n, LAZY) for n in range(3)]
     for log in logs:
@@ -364,7 +364,7 @@ def test_an_offline_writer_drops_what_it_gets() -> None:
     assert rig.directory.writer.idle
 
 
-def test_a_log_that_is_deleted_while_the_worker_writes() -> None:
+def test_a_log_deleted_during_a_write_leaves_no_file_or_handle() -> None:
     rig = LogRig()
     rig.eager = False
     log = rig.log(config=LogConfig(max_message_bytes=MIB, file_delete_delay_ms=0))

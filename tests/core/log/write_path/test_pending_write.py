@@ -100,7 +100,7 @@ def test_a_segment_that_cannot_be_opened_needs_no_cutting_back() -> None:
     assert rig.disk.read_file(log.segments[0].path()) == content(run)
 
 
-def test_a_file_that_cannot_be_cut_back() -> None:
+def test_a_failed_truncation_after_a_failed_write_raises_rollback_failed() -> None:
     rig = LogRig()
     _, run = gathered(rig)
     rig.files.fail("writev", full())

@@ -88,7 +88,7 @@ def test_after_a_large_round_the_next_begins_at_once() -> None:
     assert len(rig.sync.waiting) == 1
 
 
-def test_one_round_for_many_partitions() -> None:
+def test_one_filesystem_sync_covers_many_partitions() -> None:
     rig = LogRig()
     logs = [rig.log("orders", n) for n in range(20)]
     for log in logs:
@@ -320,7 +320,7 @@ def test_a_long_sync_of_page_cache_logs_does_not_hold_up_the_others() -> None:
     assert (durable.synced_offset, lazy.synced_offset) == (1, 0)
 
 
-def test_the_age_of_a_round() -> None:
+def test_the_age_and_bytes_of_a_round_reset_when_it_completes() -> None:
     rig = LogRig()
     rounds = rig.directory.writer.durable_rounds
     rig.clock.advance(5)
@@ -380,7 +380,7 @@ def test_a_plan_brings_its_files_to_the_disk() -> None:
 
 
 @pytest.mark.parametrize("config", [ONE_BY_ONE, DirectoryConfig()])
-def test_a_log_that_is_deleted_before_its_first_sync(config: DirectoryConfig) -> None:
+def test_deleting_a_log_before_its_first_sync_does_not_affect_others(config: DirectoryConfig) -> None:
     rig = LogRig(config)
     other = rig.log("bills")
     append(rig.log(), [b"v"])

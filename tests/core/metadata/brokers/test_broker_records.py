@@ -85,7 +85,7 @@ def test_a_partition_that_others_were_in_sync_with_stays_leaderless() -> None:
     assert claimed(replayed(image, [gone])).topics_by_name["a"].partitions[0].leader == NO_LEADER
 
 
-def test_changes_of_a_registration() -> None:
+def test_change_unfence_and_unregister_records_update_a_broker() -> None:
     image = with_brokers()
     epoch = image.brokers[1].epoch
     change = BrokerRegistrationChangeRecord(

@@ -71,7 +71,7 @@ def test_reserved_ids_are_those_that_apache_kafka_writes() -> None:
     assert shown == ["AAAAAAAAAAAAAAAAAAAAAA", "AAAAAAAAAAAAAAAAAAAAAQ"]
 
 
-def test_what_counts_as_online() -> None:
+def test_only_known_and_placeholder_directories_count_as_online() -> None:
     assert is_directory_online((), ONE)
     assert is_directory_online((ONE,), ONE)
     assert is_directory_online((ONE,), UNASSIGNED_DIRECTORY)

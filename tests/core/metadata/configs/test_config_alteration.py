@@ -78,7 +78,7 @@ def test_what_changes_nothing_writes_nothing_but_for_brokers() -> None:
     assert (record.resource_type, record.name, record.value) == (BROKER, "log.segment.bytes", None)
 
 
-def test_all_settings_at_once() -> None:
+def test_a_whole_alteration_replaces_all_settings() -> None:
     whole = topic(("segment.ms", AlterConfigOp.SET, "9"))._replace(whole=True)
     after, outcomes = decided(whole)
     assert outcomes == [None]

@@ -56,11 +56,11 @@ def test_valid_topic_configs_are_accepted(settings: dict[str, str]) -> None:
         ),
     ],
 )
-def test_refused_in_kafkas_words(settings: dict[str, str], problem: str) -> None:
+def test_invalid_configs_are_rejected_in_the_wording_of_kafka(settings: dict[str, str], problem: str) -> None:
     assert config_records.topic_config_problem(settings) == problem
 
 
-def test_what_changes_nothing_yet() -> None:
+def test_configs_without_an_effect_are_named_unless_at_their_default() -> None:
     options = config_records.topic_options()
     other = {"BOOLEAN": "true", "LIST": "0:1", "LONG": "1"}
     idle = [key for key in options if not options[key].acted_on]

@@ -184,7 +184,7 @@ def test_options_are_described_with_kafka_types_and_documentation() -> None:
     assert documentation(options["segment.bytes"]) == options["segment.bytes"].doc
 
 
-def test_of_a_secret_only_that_it_is_set() -> None:
+def test_a_secret_is_described_without_its_value() -> None:
     image = image_with((4, "", "a.password", "hunter2"))
     told = view(a_password="hunter1")
     rows = [*told.broker_rows(image), *told.cluster_rows(image)]

@@ -72,13 +72,15 @@ def test_keys_and_defaults_are_kafkas() -> None:
         ),
     ],
 )
-def test_groups_that_cannot_be(name: str, settings: dict[str, str], code: int, text: str) -> None:
+def test_invalid_group_configs_get_their_error_code_and_message(
+    name: str, settings: dict[str, str], code: int, text: str
+) -> None:
     found = group_problem(name, settings)
     assert found is not None
     assert found[:2] == (code, text)
 
 
-def test_groups_that_can_be() -> None:
+def test_valid_group_configs_are_accepted() -> None:
     assert group_problem("g", {}) is None
     assert group_problem("g", {"consumer.session.timeout.ms": "50000", "share.auto.offset.reset": "earliest"}) is None
 
@@ -100,11 +102,13 @@ def test_groups_that_can_be() -> None:
         ("m", {"match": "client_id=["}, 40, "Illegal client matching pattern: client_id=["),
     ],
 )
-def test_subscriptions_that_cannot_be(name: str, settings: dict[str, str], code: int, text: str) -> None:
+def test_invalid_metrics_subscriptions_get_their_error_code_and_message(
+    name: str, settings: dict[str, str], code: int, text: str
+) -> None:
     found = client_metrics_problem(name, settings)
     assert found is not None
     assert found[:2] == (code, text)
 
 
-def test_subscriptions_that_can_be() -> None:
+def test_a_valid_metrics_subscription_is_accepted() -> None:
     assert client_metrics_problem("m", {"match": "client_id=a.*,client_software_name = b", "metrics": "a."}) is None

@@ -35,7 +35,7 @@ def settings(image: MetadataImage) -> Mapping[str, str]:
     return by_kafka(image).config(TOPIC, "events")
 
 
-def test_settings_as_they_were_made_changed_and_removed() -> None:
+def test_shadow_configs_follow_creation_changes_and_removal() -> None:
     node = started()
     controller = node.controller
     committed(node, controller.create_topics([EVENTS]))
@@ -58,7 +58,7 @@ def test_settings_as_they_were_made_changed_and_removed() -> None:
     assert shadow_topic_configs.repair_records(controller.image) == []
 
 
-def test_the_form_that_data_directories_have() -> None:
+def test_a_stored_shadow_record_is_read_as_a_topic_config() -> None:
     image = with_topics(NewTopic("events"))
     name = f"{uuid_text(image.topics_by_name['events'].id)}.moldau.durability"
     stored = ConfigRecord(resource_type=4, resource_name="-1", name=name, value="page-cache")

@@ -107,14 +107,14 @@ def test_validate_only_creates_no_topic() -> None:
     assert node.log.end_offset == end
 
 
-def test_no_time_to_wait() -> None:
+def test_a_request_without_time_left_times_out_at_once() -> None:
     node = started()
     late = Refusal(ErrorCode.REQUEST_TIMED_OUT)
     assert node.controller.create_topics([NewTopic("a")], timeout_ms=0).value == late
     assert node.controller.delete_topics([TopicToDelete("a")], timeout_ms=-1).value == late
 
 
-def test_a_commit_that_takes_too_long() -> None:
+def test_a_slow_commit_times_the_request_out_but_still_takes_effect() -> None:
     node = started()
     short = node.controller.create_topics([NewTopic("a")], timeout_ms=100)
     long = node.controller.create_topics([NewTopic("b")], timeout_ms=10_000)

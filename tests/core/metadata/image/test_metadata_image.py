@@ -8,7 +8,7 @@ PARTITION = PartitionImage(1, 0, 0, (1,), (1,))
 TOPIC = TopicImage("orders", b"t" * 16, (PARTITION,))
 
 
-def test_partitions_by_name_and_index() -> None:
+def test_a_partition_is_looked_up_by_topic_and_index() -> None:
     image = MetadataImage(topics_by_name={"orders": TOPIC}, topics_by_id={TOPIC.id: TOPIC})
     assert image.partition("orders", 0) is PARTITION
     assert image.partition("orders", 1) is None
@@ -16,7 +16,7 @@ def test_partitions_by_name_and_index() -> None:
     assert image.partition("nothing", 0) is None
 
 
-def test_settings_of_a_resource_without_any() -> None:
+def test_a_resource_without_configs_has_an_empty_mapping() -> None:
     assert MetadataImage().config(2, "orders") == {}
 
 

@@ -40,5 +40,5 @@ def test_removal_records_drop_credentials_and_tokens() -> None:
     assert list(verbatim_records.dump(replayed(replayed(EMPTY, KEPT), removals))) == [KEPT[2]]
 
 
-def test_records_that_say_nothing_that_lasts() -> None:
+def test_no_op_and_migration_records_are_not_kept() -> None:
     assert replayed(EMPTY, [NoOpRecord(), ZkMigrationStateRecord(zk_migration_state=0)]).kept == {}

@@ -106,7 +106,7 @@ def test_unclean_elections_are_held_where_the_topic_allows_them() -> None:
     assert (partition(new).leader, partition(new).isr) == (2, (2,))
 
 
-def test_whether_a_broker_leads_something() -> None:
+def test_leads_any_is_true_only_for_a_leader() -> None:
     image = cluster([1, 2])
     assert (leader_changes.leads_any(image, 1), leader_changes.leads_any(image, 2)) == (True, False)
 

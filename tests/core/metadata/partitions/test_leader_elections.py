@@ -98,7 +98,7 @@ def test_all_partitions_are_answered_where_something_happened() -> None:
 
 
 @pytest.mark.parametrize("kind", list(ElectionType))
-def test_what_is_not_there(kind: ElectionType) -> None:
+def test_unknown_topics_and_partitions_get_their_own_errors(kind: ElectionType) -> None:
     _, told = elected(image(), kind, [("t", [0, 1]), ("nope", [3]), ("t", [])])
     assert told == [
         (

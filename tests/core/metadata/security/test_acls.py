@@ -89,7 +89,7 @@ def test_an_invalid_acl_is_rejected_without_the_others(change: dict[str, object]
         {"permission": AclPermissionType.ANY},
     ],
 )
-def test_what_stands_in_filters_only(change: dict[str, int]) -> None:
+def test_a_filter_only_value_fails_the_whole_creation(change: dict[str, int]) -> None:
     only, unnamed = READ._replace(**change), READ._replace(name="")  # type: ignore[arg-type]
     decision = acls.decide_creation(EMPTY, [WRITE, only, unnamed, READ._replace(principal="alice")], RANDOM)
     assert decision.answer == [Refusal(ErrorCode.UNKNOWN_SERVER_ERROR)] * 4
@@ -112,7 +112,7 @@ def test_nothing_is_deleted_by_what_nobody_knows(unknown: AclFilter, text: str) 
     assert len(decision.records) == 1
 
 
-def test_too_many_at_once() -> None:
+def test_too_many_acls_in_one_request_are_rejected() -> None:
     wanted = [READ._replace(name=f"t{n}") for n in range(10_001)]
     decision = acls.decide_creation(EMPTY, wanted, RANDOM)
     assert decision.records == []

@@ -44,7 +44,7 @@ def problem(entity: list[tuple[str, str | None]], **changes: float | None) -> st
     return outcome.message
 
 
-def test_set_change_and_remove() -> None:
+def test_quotas_are_set_changed_and_removed() -> None:
     image = altered(EMPTY, QuotaAlteration(ALICE, {PRODUCE: 1024.0, REQUEST: 2.5}))
     assert image.quotas == {frozenset(ALICE): {PRODUCE: 1024.0, REQUEST: 2.5}}
     image = altered(image, QuotaAlteration(ALICE, {PRODUCE: 2048.0, REQUEST: None}))
@@ -65,7 +65,7 @@ def test_one_with_a_problem_leaves_the_others_alone() -> None:
     assert replayed(EMPTY, decision.records).quotas == {frozenset({("user", None)}): {FETCH: 1.0}}
 
 
-def test_who_can_have_a_quota() -> None:
+def test_invalid_quota_entities_are_rejected() -> None:
     assert problem([], **{PRODUCE: 1.0}) == "Invalid empty client quota entity"
     assert problem([("usr", "a")], **{PRODUCE: 1.0}) == "Unhandled client quota entity type: usr"
     assert problem([("user", "")], **{PRODUCE: 1.0}) == "Empty user not supported"
@@ -77,7 +77,7 @@ def test_who_can_have_a_quota() -> None:
         assert problem([("ip", host)], **{CONNECTION: 1.0}) is None
 
 
-def test_what_a_quota_can_be() -> None:
+def test_invalid_quota_keys_and_values_are_rejected() -> None:
     assert problem(ALICE, nope=1.0) == "Invalid configuration key nope"
     assert problem([("ip", "::1")], **{PRODUCE: 1.0}) == "Invalid configuration key producer_byte_rate"
     assert problem(ALICE, **{PRODUCE: 0.0}) == "Quota producer_byte_rate must be greater than 0"
@@ -114,7 +114,7 @@ def meant(*components: tuple[str, int, str | None], strict: bool = False) -> lis
     return [at for at, entity in enumerate(ENTITIES) if found.matches(entity)]
 
 
-def test_what_a_filter_means() -> None:
+def test_a_filter_selects_entities_by_match_type_and_strictness() -> None:
     assert meant() == [0, 1, 2, 3, 4]
     assert meant(strict=True) == []
     assert meant(("user", EXACT, "alice")) == [0, 2]
@@ -147,7 +147,9 @@ def test_what_a_filter_means() -> None:
         ),
     ],
 )
-def test_filters_that_cannot_be(components: list[tuple[str, int, str | None]], code: int, words: str) -> None:
+def test_an_invalid_filter_gets_its_error_code_and_message(
+    components: list[tuple[str, int, str | None]], code: int, words: str
+) -> None:
     refused = quota_filter(components, strict=False)
     assert isinstance(refused, Refusal)
     assert (refused.code, refused.message) == (code, words)

@@ -25,14 +25,14 @@ def made(lifetime_ms: int = -1, renewers: tuple[str, ...] = (BOB,), now_ms: int 
 @pytest.mark.parametrize(
     ("asked", "longest", "first"), [(-1, 1000, 300), (0, 1000, 300), (200, 200, 200), (5000, 1000, 300)]
 )
-def test_how_long_it_lasts(asked: int, longest: int, first: int) -> None:
+def test_the_lifetime_of_a_token_is_capped_by_the_settings(asked: int, longest: int, first: int) -> None:
     image, token = made(asked, now_ms=50)
     assert (token.issue_timestamp, token.max_timestamp, token.expiration_timestamp) == (50, 50 + longest, 50 + first)
     assert (token.owner, token.requester, token.renewers) == (ALICE, CAROL, [BOB])
     assert list(delegation_tokens.tokens(image)) == [token]
 
 
-def test_tokens_that_last_as_long_as_numbers_go() -> None:
+def test_the_largest_lifetime_does_not_overflow() -> None:
     terms = DelegationTokenConfig("master", lifetime_max_ms=LONG_MAX, renewal_ms=LONG_MAX)
     decision = delegation_tokens.decide_creation(NewToken(ALICE, ALICE, [], -1), terms, 50, Random())
     assert isinstance(decision.answer, Token)
@@ -52,7 +52,7 @@ def test_a_renewer_must_be_a_user_principal() -> None:
     assert (decision.records, decision.answer) == ([], Refusal(ErrorCode.INVALID_PRINCIPAL_TYPE))
 
 
-def test_renewed_and_ended_by_who_may() -> None:
+def test_the_owner_and_renewers_can_renew_and_expire_a_token() -> None:
     image, token = made()
     secret = token_hmac("master", token.token_id)
     for who in (ALICE, BOB):

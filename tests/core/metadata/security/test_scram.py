@@ -21,7 +21,7 @@ def codes(deletions: list[ScramDeletion], upsertions: list[ScramUpsertion]) -> d
     return {name: refusal.code if refusal else 0 for name, refusal in outcomes.items()}
 
 
-def test_set_found_and_removed() -> None:
+def test_credentials_are_set_found_and_removed() -> None:
     decision = scram.decide_alteration(EMPTY, [], [upsertion(), upsertion("bob", 2, 8192)])
     assert decision.answer == {"alice": None, "bob": None}
     image = replayed(EMPTY, decision.records)

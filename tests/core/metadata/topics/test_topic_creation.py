@@ -30,7 +30,7 @@ def refusal(topic: NewTopic) -> tuple[ErrorCode, str | None]:
     return answer.code, answer.message
 
 
-def test_a_topic_with_defaults() -> None:
+def test_a_topic_is_created_with_the_default_counts() -> None:
     image, answers = created(with_brokers(), NewTopic("new"), defaults=TopicDefaults(3, 1))
     answer = answers["new"]
     assert isinstance(answer, CreatedTopic)
@@ -125,7 +125,7 @@ def test_an_assignment_is_followed() -> None:
     assert [partition.leader for partition in image.topics_by_name["m"].partitions] == [1, 2]
 
 
-def test_uneven_and_fenced_assignments() -> None:
+def test_uneven_or_wholly_fenced_assignments_are_rejected() -> None:
     image = with_brokers((1, 2))
     image = replayed(image, [FenceBrokerRecord(id=2, epoch=image.brokers[2].epoch)])
     answers = decide_creation(

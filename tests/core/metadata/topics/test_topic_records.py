@@ -29,7 +29,7 @@ def deletions(*doomed: TopicToDelete) -> dict[tuple[str | None, bytes], Refusal 
     return {(answer.name, answer.id): answer.refusal for answer in decision.answer}
 
 
-def test_by_name_and_by_id() -> None:
+def test_topics_are_deleted_by_name_and_by_id_with_their_configs() -> None:
     decision = topic_records.decide_deletion(
         IMAGE, [TopicToDelete("a"), TopicToDelete(None, IMAGE.topics_by_name["x.y"].id)]
     )
@@ -40,7 +40,7 @@ def test_by_name_and_by_id() -> None:
     assert after.similar_names == {}
 
 
-def test_unknown_names_and_ids() -> None:
+def test_unknown_names_and_ids_get_their_error_codes() -> None:
     assert deletions(TopicToDelete("b"), TopicToDelete(None, NOBODY)) == {
         ("b", bytes(16)): Refusal(
             ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "This server does not host this topic-partition."
@@ -60,7 +60,7 @@ def test_duplicates_are_answered_once_and_deleted_never() -> None:
     ]
 
 
-def test_a_name_and_its_id_in_one_request() -> None:
+def test_a_topic_given_by_both_name_and_id_is_not_deleted() -> None:
     decision = topic_records.decide_deletion(IMAGE, [TopicToDelete("a"), TopicToDelete(None, A)])
     assert decision.records == []
     text = "The provided topic name maps to an ID that was already supplied."
@@ -87,7 +87,7 @@ def test_a_change_without_a_leader_leaves_the_leader_epoch() -> None:
     assert (partition.partition_epoch, partition.recovery_state) == (1, 1)
 
 
-def test_a_change_of_everything() -> None:
+def test_a_change_record_can_update_every_field_of_a_partition() -> None:
     change = PartitionChangeRecord(
         partition_id=1,
         topic_id=A,

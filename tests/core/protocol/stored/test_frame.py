@@ -22,7 +22,7 @@ def test_a_metadata_record_has_a_frame_of_three_varints() -> None:
     assert frame.decode_metadata(memoryview(encoded)) == TOPIC
 
 
-def test_a_member_as_apache_kafka_keeps_it() -> None:
+def test_a_member_record_written_by_kafka_is_decoded() -> None:
     """Written by 4.3.1 for a KIP-848 consumer: its last field is a tagged struct that is null, in one byte."""
     value = b"\0\0\0\0\x08rdkafka\x0b/127.0.0.1\x02\x02a\x01\0\x04\x93\xe0\0\x01\0\x01\0"
     member, _ = codec.decoder(ConsumerGroupMemberMetadataValue, 0)(value, 2, len(value))  # after the int16 version

@@ -52,7 +52,7 @@ def check(subscribers: dict[str, AssignorMember], topics: dict[bytes, int], assi
 
 
 @given(mixed, mixed, counts, counts)
-def test_complete_and_balanced_whatever_came_before(
+def test_assignments_are_complete_balanced_and_stable_after_any_change(
     before: dict[str, frozenset[bytes]],
     after: dict[str, frozenset[bytes]],
     topics: dict[bytes, int],

@@ -336,7 +336,7 @@ def test_a_rebalance_ends_the_wait_for_an_assignment() -> None:
     assert waiting.error is ErrorCode.REBALANCE_IN_PROGRESS
 
 
-def test_what_a_sync_must_say() -> None:
+def test_a_sync_needs_the_right_member_generation_and_protocol() -> None:
     groups = Groups()
     leader, _follower = groups.stable(2)
     generation = groups.generation()

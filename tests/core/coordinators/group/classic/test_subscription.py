@@ -26,7 +26,7 @@ def topics_of(*subscriptions: bytes, kind: str = "consumer") -> frozenset[str] |
     return subscribed_topics(groups.shard().groups[GROUP])
 
 
-def test_the_topics_of_all_members_in_any_version() -> None:
+def test_subscribed_topics_are_collected_from_members_of_any_version() -> None:
     assert topics_of(metadata(0, "a", "b"), metadata(3, "b", "c")) == frozenset("abc")
 
 
@@ -50,7 +50,7 @@ def test_what_counts_is_the_last_generation() -> None:
     assert subscribed_topics(group) == {"b", "c"}
 
 
-def test_before_and_after_all_generations() -> None:
+def test_topics_are_unknown_before_the_first_generation_and_empty_after_the_last() -> None:
     groups = Groups(initial_rebalance_delay_ms=3000)
     member, _ = groups.enter(protocols=(("range", metadata(0, "a")),))
     group = groups.shard().groups[GROUP]

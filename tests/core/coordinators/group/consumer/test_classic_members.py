@@ -45,7 +45,7 @@ def test_new_partitions_bring_classic_members_back() -> None:
     assert len(old.partitions) == 6
 
 
-def test_requests_of_no_classic_member_or_none_of_this_generation() -> None:
+def test_a_classic_heartbeat_needs_a_classic_member_and_its_generation() -> None:
     consumers = Consumers()
     Member(consumers, "new").beat()
     old = ClassicConsumer(consumers)

@@ -15,7 +15,7 @@ T, U = (IMAGE.topics_by_name[name].id for name in "tu")
 
 
 @pytest.mark.parametrize("version", range(4))
-def test_an_assignment_there_and_back(version: int) -> None:
+def test_an_assignment_round_trips_in_each_version(version: int) -> None:
     given = {U: frozenset({0}), T: frozenset({1, 0}), b"x" * 16: frozenset({0})}
     said = consumer_protocol.write_assignment(given, IMAGE, version)
     assert consumer_protocol.version_of(said) == version
@@ -24,7 +24,7 @@ def test_an_assignment_there_and_back(version: int) -> None:
     assert consumer_protocol.assigned_of(assignment, IMAGE) == {T: {0, 1}, U: {0}}
 
 
-def test_what_clients_say_they_own() -> None:
+def test_owned_partitions_of_unknown_topics_are_ignored() -> None:
     said = b"\0\1\0\0\0\1\0\1t\xff\xff\xff\xff\0\0\0\2\0\1t\0\0\0\1\0\0\0\1\0\4gone\0\0\0\1\0\0\0\0"
     subscription = consumer_protocol.read(ConsumerProtocolSubscription, said)
     assert subscription.topics == ["t"]
@@ -37,6 +37,6 @@ def test_newer_versions_begin_like_ours() -> None:
 
 
 @pytest.mark.parametrize("said", [b"", b"\0", b"\xff\xff", b"\0\0\0\0\0\1"])
-def test_what_cannot_be_read(said: bytes) -> None:
+def test_a_malformed_subscription_raises_corrupt_data(said: bytes) -> None:
     with pytest.raises(CorruptData):
         consumer_protocol.read(ConsumerProtocolSubscription, said)

@@ -126,7 +126,7 @@ def test_an_assignment_is_told_when_it_is_committed() -> None:
     assert first.answer == again.answer
 
 
-def test_settings_of_a_group_of_its_own() -> None:
+def test_group_configs_override_the_session_and_heartbeat_times() -> None:
     consumers = Consumers()
     own = {(32, "g"): {"consumer.session.timeout.ms": "50000", "consumer.heartbeat.interval.ms": "7000"}}
     consumers.learn(replace(consumers.image, configs=own))

@@ -13,7 +13,7 @@ from moldau.core.coordinators.group.consumer.member import (
 T, U = b"t" * 16, b"u" * 16
 
 
-def test_comparing_what_is_held() -> None:
+def test_held_partitions_are_compared_by_containment_and_overlap() -> None:
     held = {T: {0: 1, 1: 2}}
     assert only_partitions(held) == {T: {0, 1}}
     assert holds(held, {})

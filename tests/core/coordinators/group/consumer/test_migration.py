@@ -110,7 +110,7 @@ def test_an_instance_goes_over_with_what_it_has() -> None:
         ("bidirectional", "consumer", "the embedded consumer protocol is malformed"),
     ],
 )
-def test_groups_that_stay_classic(policy: str, kind: str, why: str) -> None:
+def test_a_classic_group_that_cannot_be_upgraded_rejects_the_new_member(policy: str, kind: str, why: str) -> None:
     consumers = Consumers(consumer_migration_policy=policy)
     consumers.enter(kind=kind)
     answer = Member(consumers, "new").beat()

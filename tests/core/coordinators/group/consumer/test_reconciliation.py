@@ -13,7 +13,7 @@ def nobody_has(_topic_id: bytes, _partition: int) -> bool:
     return True
 
 
-def test_gives_up_then_takes() -> None:
+def test_a_member_revokes_partitions_before_it_gets_new_ones() -> None:
     standing = CurrentAssignment(epoch=3, assigned={T: {0: 2, 1: 3}})
     goal = MemberTarget(5, {T: frozenset({1}), U: frozenset({0})}, BOTH)
     asked = reconcile(standing, goal, {T: frozenset({0, 1})}, nobody_has, changed=False)
@@ -27,7 +27,7 @@ def test_gives_up_then_takes() -> None:
     assert is_reconciled(there, 5)
 
 
-def test_waits_for_what_others_have() -> None:
+def test_a_member_waits_until_others_release_its_partitions() -> None:
     goal = MemberTarget(2, {T: frozenset({0, 1})}, BOTH)
     standing = reconcile(CurrentAssignment(), goal, {}, lambda _topic, partition: partition == 0, changed=False)
     assert (standing.state, standing.epoch) == (MemberState.UNRELEASED_PARTITIONS, 2)

@@ -24,14 +24,14 @@ SHORT_STEPS = 40
 
 
 @pytest.mark.parametrize("first", SEEDS.pieces())
-def test_what_must_hold_holds(first: int) -> None:
+def test_group_invariants_hold_on_random_schedules(first: int) -> None:
     SEEDS.run(first, simulate)
 
 
 @pytest.mark.timeout(3600)
 @pytest.mark.usefixtures("quiet")
 @pytest.mark.parametrize("first", SHORT_SEEDS.pieces())
-def test_what_must_hold_holds_from_the_beginning(first: int, result: Result) -> None:
+def test_group_invariants_hold_on_many_short_schedules(first: int, result: Result) -> None:
     SHORT_SEEDS.run(first, lambda seed: simulate(seed, SHORT_STEPS, briefly=True), result)
 
 

@@ -56,7 +56,7 @@ def test_patterns_that_trap_others_cost_nothing(monkeypatch: pytest.MonkeyPatch)
         assert not Dfa(parse(pattern)).matches("a" * 249 + "-")
 
 
-def test_groups_as_deep_as_they_may_be() -> None:
+def test_groups_nested_to_the_depth_limit_still_match() -> None:
     table = Dfa(parse("(b" * DEPTH_MAX + "x" + "a|c)*" * DEPTH_MAX))
     assert all(map(table.matches, ["", "c", "bca", "b" * DEPTH_MAX + "x" + "a" * DEPTH_MAX]))
     assert not table.matches("bc")

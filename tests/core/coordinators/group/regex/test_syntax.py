@@ -72,7 +72,7 @@ NONE = r"[ ( ) a** * a|+ a{2}{3} a{1001} a{3,2} [b-a] [[:no:]] \1 \Z \p{Nope} \ 
 
 
 @pytest.mark.parametrize("pattern", NONE.split())
-def test_what_is_no_pattern(pattern: str) -> None:
+def test_an_invalid_pattern_is_rejected(pattern: str) -> None:
     with pytest.raises(BadPattern):
         parse(pattern)
 
