@@ -152,7 +152,7 @@ if command -v cc >/dev/null 2>&1 && ! fresh .generators "$key"; then
 fi
 
 if command -v mvn >/dev/null 2>&1 && command -v java >/dev/null 2>&1; then
-    key=$(hash_of tests/support/peer.pom.xml)
+    key=$(hash_of tests/support/peer.pom.xml tests/support/peer.py)
     if ! fresh .peer "$key" || [ -n "$("$venv/bin/python" -m tests.support.peer missing)" ]; then
         say "Apache Kafka, the peer, into the user's cache"
         "$venv/bin/python" -m tests.support.peer fetch && stamp .peer "$key" || say "Apache Kafka could not be fetched: what needs it will be skipped"

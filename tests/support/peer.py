@@ -6,11 +6,13 @@ and the tests that need them are skipped with that word.
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import subprocess
 import sys
 import tempfile
+import zlib
 from pathlib import Path
 
 from moldau.core.base.ids import random_uuid, uuid_text
@@ -24,9 +26,26 @@ SOURCES = Path(__file__).with_name("java")
 # The default of Kafka's own start script: what is measured runs with it.
 SERVER_JVM = ("-Xms1G", "-Xmx1G", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:+ExplicitGCInvokesConcurrent")
 # What only has to answer right gets by with a third of the CPU: little compiling, and classes from an archive.
-QUICK_JVM = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
+QUICK_JVM = (
+    *("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"),
+    *("-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"),
+)
 SAME_NAMES = "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL"
 TOOL_JVM = ("-Xmx256M", *QUICK_JVM)
+
+# The archives hold the classes that these commands load, in the tools and in the broker.
+_TRAINING = """
+kafka.tools.StorageTool format -t {cluster_id} -c server.properties --ignore-formatted
+{tools}.TopicCommand {broker} --create --topic t
+kafka.admin.ConfigCommand {broker} --entity-type topics --entity-name t --alter --add-config retention.ms=600000
+kafka.admin.ConfigCommand {broker} --entity-type topics --describe
+{tools}.ProducerPerformance {broker} --topic t --num-records 5 --throughput -1 --record-size 9 --transactional-id t
+{tools}.consumer.ConsoleConsumer {broker} --topic t --group g --from-beginning --max-messages 5
+{tools}.consumer.group.ConsumerGroupCommand {broker} --describe --group g
+{tools}.GetOffsetShell {broker} --topic t
+{tools}.reassign.ReassignPartitionsCommand {broker} --list
+{tools}.DumpLogSegments --print-data-log --files data/t-0/00000000000000000000.log
+"""
 
 
 def home() -> Path:
@@ -64,20 +83,26 @@ def fetch() -> None:
 
 def archive(kind: str) -> Path:
     """Classes of a "broker" or a "tool" as the JVM keeps them (class data sharing): it starts in half the time."""
-    return home() / f"{kind}.jsa"
+    return home() / f"{kind}-{zlib.crc32(_TRAINING.encode()):08x}.jsa"
 
 
 def _archive_classes() -> None:
-    """One start of a broker, with one question to it, shows which classes are used."""
-    with tempfile.TemporaryDirectory() as directory:
-        broker = ApacheKafka(Path(directory))
-        broker.jvm = (*QUICK_JVM, f"-XX:ArchiveClassesAtExit={archive('broker')}", "-Xlog:disable")
-        jvm = (*TOOL_JVM, f"-XX:ArchiveClassesAtExit={archive('tool')}", "-Xlog:disable")
+    """One start of a broker and one run of the common tools show which classes are used, also by Java's compiler."""
+    with tempfile.TemporaryDirectory(dir=home()) as directory:
+        broker = ApacheKafka(Path(directory), {"offsets.topic.num.partitions": "1"})
+        broker.jvm = (*QUICK_JVM, f"-XX:ArchiveClassesAtExit={directory}/broker", "-Xlog:disable")
+        jvm = (*TOOL_JVM, f"-XX:ArchiveClassesAtExit={directory}/tool", "-Xlog:disable")
+        commands = _TRAINING.strip().format(
+            tools="org.apache.kafka.tools",
+            broker=f"--bootstrap-server {broker.bootstrap}",
+            cluster_id=broker.cluster_id,
+        )
+        steps = [{"arguments": command.split(), "until": ""} for command in commands.splitlines()]
         with broker:
-            topics = java(
-                "org.apache.kafka.tools.TopicCommand", "--bootstrap-server", broker.bootstrap, "--list", jvm=jvm
-            )
-            subprocess.run(topics, check=True, capture_output=True)
+            tools = java(str(SOURCES / "Tools.java"), jvm=jvm)
+            subprocess.run(tools, input=json.dumps(steps).encode(), cwd=directory, check=True, capture_output=True)
+        for kind in ("broker", "tool"):
+            Path(directory, kind).rename(archive(kind))
 
 
 def _archived(kind: str) -> tuple[str, ...]:
