@@ -18,7 +18,7 @@ from tests.support.deploy.deploy_files import DEPLOY, ROOT, command, dockerfile,
 WORDS = {"ARG", "COPY", "ENTRYPOINT", "ENV", "EXPOSE", "FROM", "HEALTHCHECK", "LABEL", "RUN", "STOPSIGNAL", "USER"}
 
 
-def test_the_dockerfile_is_one() -> None:
+def test_the_dockerfile_has_valid_instructions_and_pinned_base_images() -> None:
     every = dockerfile()
     assert {each.word for each in every} <= WORDS | {"VOLUME", "WORKDIR"}
     assert all(":" in each.rest for each in every if each.word == "FROM"), "a base image without a version"

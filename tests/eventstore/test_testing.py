@@ -68,7 +68,7 @@ def test_a_projection_scenario_checks_rows_in_any_order() -> None:
     scenario.then_rows(TABLE, {"balance": 0}, {"balance": 5})
 
 
-def test_a_projection_that_forgets() -> None:
+def test_a_forgotten_event_in_a_scenario_forgets_its_subject() -> None:
     @dataclass
     class Named:
         name: Annotated[str, Personal(mask="?")]

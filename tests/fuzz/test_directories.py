@@ -123,7 +123,7 @@ def test_the_check_sees_an_untouched_directory() -> None:
 
 
 @pytest.mark.parametrize("name", ["meta.properties", "bootstrap.checkpoint", "recovery-point-offset-checkpoint"])
-def test_noise_in_a_named_file(name: str) -> None:
+def test_noise_in_a_metadata_file_is_served_or_rejected_without_a_crash(name: str) -> None:
     files = filled()
     files._names[f"/d/{name}"].content = bytearray(b"\xfe noise \0\0")
     assert start_and_read(files) in ("served", "refused")

@@ -30,10 +30,10 @@ SELECTION = [
 OF_THE_REAL_CLUSTER = [
     f"{PROTOCOL}admin_clients.py::test_confluent_elects_and_describes_the_cluster",
     f"{PROTOCOL}admin_clients.py::test_kafka_python_describes_the_quorum",
-    f"{COMMANDS}java_admin.py::test_the_cluster_and_its_quorum",
+    f"{COMMANDS}java_admin.py::test_the_java_tools_describe_the_cluster_and_its_quorum",
     f"{COMMANDS}java_admin.py::test_features_are_described_and_stay",
-    f"{COMMANDS}config_tools.py::test_alterable_broker_settings_in_kafka_python",
-    f"{COMMANDS}config_tools.py::test_kafkas_own_tool_on_brokers_and_groups",
+    f"{COMMANDS}config_tools.py::test_kafka_python_lists_the_dynamic_broker_configs",
+    f"{COMMANDS}config_tools.py::test_kafka_configs_alters_brokers_and_groups",
 ]
 # These send their own requests to node 1, and expect it to be every leader and coordinator.
 FOR_ONE_NODE = [

@@ -38,6 +38,6 @@ def test_the_older_version_has_no_directories() -> None:
         b'{"data_version":2}',
     ],
 )
-def test_anything_else_is_corrupt(content: bytes) -> None:
+def test_a_malformed_state_file_raises_corrupt_data(content: bytes) -> None:
     with pytest.raises(CorruptData):
         decode(content)

@@ -91,7 +91,7 @@ def test_a_voter_that_knows_no_pre_votes_is_asked_for_a_vote() -> None:
     assert (raft.role, raft.epoch) == (RaftRole.CANDIDATE, 1)
 
 
-def test_one_vote_an_epoch() -> None:
+def test_a_replica_votes_for_one_candidate_per_epoch() -> None:
     raft = replica()
     raft.take()
     assert raft.vote(KEYS[2], 4, LogEnd(0, 0), 0, pre_vote=False)

@@ -209,7 +209,9 @@ def test_who_does_not_lead_names_the_leader() -> None:
     ("id", "position", "code"),
     [((7, 7), 0, ErrorCode.SNAPSHOT_NOT_FOUND), (None, 1 << 30, ErrorCode.POSITION_OUT_OF_RANGE), (None, 3, 0)],
 )
-def test_pieces_of_the_newest_snapshot(id: tuple[int, int] | None, position: int, code: int) -> None:
+def test_only_valid_ranges_of_the_newest_snapshot_are_served(
+    id: tuple[int, int] | None, position: int, code: int
+) -> None:
     world = cluster()
     leader = leader_of(world)
     for number in range(60):

@@ -23,7 +23,7 @@ def taker(files: MemoryFiles, deferred: Deferred, taken: list[SnapshotId]) -> Sn
     return SnapshotGenerator(SnapshotStore(files, "/d"), host, 100, taken.append)
 
 
-def test_one_is_due_after_enough_bytes_and_not_while_another_is_written() -> None:
+def test_a_snapshot_is_due_after_enough_bytes_unless_one_is_being_written() -> None:
     files, deferred, taken = MemoryFiles(), Deferred(), list[SnapshotId]()
     snapshots = taker(files, deferred, taken)
     snapshots.appended_bytes = 99
@@ -38,7 +38,7 @@ def test_one_is_due_after_enough_bytes_and_not_while_another_is_written() -> Non
     assert snapshots.due
 
 
-def test_one_is_due_when_a_start_replayed_much_more_than_the_last_one_holds(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_snapshot_is_due_after_a_long_replay(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshot_generator, "REPLAY_BYTES", 10)
     snapshots = taker(MemoryFiles(), Deferred(), [])
     snapshots.appended_bytes = 50
@@ -48,7 +48,7 @@ def test_one_is_due_when_a_start_replayed_much_more_than_the_last_one_holds(monk
     assert snapshots.due
 
 
-def test_one_that_cannot_be_written_is_not_taken(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_snapshot_that_cannot_be_written_is_logged_and_not_used(caplog: pytest.LogCaptureFixture) -> None:
     files, deferred, taken = MemoryFiles(), Deferred(), list[SnapshotId]()
     snapshots = taker(files, deferred, taken)
     files.capacity = 0

@@ -101,7 +101,7 @@ def test_a_change_that_could_not_be_written_is_refused() -> None:
     assert leader_of(world).quorum.voters.ids == (1, 2)
 
 
-def test_one_change_at_a_time() -> None:
+def test_a_voter_change_is_rejected_while_another_is_pending() -> None:
     world = cluster(4, logged=1)
     world.change_voters(world.nodes[2])
     code, message = changed(world, 3)

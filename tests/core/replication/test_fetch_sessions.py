@@ -201,7 +201,7 @@ def victim(kept: list[Kept], size: int, now_ms: int) -> int | None:
 
 @settings(max_examples=150, deadline=None)
 @given(st.lists(st.tuples(st.sampled_from("cccuur"), st.integers(0, 4), st.integers(0, 70_000)), max_size=40))
-def test_who_has_to_go(steps: list[tuple[str, int, int]]) -> None:
+def test_sessions_are_evicted_as_in_a_model(steps: list[tuple[str, int, int]]) -> None:
     slots = 3
     sessions, kept, now_ms = FetchSessionCache(slots, 1 << 20, numbered()), dict[int, Kept](), 0
     for what, number, later_ms in steps:
@@ -255,7 +255,7 @@ def test_ids_are_positive_and_taken_once() -> None:
     assert [session.id for session in (made(sessions, 1, 0), made(sessions, 1, 0)) if session] == [EPOCH_MAX, 7]
 
 
-def test_no_slot_no_session() -> None:
+def test_a_cache_without_slots_creates_no_session() -> None:
     assert made(FetchSessionCache(0, 1 << 20, numbered()), 5, 0) is None
 
 

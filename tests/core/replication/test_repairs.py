@@ -133,7 +133,7 @@ def test_a_corrupt_replica_is_copied_again(cluster: Cluster, leads: bool, crashe
 
 
 @pytest.mark.parametrize("segment", [0, 2, -1, None])
-def test_a_replica_that_starts_without_a_segment(cluster: Cluster, segment: int | None) -> None:
+def test_a_replica_that_starts_without_a_segment_is_repaired(cluster: Cluster, segment: int | None) -> None:
     id = cluster.state.leader
     cluster.stop(id)
     cluster.remove(id, segment)

@@ -120,7 +120,7 @@ def test_a_new_topic_is_hosted_by_name_and_by_id(node: Node) -> None:
 
 
 @pytest.mark.parametrize(("topic", "index"), [("orders", 3), ("orders", -1), ("absent", 0)])
-def test_what_is_not_hosted(node: Node, topic: str, index: int) -> None:
+def test_unknown_topics_and_partitions_are_not_hosted(node: Node, topic: str, index: int) -> None:
     node.apply(with_topics(NewTopic("orders", 3)))
     assert node.replicas.get(topic, index) is None
 
@@ -313,7 +313,7 @@ def test_a_brokers_setting_reaches_every_log(node: Node) -> None:
     assert {partition.log.config.max_message_bytes for partition in node.replicas.all()} == {5}
 
 
-def test_which_logs_belong_here(node: Node) -> None:
+def test_a_log_belongs_here_only_with_a_current_topic_id_and_partition(node: Node) -> None:
     """Others are strays: their topic is gone, or was made again, or never had so many partitions."""
     image = with_topics(NewTopic("orders", 2))
     node.apply(image)

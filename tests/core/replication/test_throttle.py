@@ -17,7 +17,9 @@ from moldau.core.replication.throttle import ReplicationThrottle, is_throttled, 
         (("0:1", "1:2"), 1, 1, False),
     ],
 )
-def test_which_replicas_are_throttled(listed: tuple[str, ...], index: int, broker: int, throttled: bool) -> None:
+def test_the_replica_list_decides_what_is_throttled(
+    listed: tuple[str, ...], index: int, broker: int, throttled: bool
+) -> None:
     assert is_throttled(listed, index, broker) is throttled
 
 
@@ -36,7 +38,7 @@ def test_what_was_copied_is_waited_for() -> None:
 
 
 @pytest.mark.parametrize(("text", "rate"), [(None, LONG_MAX), ("5000", 5000), ("fast", LONG_MAX), ("-1", LONG_MAX)])
-def test_rates_of_the_metadata(text: str | None, rate: int) -> None:
+def test_a_missing_or_invalid_rate_means_no_limit(text: str | None, rate: int) -> None:
     assert parse_rate(text) == rate
 
 

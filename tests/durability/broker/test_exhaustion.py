@@ -134,7 +134,7 @@ def test_a_flood_of_connections_leaves_descriptors_to_those_who_work(tmp_path: P
         assert clean_log(broker), broker.log_tail()
 
 
-def test_more_partitions_than_descriptors(tmp_path: Path, result: Result) -> None:
+def test_running_out_of_descriptors_loses_no_acknowledged_record(tmp_path: Path, result: Result) -> None:
     """Partitions that find no descriptor are refused, the others go on, and nothing that was acknowledged is lost."""
     broker = Limited(tmp_path)
     partitions = 2 * broker.descriptors
@@ -161,7 +161,7 @@ def test_more_partitions_than_descriptors(tmp_path: Path, result: Result) -> Non
 # -- connections
 
 
-def test_a_crowd_that_comes_back_at_once(tmp_path: Path, result: Result) -> None:
+def test_many_clients_that_reconnect_at_once_are_served_in_time(tmp_path: Path, result: Result) -> None:
     """Each asks what a client asks first: versions, then the metadata of its topics."""
     count = 2000
     with MoldauBroker(tmp_path) as broker:

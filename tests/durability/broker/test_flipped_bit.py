@@ -48,7 +48,7 @@ def read(bootstrap: str, topic: str, start: int) -> tuple[list[bytes], str]:
 
 
 @pytest.mark.parametrize("where", ["records", "offset"])
-def test_a_flipped_bit_in_a_closed_segment(tmp_path: Path, where: str) -> None:
+def test_a_flipped_bit_in_a_closed_segment_is_reported_and_not_served(tmp_path: Path, where: str) -> None:
     """In the middle of a batch's records, or in its offset, which no checksum covers."""
     with MoldauBroker(tmp_path) as broker:
         make_topic(broker.bootstrap, "t", configs={"segment.bytes": "1048576"})

@@ -80,7 +80,9 @@ def first_acknowledgement_s(broker: BrokerProcess, client: Path) -> float:
 
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("records", [pytest.param(1, marks=pytest.mark.prove), 500], ids=["one record", "many records"])
-def test_the_first_acknowledgement_after_kill_9(records: int, tmp_path: Path, result: Result) -> None:
+def test_the_first_acknowledgement_after_a_kill_comes_within_the_limit(
+    records: int, tmp_path: Path, result: Result
+) -> None:
     requirements.need("cc")
     client = program("produce_load")
     with chosen(tmp_path) as broker:

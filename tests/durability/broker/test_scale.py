@@ -33,7 +33,7 @@ def descriptors_of(broker: MoldauBroker) -> int:
     return len(os.listdir(f"/proc/{broker.pid}/fd"))
 
 
-def test_many_partitions_with_a_sparse_load(tmp_path: Path, result: Result) -> None:
+def test_many_sparsely_used_partitions_take_little_memory_each(tmp_path: Path, result: Result) -> None:
     partitions = amount("partitions", test=3000, prove=10_000)
     used = max(50, partitions // 50)
     dice = random.Random(1)
@@ -91,7 +91,7 @@ def test_a_broker_with_a_long_topic_stays_within_its_memory_bound(tmp_path: Path
         assert memory < 256 * MIB
 
 
-def test_a_soak_under_mixed_load(tmp_path: Path, result: Result) -> None:
+def test_memory_does_not_grow_under_a_long_mixed_load(tmp_path: Path, result: Result) -> None:
     """Memory and the slowest answers of the last third are those of the first: nothing grows."""
     seconds = amount("soak_seconds", test=6, prove=1800)
     configs = {"offsets.topic.num.partitions": "4", "log.retention.check.interval.ms": "1000"}

@@ -88,7 +88,7 @@ def test_nodes_log_in_to_each_other(tmp_path: Path) -> None:
         wait_until("all replicas are in sync", in_sync)
 
 
-def test_brokers_side_by_side_on_one_machine(tmp_path: Path) -> None:
+def test_brokers_side_by_side_on_one_machine_serve_one_cluster(tmp_path: Path) -> None:
     node = SideBySide(tmp_path, brokers=2)
     with node:
         admin = AdminClient({"bootstrap.servers": node.bootstrap})

@@ -50,7 +50,9 @@ def test_events_are_stored_by_their_tag() -> None:
         ([Deposited], {"deposited": dict}, "its own tag"),
     ],
 )
-def test_types_that_cannot_be(events: list[Any], upcast: dict[str, Any], problem: str) -> None:
+def test_invalid_event_types_and_upcasters_are_rejected(
+    events: list[Any], upcast: dict[str, Any], problem: str
+) -> None:
     with pytest.raises((TypeError, ValueError), match=problem):
         EventCodec(events, upcast)
 

@@ -189,7 +189,7 @@ def test_upcasting_and_skipping_work_by_stored_name() -> None:
         ({"": Closed}, "stored name"),
     ],
 )
-def test_names_that_cannot_be(events: Any, problem: str) -> None:
+def test_invalid_stored_names_are_rejected(events: Any, problem: str) -> None:
     with pytest.raises((TypeError, ValueError), match=problem):
         EventCodec(events, {})
 

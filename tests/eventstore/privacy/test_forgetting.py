@@ -285,7 +285,7 @@ def test_databases_that_cannot_work_are_rejected(run: Run, tmp_path: Path) -> No
 
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
-def test_on_postgresql_also_after_a_fork(postgresql: PostgreSQL) -> None:
+def test_forgetting_works_on_postgresql_also_after_a_fork(postgresql: PostgreSQL) -> None:
     url, log, clock = postgresql.emptied(), MemoryLog(), Clock()
 
     async def main() -> None:

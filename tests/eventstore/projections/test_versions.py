@@ -242,7 +242,7 @@ def test_a_foreign_key_from_outside_stops_the_switch(engine: Engine) -> None:
     run(case)
 
 
-def test_a_view_of_a_release_without_versions(tmp_path: Path) -> None:
+def test_a_view_from_a_release_without_versions_is_upgraded(tmp_path: Path) -> None:
     engine = create_engine(f"sqlite:///{tmp_path}/view.db")
 
     async def case(store: Store) -> None:

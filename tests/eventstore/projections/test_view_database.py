@@ -33,7 +33,7 @@ def test_tables_of_others_are_left_alone(tmp_path: Path) -> None:
     engine.dispose()
 
 
-def test_a_topic_that_was_made_again(tmp_path: Path) -> None:
+def test_a_view_of_a_recreated_topic_must_be_rebuilt(tmp_path: Path) -> None:
     view = balances_view(f"sqlite:///{tmp_path}/view.db")
     assert view.open("one", 2, rebuild=False) == Position((0, 0))
     view.advance(Position((0, 0)), Position((3, 4)), [])
@@ -44,7 +44,7 @@ def test_a_topic_that_was_made_again(tmp_path: Path) -> None:
     view.close()
 
 
-def test_a_crash_while_tables_are_made_anew(tmp_path: Path) -> None:
+def test_a_rebuild_that_crashed_while_recreating_tables_starts_empty(tmp_path: Path) -> None:
     view = balances_view(f"sqlite:///{tmp_path}/view.db")
     view.open("one", 1, rebuild=False)
     with view.database.engine.begin() as database:
@@ -74,12 +74,12 @@ def test_who_is_late_changes_nothing(tmp_path: Path) -> None:
         ("mysql://x/y", r"driver is not installed \(no module named MySQLdb\): install the package"),
     ],
 )
-def test_addresses_that_cannot_be(address: str, words: str) -> None:
+def test_an_invalid_url_or_a_missing_driver_is_explained(address: str, words: str) -> None:
     with pytest.raises(StoreError, match=words):
         balances_view(address)
 
 
-def test_a_database_that_is_away(tmp_path: Path) -> None:
+def test_opening_fails_while_the_database_is_away_and_works_later(tmp_path: Path) -> None:
     view = balances_view(f"sqlite:///{tmp_path}/later/view.db")
     with pytest.raises(DatabaseUnavailable, match="cannot be reached: unable to open"):
         view.open("one", 1, rebuild=False)

@@ -37,7 +37,7 @@ class Named(str):
 
 
 @pytest.mark.parametrize("value", [1, "a", None, (1, "b"), frozenset({2}), datetime(2026, 1, 1), Pair(1, 2.5)])
-def test_what_nobody_can_change(value: Any) -> None:
+def test_immutable_values_are_cacheable(value: Any) -> None:
     for each in (value, Frozen(value), Held(value), Held(Frozen((value, value)))):
         assert is_cacheable(each)
 
@@ -45,7 +45,7 @@ def test_what_nobody_can_change(value: Any) -> None:
 @pytest.mark.parametrize(
     "value", [[], {}, {1}, bytearray(), Loose(1), object(), Named("a"), "long" * 50_000, (1,) * 5000]
 )
-def test_what_somebody_could_change_and_what_is_large(value: Any) -> None:
+def test_mutable_and_large_values_are_not_cacheable(value: Any) -> None:
     for each in (value, Frozen(value), Held(value), (1, value)):
         assert not is_cacheable(each)
 

@@ -19,7 +19,7 @@ from tests.support.wire.topic_admin import admin_client, make_topic
 pytestmark = [pytest.mark.peer, pytest.mark.slow]
 
 
-def test_it_is_told_by_the_supervisor_or_by_the_next_process(tmp_path: Path) -> None:
+def test_a_crashed_broker_is_fenced_by_its_supervisor_or_its_next_process(tmp_path: Path) -> None:
     """Its sessions outlast the test. Broker 2 is supervised; broker 3 is started again by hand, and only follows."""
     requirements.need_peer()
     kafka = ApacheKafka(tmp_path / "kafka", {"broker.session.timeout.ms": "3600000"})

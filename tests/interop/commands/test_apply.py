@@ -32,7 +32,7 @@ spec:
 """
 
 
-def test_from_nothing_and_back(moldau: Shell, tmp_path: Path) -> None:
+def test_apply_creates_resources_and_prune_removes_them(moldau: Shell, tmp_path: Path) -> None:
     name = f"apply-{uuid.uuid4().hex[:8]}"
     file = tmp_path / "resources.yaml"
     file.write_text(RESOURCES.replace("NAME", name))

@@ -68,7 +68,7 @@ def topic(moldau: Shell, cluster: BrokerProcess) -> str:
     return name
 
 
-def test_topics_from_birth_to_death(moldau: Shell, cluster: BrokerProcess) -> None:
+def test_a_topic_is_created_listed_and_deleted(moldau: Shell, cluster: BrokerProcess) -> None:
     name = f"cli-{uuid.uuid4().hex[:10]}"
     (made,) = moldau.json("topic", "create", name, "-p", "2", "-X", "retention.ms=3600000")
     assert (made["name"], made["partitions"], made["replication_factor"]) == (name, 2, 1)
@@ -154,9 +154,7 @@ def test_markers_of_transactions_are_no_records(moldau: Shell, cluster: BrokerPr
     assert group["lag"] == 0
 
 
-def test_a_group_of_the_consumer_protocol_from_its_members_to_its_end(
-    moldau: Shell, topic: str, cluster: BrokerProcess
-) -> None:
+def test_a_consumer_protocol_group_is_described_and_deleted(moldau: Shell, topic: str, cluster: BrokerProcess) -> None:
     group = f"g-{topic}"
     moldau("produce", topic, "-p", "0", stdin=b"1\n2\n3\n")
     settings = {"bootstrap.servers": cluster.bootstrap, "group.id": group, "group.protocol": "consumer"}
@@ -185,7 +183,7 @@ def test_a_group_of_the_consumer_protocol_from_its_members_to_its_end(
     assert moldau.code == 3
 
 
-def test_what_is_not_there(moldau: Shell) -> None:
+def test_a_missing_topic_or_group_exits_with_not_found(moldau: Shell) -> None:
     for arguments in (["topic", "describe", "nope"], ["consume", "nope", "--exit"], ["group", "describe", "nope"]):
         moldau.any(*arguments)
         assert (moldau.code, "Traceback" in moldau.err) == (3, False)
@@ -198,7 +196,7 @@ def test_nobody_there_is_said_at_once() -> None:
         assert (shell.code, "Connection refused" in shell.err) == (5, True)
 
 
-def test_settings_of_the_client_that_cannot_be(moldau: Shell, tmp_path: Path) -> None:
+def test_invalid_client_settings_are_usage_errors(moldau: Shell, tmp_path: Path) -> None:
     moldau.any("topic", "list", "-X", "no.such.setting=1")
     assert (moldau.code, "no.such.setting" in moldau.err) == (2, True)
     (tmp_path / "client.properties").write_text("ssl.truststore.location=/x.jks\n")

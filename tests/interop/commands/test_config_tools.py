@@ -97,7 +97,7 @@ def test_kafka_python_alters_and_describes_configs(broker: BrokerProcess, new_to
         admin.close()
 
 
-def test_alterable_broker_settings_in_kafka_python(broker: BrokerProcess) -> None:
+def test_kafka_python_lists_the_dynamic_broker_configs(broker: BrokerProcess) -> None:
     admin = kafka.admin.KafkaAdminClient(bootstrap_servers=broker.bootstrap)
     try:
         node = kafka.admin.ConfigResource(kafka.admin.ConfigResourceType.BROKER, "1")
@@ -108,7 +108,7 @@ def test_alterable_broker_settings_in_kafka_python(broker: BrokerProcess) -> Non
 
 @pytest.mark.peer
 @pytest.mark.usefixtures("configs_tool")
-def test_kafkas_own_tool_on_a_topic(broker: BrokerProcess, new_topic: NewTopic) -> None:
+def test_kafka_configs_alters_a_topic(broker: BrokerProcess, new_topic: NewTopic) -> None:
     topic = new_topic()
     entity = ("--entity-type", "topics", "--entity-name", topic)
     added = tool(broker, *entity, "--alter", "--add-config", "retention.ms=12,cleanup.policy=[delete,compact]")
@@ -121,7 +121,7 @@ def test_kafkas_own_tool_on_a_topic(broker: BrokerProcess, new_topic: NewTopic) 
 
 @pytest.mark.peer
 @pytest.mark.usefixtures("configs_tool")
-def test_kafkas_own_tool_on_brokers_and_groups(broker: BrokerProcess) -> None:
+def test_kafka_configs_alters_brokers_and_groups(broker: BrokerProcess) -> None:
     everything = settings(tool(broker, "--entity-type", "brokers", "--entity-name", "1", "--describe", "--all"))
     assert everything["log.segment.bytes"] == "1073741824"
     default = ("--entity-type", "brokers", "--entity-default")

@@ -16,7 +16,9 @@ from tests.support.clients.group_members import wait_until
 pytestmark = pytest.mark.interop
 
 
-def test_a_broker_that_is_well(broker: BrokerProcess, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_healthy_broker_passes_and_the_test_topic_is_removed(
+    broker: BrokerProcess, capsys: pytest.CaptureFixture[str]
+) -> None:
     command = ["doctor", "-b", broker.bootstrap, "--cluster-only", "--write", "--output", "json"]
     assert run(command) == Exit.OK, capsys.readouterr()
     rows = {row["check"]: row for row in json.loads(capsys.readouterr().out)}

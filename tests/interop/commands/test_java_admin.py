@@ -85,7 +85,9 @@ def test_the_java_tools_delete_records_and_show_log_sizes(
     assert sizes[f"{topic}-1"] == 0
 
 
-def test_a_group_from_its_life_to_its_end(broker: BrokerProcess, run: Tools, new_topic) -> None:
+def test_the_java_group_command_administers_a_group_until_its_deletion(
+    broker: BrokerProcess, run: Tools, new_topic
+) -> None:
     topic, group = new_topic(2), f"group-{uuid.uuid4().hex[:12]}"
     Confluent(broker.bootstrap).produce(topic, [b"%d" % number for number in range(10)], "none")
     member = ConfluentMember(broker.bootstrap, group, topic).start()
@@ -115,7 +117,7 @@ def test_a_group_from_its_life_to_its_end(broker: BrokerProcess, run: Tools, new
     assert rows(run(GROUPS, "--list"), group) == []
 
 
-def test_the_cluster_and_its_quorum(broker: BrokerProcess, run: Tools) -> None:
+def test_the_java_tools_describe_the_cluster_and_its_quorum(broker: BrokerProcess, run: Tools) -> None:
     with Wire(broker.host, broker.port) as wire:
         cluster = wire.call(DescribeClusterRequest(), DescribeClusterResponse, 1)
     endpoints = run("ClusterTool", "list-endpoints")

@@ -114,7 +114,7 @@ def test_kills_lose_and_double_no_line(tmp_path: Path) -> None:
     assert saved["totals"] == {str(log): {"info": written}}
 
 
-def test_another_port_when_the_usual_is_taken(tmp_path: Path) -> None:
+def test_another_port_is_used_if_the_usual_one_is_taken(tmp_path: Path) -> None:
     log = tmp_path / "app.log"
     log.write_text("one\n")
     with taken(9092):

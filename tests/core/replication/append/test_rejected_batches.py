@@ -85,7 +85,7 @@ def test_the_first_batch_of_a_new_epoch_may_be_missing_too() -> None:
     assert cause(batches, batch(7), known) is NONE
 
 
-def test_another_cause_is_none() -> None:
+def test_an_unrelated_sequence_error_does_not_inherit_the_rejection() -> None:
     known = known_at(5)
     batches = refused(6, known=known)
     assert cause(batches, batch(3), known) is NONE, "an old batch, sent again"

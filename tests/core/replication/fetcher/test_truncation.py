@@ -70,5 +70,7 @@ def test_logs_are_cut_to_just_what_they_have_in_common(common: list[int], mine: 
         (10, 10, 10, OutOfRangeStep(OutOfRangeAction.RETRY, 10)),
     ],
 )
-def test_after_out_of_range(end: int, leader_start: int, leader_end: int, step: OutOfRangeStep) -> None:
+def test_out_of_range_leads_to_the_step_that_the_leader_offsets_require(
+    end: int, leader_start: int, leader_end: int, step: OutOfRangeStep
+) -> None:
     assert after_out_of_range(end, leader_start, leader_end) == step

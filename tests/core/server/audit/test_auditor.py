@@ -100,7 +100,7 @@ def strict(tmp_path: Path) -> Iterator[InProcessBroker]:
         assert broker.errors == []
 
 
-def test_a_disk_that_fails(strict: InProcessBroker, tmp_path: Path) -> None:
+def test_administration_is_rejected_while_the_audit_disk_fails(strict: InProcessBroker, tmp_path: Path) -> None:
     """Nothing administrative happens that nobody could tell of; records come and go."""
     auditor = strict.broker.handling.auditor
     assert auditor is not None

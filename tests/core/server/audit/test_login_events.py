@@ -15,7 +15,7 @@ from moldau.security.audit.events import AuditEventFactory
 from tests.support.manual_clock import ManualClock
 
 
-def test_who_came_and_who_did_not() -> None:
+def test_successful_and_failed_logins_are_audited() -> None:
     trail = AuditEventQueue(AuditConfig(topic="t"), AuditEventFactory("c", 1, "r"), ManualClock(), lambda: None)
     ctx: Any = SimpleNamespace(
         principal="User:a",

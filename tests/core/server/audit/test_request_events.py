@@ -53,7 +53,7 @@ def test_a_denial_counts_if_the_answer_refuses() -> None:
     assert ctx.denials is None
 
 
-def test_a_request_that_is_refused_as_a_whole() -> None:
+def test_a_request_that_is_denied_as_a_whole_is_audited() -> None:
     def handler(ctx: Any, _request: Any, _version: int) -> Any:
         ctx.denials.append((AclOperation.DESCRIBE, AclResourceType.CLUSTER, "kafka-cluster"))
         raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED)

@@ -20,7 +20,7 @@ from tests.support.security.sasl_logins import SETTINGS, by_password, by_token, 
 
 
 @pytest.mark.parametrize("mechanism", list(ScramMechanism))
-def test_it_proves_its_owner(tmp_path: Path, mechanism: ScramMechanism) -> None:
+def test_a_token_logs_in_as_its_owner_until_it_is_expired(tmp_path: Path, mechanism: ScramMechanism) -> None:
     with InProcessBroker(tmp_path, SETTINGS) as broker, broker.connect() as wire:
         by_password(wire, "alice", "secret")
         made = new_token(wire)

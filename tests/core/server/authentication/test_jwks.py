@@ -47,7 +47,7 @@ def test_a_server_that_never_ends_is_left(tmp_path: Path) -> None:
         assert any("or timed out" in left_after(timeout_ms) for timeout_ms in (500, 5_000, 20_000))
 
 
-def test_an_authority_without_key_usage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_ca_without_key_usage_is_trusted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Python 3.13 refuses it by default."""
     monkeypatch.setattr(ssl, "create_default_context", strict_context)
     with KeyServer(tmp_path, b"{}", bare_authority()) as server:

@@ -110,7 +110,7 @@ def test_a_session_ends_with_its_token(broker: InProcessBroker) -> None:
     pytest.fail("no token got in")
 
 
-def test_without_signatures_only_at_the_listener_that_says_so(broker: InProcessBroker) -> None:
+def test_a_listener_with_the_unsigned_handler_accepts_unsigned_tokens(broker: InProcessBroker) -> None:
     plain = token(claims(now_s()), {"alg": "none", "kid": None}, lambda _: b"")
     broker_port, broker.port = broker.port, broker.broker.endpoints[1].port
     try:

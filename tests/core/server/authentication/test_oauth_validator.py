@@ -112,7 +112,7 @@ def test_old_keys_go_on_when_there_are_no_new_ones(tmp_path: Path, caplog: pytes
     assert isinstance(rig.check().value, ValidatedToken)
 
 
-def test_no_more_at_once_than_allowed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_number_of_waiting_validations_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(oauth_validator, "WAITING_MAX", 2)
     rig = Rig(tmp_path)
     rig.one.tick(0)
@@ -147,7 +147,9 @@ def test_the_unsigned_handler_accepts_only_unsigned_tokens(tmp_path: Path) -> No
     assert isinstance(rig.check().value, InvalidToken)
 
 
-def test_the_library_is_missing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_library_is_reported_with_its_install_command(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setitem(sys.modules, "jose", None)
     monkeypatch.delitem(sys.modules, oauth_validator.SIGNATURES, raising=False)
     with pytest.raises(ConfigError, match=r"pip install .*python-jose"):

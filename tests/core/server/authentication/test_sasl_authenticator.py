@@ -109,7 +109,7 @@ def test_a_session_without_an_end_is_not_renewed_at_once() -> None:
         rig.one.handshake("PLAIN", 1)
 
 
-def test_again_too_soon_or_in_the_old_way() -> None:
+def test_reauthentication_too_soon_or_with_version_0_is_illegal() -> None:
     rig = Rig(reauth_ms=5000)
     rig.prove()
     rig.prove()  # the first renewal may come at any time
@@ -147,7 +147,7 @@ def test_a_token_that_ends_while_its_client_is_let_in_makes_no_session_without_a
     assert rig.timers[0][0] == 0.001
 
 
-def test_too_many_failures_from_an_address() -> None:
+def test_an_address_with_too_many_failures_is_rejected_unchecked() -> None:
     rig = Rig(failures_max=2)
     for _ in range(2):
         one = SaslAuthenticator(cast(Any, rig.ctx), rig.one._settings, *[rig.gate.clear] * 3)

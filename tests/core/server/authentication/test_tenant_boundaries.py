@@ -234,7 +234,7 @@ def test_the_controller_confines_a_request_that_was_not_mapped(site: Site, ports
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("listener", "protocol"), [("CLAIMS", "classic"), ("SSL", "consumer")])
-def test_librdkafka_with_a_token_or_a_certificate(
+def test_librdkafka_reaches_its_tenant_with_a_token_or_a_certificate(
     site: Site, issuer: certificates.Site, ports: dict[str, int], listener: str, protocol: str
 ) -> None:
     name, pem = listener.lower(), issuer.client("admin@red")

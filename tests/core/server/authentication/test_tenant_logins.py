@@ -210,7 +210,7 @@ def test_a_user_who_deletes_itself_gets_the_response(site: Site) -> None:
 
 
 @pytest.mark.slow
-def test_on_every_broker_of_a_cluster(tmp_path: Path) -> None:
+def test_group_acls_and_suspension_apply_on_every_broker(tmp_path: Path) -> None:
     with tenant_cluster(tmp_path, OAUTH, ["red"]) as site, ExitStack() as stack:
         rules = "allow Group:red/devs create on topic prefixed red.\ndeny Group:red/guests all on topic prefixed red."
         create_acls(site.root, acl_text.parse(rules))

@@ -305,7 +305,7 @@ ODD_ENTRIES: list[dict[str, Any]] = [
 ]
 
 
-def test_entries_and_filters_that_cannot_be(pair: Pair) -> None:
+def test_invalid_acls_and_filters_get_the_same_errors_as_from_kafka(pair: Pair) -> None:
     """Each beside a good one, and some together: who fails alone, and who takes the others along."""
     unnamed, meant = GOOD._replace(name=""), GOOD._replace(operation=AclOperation.ANY)
     requests = [[GOOD._replace(**odd), GOOD] for odd in ODD_ENTRIES]

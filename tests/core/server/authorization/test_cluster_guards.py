@@ -27,7 +27,7 @@ def test_everybody_may_ask_for_versions(stranger: Wire) -> None:
     assert stranger.call(ApiVersionsRequest("test", "1"), ApiVersionsResponse, 3).error_code == 0
 
 
-def test_settings_and_producer_ids(stranger: Wire) -> None:
+def test_describing_configs_and_getting_producer_ids_need_access(stranger: Wire) -> None:
     resources = [DescribeConfigsResource(2, "secret", None), DescribeConfigsResource(4, "1", None)]
     results = stranger.call(DescribeConfigsRequest(resources), DescribeConfigsResponse, 4).results
     assert [(row.error_code, row.configs) for row in results] == [(29, []), (31, [])]

@@ -22,7 +22,7 @@ def join(wire: Wire, group: str, topic: str) -> int:
     return wire.call(beat, ConsumerGroupHeartbeatResponse, 1).error_code
 
 
-def test_who_may_join_and_who_may_look(me: Wire, stranger: Wire) -> None:
+def test_joining_and_describing_need_access_to_the_group_and_its_topics(me: Wire, stranger: Wire) -> None:
     allow(me, STRANGER, AclResourceType.GROUP, "new", AclOperation.READ)
     assert join(stranger, "other", "open") == 30
     assert join(stranger, "new", "secret") == TOPIC_DENIED

@@ -32,6 +32,6 @@ def test_rows_go_from_the_request_into_the_answer() -> None:
     assert [(part.partition_index, part.error_code, part.low_watermark) for part in parts] == [(0, 29, -1), (3, 29, -1)]
 
 
-def test_a_message_without_topics() -> None:
+def test_a_message_without_topic_fields_breaks_an_invariant() -> None:
     with pytest.raises(InvariantBroken):
         topic_fields(HeartbeatRequest)

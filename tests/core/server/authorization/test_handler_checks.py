@@ -19,7 +19,7 @@ from tests.support.wire.connection import Wire
 
 
 @pytest.mark.parametrize("version", [12, 18])
-def test_fetching_in_a_session_that_loses_and_gains_rights(me: Wire, stranger: Wire, version: int) -> None:
+def test_a_fetch_session_follows_changes_of_access(me: Wire, stranger: Wire, version: int) -> None:
     ids = {name: topic_id(me, name) for name in ("secret", "open")}
     rows = [FetchTopic(name, ids[name], [FetchPartition(0, partition_max_bytes=1000)]) for name in ids]
 

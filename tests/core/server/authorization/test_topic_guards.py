@@ -110,7 +110,7 @@ def test_only_what_is_plainly_allowed_goes_past_the_guards(monkeypatch: pytest.M
     assert way("t") == "guarded"
 
 
-def test_topics_named_one_by_one(me: Wire, stranger: Wire) -> None:
+def test_a_denied_topic_gets_its_error_in_each_topic_request(me: Wire, stranger: Wire) -> None:
     offsets = ListOffsetsRequest(-1, 0, [ListOffsetsTopic("secret", [ListOffsetsPartition(0, -1, -1)])])
     part = stranger.call(offsets, ListOffsetsResponse, 7).topics[0].partitions[0]
     assert (part.error_code, part.offset, part.timestamp) == (TOPIC_DENIED, -1, -1)

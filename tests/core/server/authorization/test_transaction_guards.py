@@ -32,7 +32,7 @@ def test_an_unauthorized_user_cannot_use_or_list_a_transaction(me: Wire, strange
     assert mine.describe().producer_id == mine.id
 
 
-def test_what_a_transaction_may_touch(me: Wire, stranger: Wire) -> None:
+def test_a_transaction_needs_access_to_each_topic_and_group(me: Wire, stranger: Wire) -> None:
     allow(me, STRANGER, AclResourceType.TRANSACTIONAL_ID, "theirs", AclOperation.ALL)
     allow(me, STRANGER, AclResourceType.GROUP, "allowed", AclOperation.READ)
     theirs = Producer(stranger.call, "theirs")
@@ -48,7 +48,7 @@ def test_what_a_transaction_may_touch(me: Wire, stranger: Wire) -> None:
     assert theirs.end().error_code == 0
 
 
-def test_many_names_that_are_denied(stranger: Wire) -> None:
+def test_many_denied_names_are_answered_in_linear_time(stranger: Wire) -> None:
     """Each is looked at once: comparing each with each would take minutes."""
     names = [f"of-somebody-else-{number}" for number in range(60_000)]
     told = stranger.call(DescribeTransactionsRequest(names), DescribeTransactionsResponse, 0).transaction_states

@@ -14,7 +14,7 @@ from moldau.security.acl import (
 )
 
 
-def test_who_may_describe_it_or_the_cluster() -> None:
+def test_visibility_follows_from_access_to_the_resource_or_the_cluster() -> None:
     def entry(user: str, kind: AclResourceType, name: str, operation: AclOperation) -> AclBinding:
         return AclBinding(kind, name, PatternType.LITERAL, f"User:{user}", "*", operation, AclPermissionType.ALLOW)
 

@@ -50,7 +50,7 @@ def running() -> Rig:
     return rig
 
 
-def test_from_registration_to_serving() -> None:
+def test_a_broker_registers_catches_up_and_then_serves() -> None:
     rig = Rig()
     rig.lifecycle.register(REGISTRATION)
     assert rig.answer(BrokerRegistrationResponse(broker_epoch=40)) is REGISTRATION

@@ -42,13 +42,13 @@ def _quiet() -> Iterator[None]:
 
 
 @pytest.mark.parametrize("first", SHORT_SEEDS.pieces())
-def test_what_must_hold_holds_after_a_fault(first: int) -> None:
+def test_cluster_invariants_hold_after_one_fault(first: int) -> None:
     SHORT_SEEDS.run(first, partial(run, steps=1))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", SEEDS.pieces())
-def test_what_must_hold_holds(first: int, result: Result) -> None:
+def test_cluster_invariants_hold_on_random_schedules(first: int, result: Result) -> None:
     SEEDS.run(first, run, result)
 
 

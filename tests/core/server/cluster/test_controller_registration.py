@@ -39,7 +39,7 @@ def introduction(*, alone: bool = False) -> tuple[ControllerRegistrationManager,
     )
 
 
-def test_until_the_metadata_has_this_process() -> None:
+def test_registration_is_repeated_until_the_metadata_has_this_incarnation() -> None:
     one, channel, waiting = introduction()
     one.image_changed(saying(b"an earlier start"), EMPTY)
     one.image_changed(EMPTY, EMPTY)

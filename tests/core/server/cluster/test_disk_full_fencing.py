@@ -53,7 +53,7 @@ def wants(aside: DiskFullFencing, seen: MetadataImage) -> bool:
         pytest.param(image(t=replicated(1, *ALL), roomy=ONLY_HERE), False, id="it would stop what has room"),
     ],
 )
-def test_it_goes_where_that_helps(seen: MetadataImage, *, wanted: bool) -> None:
+def test_a_full_broker_asks_to_be_fenced_only_if_that_helps(seen: MetadataImage, *, wanted: bool) -> None:
     assert wants(broker(), seen) is wanted
 
 

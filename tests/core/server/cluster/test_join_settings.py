@@ -65,6 +65,6 @@ def test_fixed_controllers_are_named_with_their_ids() -> None:
         ({"levels": {"metadata.version": 33}}, 5, r"downgrade --feature metadata\.version=30"),
     ],
 )
-def test_what_keeps_a_node_out(changes: dict[str, Any], node_id: int, why: str) -> None:
+def test_a_node_that_cannot_join_is_told_why(changes: dict[str, Any], node_id: int, why: str) -> None:
     with pytest.raises(ConfigError, match=why):
         settings_to_join(CLUSTER._replace(**changes), node_id)

@@ -16,7 +16,7 @@ LISTENERS = {
 }
 
 
-def test_voters_that_are_fixed() -> None:
+def test_static_voters_come_from_the_voters_setting() -> None:
     nodes = known_nodes(parse_node_config({**LISTENERS, "controller.quorum.voters": "1@a:9093,2@b:9093"}), "the id")
     assert [(voter.key.id, voter.endpoints) for voter in nodes.voters] == [
         (1, (VoterEndpoint("INSIDE", "a", 9093),)),
@@ -26,7 +26,7 @@ def test_voters_that_are_fixed() -> None:
     assert (nodes.cluster_id, nodes.listener, nodes.bootstrap) == ("the id", "INSIDE", ())
 
 
-def test_addresses_to_find_them() -> None:
+def test_bootstrap_addresses_come_from_the_bootstrap_setting() -> None:
     nodes = known_nodes(parse_node_config({**LISTENERS, "controller.quorum.bootstrap.servers": "a:1,[::1]:2"}), "")
     assert nodes.bootstrap == (NodeAddress("a", 1, "INSIDE"), NodeAddress("::1", 2, "INSIDE"))
 

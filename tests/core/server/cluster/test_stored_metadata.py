@@ -29,7 +29,7 @@ def names(directory: Path) -> set[str]:
     return set(stored_image(OsFiles(), str(directory)).topics_by_name)
 
 
-def test_a_snapshot_and_what_follows_it(tmp_path: Path) -> None:
+def test_metadata_is_read_from_the_snapshot_and_the_log_after_it(tmp_path: Path) -> None:
     assert names(tmp_path) == set()
     store_metadata(tmp_path, [TopicRecord("old", bytes([1] * 16))])
     id = SnapshotId(5, 1)

@@ -86,7 +86,7 @@ def test_controllers_listeners_are_plain_while_nobody_asks_for_more() -> None:
         ({"listeners": "C://:1", "controller.listener.names": "C"}, "at least one listener is needed"),
     ],
 )
-def test_what_cannot_be_together(settings: dict[str, str], says: str) -> None:
+def test_conflicting_listener_settings_are_rejected(settings: dict[str, str], says: str) -> None:
     with pytest.raises(ConfigError, match=says):
         kafkas(settings).check()
 
@@ -108,7 +108,7 @@ def test_names_without_a_protocol_open_nothing(name: str) -> None:
         ("/c,/a", "Missing entries : /c"),
     ],
 )
-def test_directories_that_get_nothing_new(cordoned: str, problem: str | None) -> None:
+def test_cordoned_directories_must_be_log_directories(cordoned: str, problem: str | None) -> None:
     settings = {"log.dirs": "/a,/b", "cordoned.log.dirs": cordoned}
     if problem is None:
         parse(BrokerConfig, settings).check()
@@ -135,6 +135,6 @@ def test_super_users_are_written_with_their_type() -> None:
         ("user:admins", "as in User:admins"),
     ],
 )
-def test_super_users_who_are_hardly_meant(users: str, doubt: str | None) -> None:
+def test_suspicious_super_user_names_cause_a_warning(users: str, doubt: str | None) -> None:
     found = table(BrokerConfig)["super.users"].warning_for(users)
     assert found == doubt or (doubt is not None and doubt in (found or ""))

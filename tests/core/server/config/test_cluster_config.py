@@ -45,12 +45,12 @@ def test_voters_are_parsed_with_ipv6_addresses() -> None:
 
 
 @pytest.mark.parametrize("text", ["a:9093", "x@a:1", "1@a", "1@a:b", "1@a:70000", "1@", "-1@a:1"])
-def test_what_names_no_voter(text: str) -> None:
+def test_a_malformed_voter_is_rejected(text: str) -> None:
     with pytest.raises(ConfigError, match="expected"):
         parse_voters([text])
 
 
-def test_a_node_of_three() -> None:
+def test_a_node_of_a_three_node_cluster_passes_the_check() -> None:
     config, cluster = configs(THREE)
     cluster_config.check(config, cluster)
     assert is_multi_node(config)
@@ -66,7 +66,7 @@ def test_a_node_on_its_own_needs_no_settings() -> None:
 
 
 @pytest.mark.parametrize("file", [kafka_properties.SERVER, kafka_properties.BROKER, kafka_properties.CONTROLLER])
-def test_files_of_apache_kafka(file: dict[str, str]) -> None:
+def test_the_sample_files_of_apache_kafka_pass_the_check(file: dict[str, str]) -> None:
     cluster_config.check(*configs(file))
 
 
@@ -80,7 +80,7 @@ def test_files_of_apache_kafka(file: dict[str, str]) -> None:
         ({"listeners": "PLAINTEXT://:1,CONTROLLER://10.0.0.2:7"}, ListenerAddress("CONTROLLER", "10.0.0.2", 7)),
     ],
 )
-def test_where_a_controller_is_reached(more: dict[str, str], where: ListenerAddress) -> None:
+def test_the_advertised_controller_address_follows_the_settings(more: dict[str, str], where: ListenerAddress) -> None:
     assert advertised_controllers(configs({**THREE, **more})[0]) == [where]
 
 
@@ -99,7 +99,7 @@ def test_where_a_controller_is_reached(more: dict[str, str], where: ListenerAddr
         ({"security.inter.broker.protocol": "SSL"}, "SSL is not among PLAINTEXT"),
     ],
 )
-def test_what_cannot_be_together(changed: dict[str, str], says: str) -> None:
+def test_conflicting_cluster_settings_are_rejected(changed: dict[str, str], says: str) -> None:
     with pytest.raises(ConfigError, match=says):
         cluster_config.check(*configs({**THREE, **changed}))
 

@@ -44,7 +44,7 @@ def with_settings(*settings: tuple[str, str, str | None]) -> MetadataImage:
         alteration(),
     ],
 )
-def test_what_may_be_altered(asked: ConfigAlteration) -> None:
+def test_valid_dynamic_changes_are_accepted(asked: ConfigAlteration) -> None:
     assert alteration_problem(EMPTY, asked, OPTIONS, 1) is None
 
 

@@ -25,7 +25,7 @@ Client { org.apache.zookeeper.server.auth.DigestLoginModule required username="z
 """
 
 
-def test_a_file_as_people_save_it(tmp_path: Path) -> None:
+def test_a_jaas_file_is_read_in_any_encoding(tmp_path: Path) -> None:
     path = tmp_path / "jaas.conf"
     path.write_text(FILE)
     plain = settings_in(str(path), "INSIDE://:1")
@@ -64,6 +64,6 @@ def test_a_broken_file_is_refused_without_its_secrets(text: str, tmp_path: Path)
     assert "hidden" not in str(caught.value)
 
 
-def test_a_file_that_is_not_there(tmp_path: Path) -> None:
+def test_a_missing_jaas_file_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="No such file"):
         settings_in(str(tmp_path / "none"), "A://:1")

@@ -47,7 +47,7 @@ def test_kafka_settings_are_recognized(key: str, known: bool) -> None:
         ("request.timeout.ms", "Moldau has no equivalent"),
     ],
 )
-def test_why_nothing_acts_on_a_key(key: str, why: str) -> None:
+def test_a_key_without_an_effect_has_a_reason(key: str, why: str) -> None:
     assert kafka_keys.no_effect_reason(key).startswith(why) or why in kafka_keys.no_effect_reason(key)
 
 

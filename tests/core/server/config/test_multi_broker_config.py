@@ -94,7 +94,7 @@ def test_a_machine_of_a_cluster_keeps_its_controllers() -> None:
         ),
     ],
 )
-def test_what_cannot_be_side_by_side(more: dict[str, str], says: str) -> None:
+def test_settings_that_cannot_run_side_by_side_are_rejected(more: dict[str, str], says: str) -> None:
     keys = {"ssl.keystore.type": "PEM", "ssl.keystore.location": "/k"}
     with pytest.raises(ConfigError, match=says):
         multi_broker_settings({**ONE, **keys, **more}, 3, ID)

@@ -19,7 +19,7 @@ MODULE = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule re
 JAAS = "listener.name.inside.oauthbearer.sasl.jaas.config"
 
 
-def test_the_most_particular_one_counts() -> None:
+def test_listener_specific_oauth_settings_override_general_ones() -> None:
     given = {
         **BASE,
         "sasl.oauthbearer.expected.audience": "a, b",
@@ -58,7 +58,7 @@ def test_invalid_oauth_settings_are_rejected_without_showing_secrets(changed: di
     assert "hidden" not in str(caught.value)
 
 
-def test_tokens_without_a_signature_only_by_the_name_of_their_class() -> None:
+def test_the_unsigned_handler_class_enables_unsigned_tokens() -> None:
     settings = sasl_settings({**BASE, JWKS_URL_KEY: "", CALLBACK_HANDLER_KEY: UNSIGNED_HANDLER}, "INSIDE")
     assert settings.bearer is not None
     assert settings.bearer.unsigned

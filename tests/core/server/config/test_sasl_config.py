@@ -19,7 +19,7 @@ GIVEN = {
 }
 
 
-def test_the_most_particular_one_counts() -> None:
+def test_listener_specific_sasl_settings_override_general_ones() -> None:
     inside = sasl_settings(GIVEN, "INSIDE")
     assert inside.mechanisms == ("PLAIN", "SCRAM-SHA-512")
     assert inside.reauth_max_ms == {"PLAIN": 2, "SCRAM-SHA-512": 3}

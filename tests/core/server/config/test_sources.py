@@ -36,7 +36,7 @@ def loaded(
     return load(OPTIONS, flags=given, environment=environment or {}, files=files, mode=mode or {})
 
 
-def test_flags_over_variables_over_files_over_mode(tmp_path: Path) -> None:
+def test_flags_override_variables_then_files_then_the_mode(tmp_path: Path) -> None:
     first, second = tmp_path / "a.properties", tmp_path / "b.toml"
     first.write_text("num.partitions=2\nnode.id=2\nlog.dirs=/file\n")
     second.write_text('num.partitions = 3\nnode.id = 3\n"log.retention.ms" = 9\n')
@@ -99,7 +99,7 @@ def test_settings_of_kafkas_plug_ins_may_stand_in_its_file(tmp_path: Path) -> No
     ],
     ids=["Latin-1", "byte order mark", "comment behind a mark"],
 )
-def test_files_as_editors_write_them(tmp_path: Path, content: bytes) -> None:
+def test_latin_1_and_byte_order_marks_are_accepted_in_files(tmp_path: Path, content: bytes) -> None:
     file = tmp_path / "server.properties"
     file.write_bytes(content)
     assert loaded(files=[str(file)]) == LoadedSettings({"node.id": "2"}, [], {"node.id": str(file)})
@@ -146,7 +146,7 @@ def test_an_allowed_value_that_is_hardly_meant_is_warned_of() -> None:
     assert (warned.values, warned.warnings) == ({"a": "b"}, ["-X: a: b?"])
 
 
-def test_variables_of_the_image_and_unknown_ones() -> None:
+def test_image_variables_are_ignored_and_unknown_ones_cause_a_warning() -> None:
     settings = loaded(environment={"KAFKA_HEAP_OPTS": "-Xmx1G", "KAFKA_NO_SUCH": "10.0.0.1"})
     assert settings.values == {}
     assert settings.warnings == ["variable KAFKA_NO_SUCH ignored: neither Kafka nor Moldau has a setting no.such"]
@@ -157,7 +157,7 @@ def test_aliases_of_settings_map_to_their_main_names() -> None:
     assert loaded({"log.dir": "/flag"}, {"KAFKA_LOG_DIRS": "/variable"}).values == {"log.dirs": "/flag"}
 
 
-def test_toml_tables_lists_and_booleans(tmp_path: Path) -> None:
+def test_toml_tables_lists_and_booleans_become_settings(tmp_path: Path) -> None:
     file = tmp_path / "moldau.toml"
     file.write_text('log.dirs = ["/a", "/b"]\n[auto.create]\ntopics.enable = false\n[moldau]\ndurability = "synced"\n')
     assert loaded(files=[str(file)]).values == {
@@ -183,7 +183,7 @@ def test_broken_files_are_config_errors(tmp_path: Path, name: str, content: byte
 
 
 @pytest.mark.parametrize(("name", "text"), [("a.properties", "log.dirs=/é\n"), ("a.toml", 'log.dirs = "/é"\n')])
-def test_files_as_people_save_them(tmp_path: Path, name: str, text: str) -> None:
+def test_properties_and_toml_files_are_read_in_any_encoding(tmp_path: Path, name: str, text: str) -> None:
     for form, content in saved(text).items():
         (tmp_path / name).write_bytes(content)
         assert loaded(files=[str(tmp_path / name)]).values == {"log.dirs": "/é"}, form

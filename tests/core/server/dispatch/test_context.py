@@ -59,18 +59,18 @@ def test_leader_of_finds_a_partition_by_topic_name_or_id(
         ("absent", 0, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
     ],
 )
-def test_why_a_partition_is_not_here(topic: str, index: int, code: ErrorCode) -> None:
+def test_the_error_tells_a_remote_partition_from_an_unknown_one(topic: str, index: int, code: ErrorCode) -> None:
     assert context().not_leader_error(topic, index) == code
 
 
-def test_where_clients_are_told_to_go() -> None:
+def test_the_advertised_host_depends_on_the_listener() -> None:
     inside = context()
     assert inside.advertised_host() == ("10.0.0.1", 9092)
     inside.listener_name = "OUTSIDE"
     assert inside.advertised_host() == ("broker.example", 19092)
 
 
-def test_where_brokers_are_to_be_found() -> None:
+def test_brokers_are_listed_with_the_address_of_the_current_listener() -> None:
     image = with_brokers([1, 2])
     ctx = context(config=SimpleNamespace(node_id=1, broker_rack=""), controller=SimpleNamespace(image=image))
     ctx.listener_name = "PLAINTEXT"

@@ -149,6 +149,6 @@ def test_entries_say_whom_they_are_about() -> None:
     assert [(each.entity_type, each.entity_name) for each in entry.entity] == [("user", "a")]
 
 
-def test_no_place_for_an_error() -> None:
+def test_a_request_without_a_place_for_an_error_gets_no_response() -> None:
     assert error_response(APIS[3], MetadataRequest(None), 12, CODE) is None
     assert error_response(APIS[0], ProduceRequest(None, -1, 1000, []), 9, CODE) is None

@@ -154,7 +154,7 @@ def test_topics_are_made_automatically_in_the_name_of_the_client() -> None:
     assert channel.asked[0].request_principal == ALICE
 
 
-def test_envelopes_that_cannot_be_opened() -> None:
+def test_a_malformed_envelope_gets_its_error_code() -> None:
     there = context(started())
     table = DispatchTable(ListenerKind.CONTROLLER)
     good = envelope("User:alice")

@@ -49,7 +49,7 @@ def test_strangers_do_not_fill_it(monkeypatch: pytest.MonkeyPatch) -> None:
     assert cache.get(IMAGE, None, 6) == b"12345"
 
 
-def test_other_rights_other_answers() -> None:
+def test_a_change_of_acls_empties_the_cache() -> None:
     cache, before, after = ResponseCache(), object(), object()
     assert cache.get(IMAGE, before, "q") is None
     cache.put("q", b"answer", popular=True)

@@ -26,7 +26,7 @@ def alter(wire: Wire, path: str, *topics: tuple[str, list[int]], version: int = 
 
 
 @pytest.mark.parametrize("version", [1, 2])
-def test_where_it_is_and_where_it_cannot_go(wire: Wire, version: int) -> None:
+def test_the_current_directory_is_accepted_and_unknown_targets_are_rejected(wire: Wire, version: int) -> None:
     topic = new_topic(wire, 2).name
     (home,) = wire.call(DescribeLogDirsRequest(None), DescribeLogDirsResponse, 4).results
     assert alter(wire, home.log_dir, (topic, [0, 1, 7]), ("absent", [0]), version=version) == [

@@ -37,7 +37,7 @@ def test_old_librdkafka_finds_the_produce_version_that_keeps_its_compression(wir
     assert (produce.min_version, produce.max_version) == (0, 13)
 
 
-def test_features_from_version_3_on(wire: Wire, oracle: bool) -> None:
+def test_features_are_reported_from_version_3_on(wire: Wire, oracle: bool) -> None:
     third, fourth = ask(wire, 3), ask(wire, 4)
     assert [feature.name for feature in third.supported_features] == ["metadata.version"]
     names = {feature.name for feature in fourth.supported_features}

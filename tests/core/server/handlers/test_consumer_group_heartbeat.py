@@ -74,7 +74,7 @@ def test_malformed_heartbeats_get_invalid_request(how: dict[str, Any], message: 
     assert (answer.error_code, answer.error_message) == (ErrorCode.INVALID_REQUEST, message)
 
 
-def test_an_assignor_that_is_not_configured() -> None:
+def test_an_unknown_assignor_is_rejected() -> None:
     answer = ask(made(), server_assignor="mine")
     assert answer.error_code == ErrorCode.UNSUPPORTED_ASSIGNOR
     assert answer.error_message.startswith("ServerAssignor mine is not supported. Supported assignors: ")

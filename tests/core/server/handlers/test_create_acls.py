@@ -10,7 +10,7 @@ from tests.support.wire.connection import Closed, Wire
 
 
 @pytest.mark.parametrize("version", [1, 2, 3])
-def test_refused_without_an_authorizer(wire: Wire, version: int) -> None:
+def test_creation_needs_an_authorizer(wire: Wire, version: int) -> None:
     request = CreateAclsRequest([AclCreation(2, "t", 3, "User:alice", "*", 3, 3)] * 2)
     answer = wire.call(request, CreateAclsResponse, version)
     assert [result.error_code for result in answer.results] == [ErrorCode.SECURITY_DISABLED] * 2

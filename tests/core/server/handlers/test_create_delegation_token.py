@@ -14,7 +14,7 @@ from tests.support.security.sasl_logins import SETTINGS, by_password, by_token, 
 from tests.support.wire.connection import Wire
 
 
-def test_for_oneself_and_for_others(tokens_broker: InProcessBroker) -> None:
+def test_a_token_is_created_for_oneself_or_for_another_owner(tokens_broker: InProcessBroker) -> None:
     with tokens_broker.connect() as wire:
         by_password(wire, "alice", "secret")
         mine = new_token(wire, renewers=[CreatableRenewers("User", "bob")], max_lifetime_ms=5000)
@@ -37,7 +37,7 @@ def test_a_token_makes_no_tokens(tokens_broker: InProcessBroker) -> None:
         assert (refused.error_code, refused.token_id, refused.max_timestamp_ms) == (64, "", -1)
 
 
-def test_nobody_knows_who_asks(wire: Wire) -> None:
+def test_an_anonymous_client_cannot_create_a_token(wire: Wire) -> None:
     assert new_token(wire).error_code == 64
 
 

@@ -68,7 +68,7 @@ def test_new_partitions_are_there_and_the_old_ones_stay(wire: Wire, version: int
     assert sorted((part.partition_index, part.high_watermark) for part in parts) == [(0, 2), (2, 1)]
 
 
-def test_chosen_replicas_and_a_dry_run(wire: Wire) -> None:
+def test_manual_assignments_are_accepted_and_validate_only_adds_nothing(wire: Wire) -> None:
     topic = new_topic(wire, 1)
     assert grow(wire, (topic.name, 3, [[1], [1]]), validate=True) == {topic.name: (0, None)}
     assert grow(wire, (topic.name, 2, [[1]])) == {topic.name: (0, None)}

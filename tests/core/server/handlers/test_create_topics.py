@@ -55,7 +55,7 @@ def test_manual_assignments_set_the_partition_count() -> None:
     assert (result.error_code, result.num_partitions, result.replication_factor) == (0, 2, 1)
 
 
-def test_validation_only_and_no_time() -> None:
+def test_validate_only_creates_nothing_and_a_zero_timeout_times_out() -> None:
     node = started()
     pending = create_topics(context(node), CreateTopicsRequest([wanted("v")], validate_only=True), 7)
     assert answer(node, pending).topics[0].error_code == ErrorCode.NONE

@@ -10,7 +10,7 @@ from tests.support.wire.connection import Closed, Wire
 
 
 @pytest.mark.parametrize("version", [1, 2, 3])
-def test_refused_without_an_authorizer(wire: Wire, version: int) -> None:
+def test_deletion_needs_an_authorizer(wire: Wire, version: int) -> None:
     request = DeleteAclsRequest([DeleteAclsFilter(2, None, 3, None, None, 1, 1)])
     answer = wire.call(request, DeleteAclsResponse, version)
     assert [result.error_code for result in answer.filter_results] == [ErrorCode.SECURITY_DISABLED]

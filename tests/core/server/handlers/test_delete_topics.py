@@ -20,7 +20,7 @@ def with_topics() -> Node:
     return node
 
 
-def test_by_name_before_version_6() -> None:
+def test_topics_are_deleted_by_name_before_version_6() -> None:
     node = with_topics()
     request = DeleteTopicsRequest(topic_names=["a", "nothing"], timeout_ms=1000)
     pending = delete_topics(context(node), request, 5)
@@ -30,7 +30,7 @@ def test_by_name_before_version_6() -> None:
     assert list(node.controller.image.topics_by_name) == ["b"]
 
 
-def test_by_id_from_version_6() -> None:
+def test_topics_are_deleted_by_id_from_version_6() -> None:
     node = with_topics()
     a = node.controller.image.topics_by_name["a"].id
     request = DeleteTopicsRequest(
@@ -43,7 +43,7 @@ def test_by_id_from_version_6() -> None:
     ]
 
 
-def test_no_time_to_wait() -> None:
+def test_a_zero_timeout_times_out_and_deletes_nothing() -> None:
     node = with_topics()
     request = DeleteTopicsRequest(topics=[DeleteTopicState("a"), DeleteTopicState("a")], timeout_ms=0)
     results = answer(node, delete_topics(context(node), request, 6)).responses
@@ -62,7 +62,7 @@ def test_answers_fit_every_version(version: int) -> None:
 
 
 @pytest.mark.parametrize(("version", "code"), [(1, 42), (2, 42), (3, 73), (6, 73)])
-def test_where_topics_may_not_be_deleted(version: int, code: int) -> None:
+def test_deletion_is_rejected_if_it_is_disabled(version: int, code: int) -> None:
     node = with_topics()
     ctx = context(node)
     ctx.services.config = BrokerConfig(delete_topic_enable=False)

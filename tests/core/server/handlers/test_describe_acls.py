@@ -10,7 +10,7 @@ from tests.support.wire.connection import Closed, Wire
 
 
 @pytest.mark.parametrize("version", [1, 2, 3])
-def test_refused_without_an_authorizer(wire: Wire, version: int) -> None:
+def test_describing_needs_an_authorizer(wire: Wire, version: int) -> None:
     answer = wire.call(DescribeAclsRequest(1, None, 3, None, None, 1, 1), DescribeAclsResponse, version)
     assert (answer.error_code, answer.resources) == (ErrorCode.SECURITY_DISABLED, [])
 

@@ -54,7 +54,7 @@ def test_what_was_set_is_told(wire: Wire) -> None:
         assert values == [("consumer_byte_rate", 8.0), ("producer_byte_rate", 7.0)]
 
 
-def test_a_filter_that_cannot_be(wire: Wire) -> None:
+def test_an_unknown_match_type_is_an_invalid_request(wire: Wire) -> None:
     asked = DescribeClientQuotasRequest([ComponentData("user", 7, None)])
     answer = wire.call(asked, DescribeClientQuotasResponse, 1)
     assert (answer.error_code, answer.error_message) == (42, "Unknown match type 7")

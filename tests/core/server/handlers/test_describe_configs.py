@@ -38,7 +38,7 @@ def described(node: Node, kind: int, name: str, keys: list[str] | None = None, *
 
 
 @pytest.mark.parametrize("keys", [None, []])
-def test_all_settings_of_a_topic(node: Node, keys: list[str] | None) -> None:
+def test_all_topic_configs_are_described_with_their_sources(node: Node, keys: list[str] | None) -> None:
     result = described(node, TOPIC, "t", keys)
     assert (result.error_code, result.error_message) == (0, "")
     shown = {key for key, option in topic_options().items() if not option.internal}
@@ -48,7 +48,7 @@ def test_all_settings_of_a_topic(node: Node, keys: list[str] | None) -> None:
     assert all(config.synonyms == [] and config.documentation is None for config in result.configs)
 
 
-def test_chosen_settings_with_synonyms_and_documentation(node: Node) -> None:
+def test_selected_configs_come_with_synonyms_and_documentation(node: Node) -> None:
     result = described(
         node,
         TOPIC,
@@ -68,7 +68,7 @@ def test_chosen_settings_with_synonyms_and_documentation(node: Node) -> None:
     assert by_name["preallocate"].documentation.endswith(NOT_ACTED_ON)  # type: ignore[union-attr]
 
 
-def test_all_settings_of_this_broker(node: Node) -> None:
+def test_all_configs_of_this_broker_are_described(node: Node) -> None:
     result = described(node, BROKER, "1", None, include_synonyms=True)
     shown = {config.name for config in result.configs}
     assert shown == {key for key, option in options().items() if not option.internal}
@@ -77,7 +77,7 @@ def test_all_settings_of_this_broker(node: Node) -> None:
     assert by_name["num.partitions"].read_only
 
 
-def test_settings_of_all_brokers_at_once(node: Node) -> None:
+def test_the_empty_broker_name_describes_cluster_defaults(node: Node) -> None:
     (config,) = described(node, BROKER, "").configs
     assert (config.name, config.value) == ("min.insync.replicas", "1")  # for eligible leader replicas
 
@@ -111,7 +111,7 @@ def test_answers_fit_every_version(node: Node, version: int) -> None:
     assert codec.encoder(DescribeConfigsResponse, version)(response)
 
 
-def test_groups_subscriptions_and_loggers(node: Node) -> None:
+def test_group_subscription_and_logger_configs_are_described(node: Node) -> None:
     group = described(node, 32, "g", ["consumer.session.timeout.ms"], include_synonyms=True)
     assert [(config.value, config.config_source, config.config_type) for config in group.configs] == [("45000", 5, 3)]
     assert [config.name for config in described(node, 16, "m").configs] == ["interval.ms", "match", "metrics"]

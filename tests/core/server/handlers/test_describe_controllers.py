@@ -12,7 +12,7 @@ from moldau.core.server.handlers.describe_controllers import describe_controller
 from tests.support.metadata.handler_context import context, started
 
 
-def test_the_voters_and_their_leader() -> None:
+def test_the_voters_and_their_leader_are_described() -> None:
     node = started()
     answer = describe_controllers(context(node), DescribeClusterRequest(endpoint_type=CONTROLLERS), 2)
     assert (answer.error_code, answer.controller_id, answer.endpoint_type) == (0, 1, CONTROLLERS)
@@ -20,7 +20,7 @@ def test_the_voters_and_their_leader() -> None:
     assert [(each.broker_id, each.host, each.port) for each in answer.brokers] == [(1, "localhost", 9093)]
 
 
-def test_controllers_without_a_vote_too() -> None:
+def test_registered_controllers_without_a_vote_are_described_too() -> None:
     node = started()
     endpoints = [ControllerEndpoint("CONTROLLER", "elsewhere", 9093)]
     node.controller.writer.append([RegisterControllerRecord(controller_id=2, end_points=endpoints)])

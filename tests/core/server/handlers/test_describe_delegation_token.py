@@ -27,7 +27,7 @@ def seen(wire: Wire, *owners: str, everybody: bool = False) -> list[tuple[str, s
     return sorted((each.principal_name, each.token_requester_principal_name) for each in answer.tokens)
 
 
-def test_only_what_concerns_oneself(tmp_path: Path) -> None:
+def test_a_user_sees_only_the_tokens_that_concern_them(tmp_path: Path) -> None:
     guarded = {"authorizer.class.name": STANDARD_AUTHORIZER, "super.users": "User:alice"}
     with (
         InProcessBroker(tmp_path, {**SETTINGS, **guarded}) as broker,
@@ -65,6 +65,6 @@ def test_only_what_concerns_oneself(tmp_path: Path) -> None:
         assert len(old.tokens) == 5
 
 
-def test_nobody_knows_who_asks(wire: Wire) -> None:
+def test_an_anonymous_client_cannot_describe_tokens(wire: Wire) -> None:
     answer = wire.call(DescribeDelegationTokenRequest(), DescribeDelegationTokenResponse, 2)
     assert (answer.error_code, answer.tokens) == (64, [])

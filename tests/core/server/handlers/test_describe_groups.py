@@ -47,7 +47,7 @@ def test_instances_are_told_from_version_4() -> None:
         assert group.members[0].group_instance_id == instance
 
 
-def test_a_coordinator_that_is_elsewhere() -> None:
+def test_a_group_of_another_coordinator_gets_not_coordinator() -> None:
     broker = Broker()
     broker.groups.coordinator.on_partition_lost(0)
     request = DescribeGroupsRequest(["g"], include_authorized_operations=True)

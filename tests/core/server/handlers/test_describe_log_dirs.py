@@ -38,7 +38,7 @@ def sizes(directory: DescribeLogDirsResult) -> Sizes:
 
 
 @pytest.mark.parametrize("version", range(1, 6))
-def test_sizes_of_all_partitions(wire: Wire, version: int) -> None:
+def test_the_sizes_of_all_partitions_are_reported(wire: Wire, version: int) -> None:
     topic = new_topic(wire, 2)
     batch = make_batch([b"v"])
     assert produce(wire, topic, batch).error_code == 0
@@ -54,7 +54,7 @@ def test_sizes_of_all_partitions(wire: Wire, version: int) -> None:
         assert directory.total_bytes >= directory.usable_bytes > 0
 
 
-def test_only_what_was_asked_for(wire: Wire) -> None:
+def test_only_the_requested_partitions_are_reported(wire: Wire) -> None:
     topic = new_topic(wire, 3)
     told = sizes(ask(wire, {topic.name: [0, 2, 2, 9], new_name(): [0], "__cluster_metadata": [0]}))
     assert told == {(topic.name, 0): 0, (topic.name, 2): 0}
@@ -62,7 +62,7 @@ def test_only_what_was_asked_for(wire: Wire) -> None:
     assert sizes(ask(wire, {topic.name: []})) == {}
 
 
-def test_a_directory_that_failed(held: Held) -> None:
+def test_a_failed_directory_reports_a_storage_error(held: Held) -> None:
     failing = held.broker.on_loop(lambda: held.broker.broker.directories.opened[0])
     failing.offline = True
     try:

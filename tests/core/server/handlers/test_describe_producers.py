@@ -26,7 +26,7 @@ def ask(wire: Wire, *asked: tuple[str, list[int]]) -> list[tuple[str, list[Parti
     return [(topic.name, topic.partitions) for topic in answer.topics]
 
 
-def test_the_newest_batch_of_each_producer(wire: Wire) -> None:
+def test_each_producer_is_described_by_its_newest_batch(wire: Wire) -> None:
     topic, now = new_topic(wire, 2), int(time.time() * 1000)
     for batch in (
         make_batch([b"a", b"b"], timestamp=now, sender=Sender(7001, 0, 0)),
@@ -44,7 +44,7 @@ def test_the_newest_batch_of_each_producer(wire: Wire) -> None:
     assert (other.error_code, other.active_producers) == (0, [])
 
 
-def test_what_is_not_there(wire: Wire) -> None:
+def test_unknown_and_invalid_topics_get_their_errors(wire: Wire) -> None:
     topic, nothing = new_topic(wire), new_name()
     bad = (
         "Topic name is invalid: 'a b' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'"
@@ -59,7 +59,7 @@ def test_what_is_not_there(wire: Wire) -> None:
     assert ask(wire) == []
 
 
-def test_transactions_that_came_with_a_directory() -> None:
+def test_replayed_transactions_appear_in_the_producer_states() -> None:
     states = ProducerStateManager()
     states.replay(1, 0, 0, 1, 10, 500)
     states.replay_txn_begin(1, 0, 10, 500)

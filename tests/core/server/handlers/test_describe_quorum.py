@@ -28,7 +28,7 @@ def ask(wire: Wire, *topics: tuple[str, list[int]], version: int = 2) -> Describ
 
 
 @pytest.mark.parametrize("version", range(3))
-def test_a_quorum_of_one(wire: Wire, version: int, oracle: bool) -> None:
+def test_a_single_node_describes_itself_as_the_only_voter(wire: Wire, version: int, oracle: bool) -> None:
     answer = ask(wire, (METADATA, [0]), version=version)
     ((part,),) = [topic.partitions for topic in answer.topics]
     assert (part.error_code, part.error_message, part.leader_id, part.observers) == (0, "", 1, [])

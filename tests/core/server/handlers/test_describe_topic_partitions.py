@@ -85,7 +85,7 @@ def test_a_cursor_resumes_at_its_partition_or_is_rejected(wire: Wire, two: tuple
     assert ask(wire, gone, b, cursor=(gone, 3)) == ([(gone, 3, []), (b, 0, [0, 1, 2, 3])], None)
 
 
-def test_names_that_are_none(wire: Wire, two: tuple[Topic, Topic]) -> None:
+def test_invalid_and_unknown_names_get_their_errors_in_order(wire: Wire, two: tuple[Topic, Topic]) -> None:
     a = two[0].name
     told, cursor = ask(wire, a, "a b", "..", "x" * 250, a + "-gone")
     assert sorted(told) == sorted(
@@ -116,7 +116,7 @@ def test_an_empty_request_pages_through_all_topics(wire: Wire, two: tuple[Topic,
     assert ask(wire, cursor=(a, -1)) == ([], None)
 
 
-def test_a_partition_without_a_leader_and_replicas_that_are_away() -> None:
+def test_a_leaderless_partition_reports_eligible_and_offline_replicas() -> None:
     image = with_topics(NewTopic("t", 1, 1))
     topic = image.topics_by_name["t"]
     broker = image.brokers[1]

@@ -15,7 +15,7 @@ from tests.support.wire.simple_requests import new_name, new_topic
 from tests.support.wire.transactional_producer import Producer
 
 
-def test_what_is_known_of_an_id(wire: Wire) -> None:
+def test_the_state_of_a_transactional_id_is_described(wire: Wire) -> None:
     topic, me = new_topic(wire), Producer(wire.call, new_name())
     me.begin(timeout_ms=12_345)
     state = me.describe()

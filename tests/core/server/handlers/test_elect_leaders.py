@@ -56,7 +56,7 @@ def test_an_election_for_all_partitions_omits_those_that_need_none(wire: Wire) -
     assert ask(wire, []) == (0, [])
 
 
-def test_whole_requests_that_are_refused(wire: Wire) -> None:
+def test_an_unknown_election_type_or_a_zero_timeout_fails_the_request(wire: Wire) -> None:
     topic = new_topic(wire).name
     for kind in (2, -1):
         assert ask(wire, [(topic, [0])], kind) == (42, [(topic, [(0, 42, f"Unknown election type {kind}")])])

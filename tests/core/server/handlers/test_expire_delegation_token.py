@@ -12,7 +12,7 @@ from tests.support.security.sasl_logins import by_password, by_token, new_token
 HOUR_MS = 3_600_000
 
 
-def test_after_a_while_and_at_once(tokens_broker: InProcessBroker) -> None:
+def test_a_token_is_expired_after_a_period_or_at_once(tokens_broker: InProcessBroker) -> None:
     with tokens_broker.connect() as wire:
         by_password(wire, "alice", "secret")
         made = new_token(wire)

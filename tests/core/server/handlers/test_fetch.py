@@ -152,12 +152,14 @@ def test_what_is_there_leaves_when_time_is_up(wire: Wire, topic: Topic) -> None:
 
 
 @pytest.mark.parametrize(("min_bytes", "more"), [(0, {}), (-1, {}), (1 << 20, {"max_bytes": 200})])
-def test_nothing_to_wait_for(wire: Wire, topic: Topic, min_bytes: int, more: dict[str, int]) -> None:
+def test_a_fetch_that_needs_no_more_bytes_does_not_wait(
+    wire: Wire, topic: Topic, min_bytes: int, more: dict[str, int]
+) -> None:
     # min_bytes is capped by max_bytes, not by what one partition may give.
     fetch_one(wire, topic, 0 if more else 3, min_bytes=min_bytes, max_wait_ms=LONG_MS, **more)
 
 
-def test_no_time_to_wait(wire: Wire, topic: Topic) -> None:
+def test_a_fetch_without_wait_time_responds_at_once(wire: Wire, topic: Topic) -> None:
     for wait_ms in (0, -5):
         assert seen(fetch_one(wire, topic, 3, max_wait_ms=wait_ms)) == Seen(0, 0, 3, 0, None, 0)
 
@@ -182,7 +184,7 @@ def test_who_has_no_time_waits_for_what_acks_1_confirmed(held: Held, hurry: dict
         assert len(part.records) == len(SMALL)
 
 
-def test_no_partition_to_wait_for(wire: Wire, topic: Topic) -> None:
+def test_a_fetch_without_known_partitions_responds_at_once(wire: Wire, topic: Topic) -> None:
     nothing = FetchRequest(max_wait_ms=LONG_MS, min_bytes=1)
     assert wire.call(nothing, FetchResponse, 12) == FetchResponse()
     nothing.topics = [FetchTopic(topic.name, topic.id, [])]
@@ -283,7 +285,7 @@ def test_only_partitions_that_moved_are_looked_at_again(held: Held, monkeypatch:
 
 
 @pytest.mark.parametrize("offset", [4, -1, -5, 1 << 40])
-def test_offsets_that_are_not_there(wire: Wire, topic: Topic, offset: int) -> None:
+def test_an_offset_outside_the_log_is_out_of_range(wire: Wire, topic: Topic, offset: int) -> None:
     part = fetch_one(wire, topic, offset, max_wait_ms=LONG_MS, isolation_level=1)
     assert seen(part) == refused(0, ErrorCode.OFFSET_OUT_OF_RANGE)
     assert part.last_stable_offset == -1
@@ -308,14 +310,14 @@ def test_read_committed_names_aborted_transactions_even_when_there_are_none(wire
 
 
 @pytest.mark.parametrize("version", [4, 12, 13])
-def test_an_isolation_that_is_none(wire: Wire, topic: Topic, version: int) -> None:
+def test_an_unknown_isolation_level_fails_the_request(wire: Wire, topic: Topic, version: int) -> None:
     answer = wire.call(fetch_request(topic, isolation_level=7, session_id=9), FetchResponse, version)
     parts = [seen(part) for each in answer.responses for part in each.partitions]
     assert parts == ([refused(0, -1, [])] if version < 13 else [])
     assert (answer.error_code, answer.session_id) == ((-1, 9) if version >= 7 else (0, 0))
 
 
-def test_negative_limits_where_there_is_something_to_read(wire: Wire, topic: Topic) -> None:
+def test_a_negative_limit_fails_only_a_partition_with_records_to_read(wire: Wire, topic: Topic) -> None:
     assert seen(fetch_one(wire, topic, max_bytes=-1)) == refused(0, -1)
     asked = [fetch_partition(0, offset, partition_max_bytes=-1) for offset in (0, 3)]
     assert [seen(part) for each in asked for part in fetch(wire, topic, each)] == [
@@ -334,7 +336,7 @@ def test_who_comes_behind_the_limit_is_still_told_what_is_wrong(wire: Wire, topi
     ]
 
 
-def test_a_strangers_replica_id(wire: Wire, topic: Topic) -> None:
+def test_an_unknown_replica_id_gets_not_leader(wire: Wire, topic: Topic) -> None:
     assert seen(fetch_one(wire, topic, replica_id=5)) == refused(0, ErrorCode.NOT_LEADER_OR_FOLLOWER)
     part = fetch_one(wire, topic, version=17, replica_state=ReplicaState(5, -1))
     assert seen(part) == refused(0, ErrorCode.NOT_LEADER_OR_FOLLOWER)
@@ -345,13 +347,13 @@ def test_a_strangers_replica_id(wire: Wire, topic: Topic) -> None:
 
 
 @pytest.mark.parametrize("version", [9, 12, 16])
-def test_an_epoch_that_is_not_yet(wire: Wire, topic: Topic, version: int) -> None:
+def test_a_future_leader_epoch_gets_unknown_leader_epoch(wire: Wire, topic: Topic, version: int) -> None:
     (part,) = fetch(wire, topic, fetch_partition(0, 0, current_leader_epoch=7), version=version, max_wait_ms=LONG_MS)
     assert seen(part) == refused(0, ErrorCode.UNKNOWN_LEADER_EPOCH)
     assert part.current_leader.leader_id == -1
 
 
-def test_a_last_fetched_epoch_that_is_not_yet(wire: Wire, topic: Topic) -> None:
+def test_a_future_last_fetched_epoch_is_out_of_range(wire: Wire, topic: Topic) -> None:
     asked = fetch_partition(0, 3, last_fetched_epoch=7)
     (part,) = fetch(wire, topic, asked, max_wait_ms=LONG_MS, isolation_level=1)
     assert seen(part) == refused(0, ErrorCode.OFFSET_OUT_OF_RANGE)
@@ -404,7 +406,7 @@ def test_a_restart_fences_older_epochs_and_says_who_leads(tmp_path: Path, oracle
 # -- the disk
 
 
-def test_a_partition_without_a_leader(held: Held) -> None:
+def test_a_leaderless_partition_gets_not_leader(held: Held) -> None:
     topic = new_topic(held.wire)
 
     def resign() -> None:

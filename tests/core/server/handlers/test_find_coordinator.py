@@ -69,7 +69,7 @@ def test_the_topic_is_made_when_it_is_first_needed() -> None:
     assert (asked, told(waiting.value)) == ([OFFSETS_TOPIC], [("g", 0, HERE, "")])
 
 
-def test_a_topic_that_cannot_be_made() -> None:
+def test_the_coordinator_is_not_available_if_its_topic_cannot_be_created() -> None:
     broker = Broker()
     creation: Pending[Refusal | bool] = Pending()
     creation.complete(Refusal(ErrorCode.INVALID_REPLICATION_FACTOR))

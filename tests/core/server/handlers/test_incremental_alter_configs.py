@@ -48,7 +48,7 @@ def test_set_delete_append_and_subtract_change_the_config(node: Node) -> None:
     assert node.controller.image.config(TOPIC, "t")["cleanup.policy"] == "compact"
 
 
-def test_brokers_groups_and_loggers(node: Node) -> None:
+def test_broker_group_and_logger_configs_are_altered(node: Node) -> None:
     logger = logging.getLogger("moldau.test.incremental")
     response = altered(
         node,

@@ -27,7 +27,7 @@ def ask(wire: Wire, version: int = 5, **more: Any) -> InitProducerIdResponse:
 
 
 @pytest.mark.parametrize("version", range(6))
-def test_an_id_of_its_own_for_everyone(wire: Wire, version: int) -> None:
+def test_each_producer_gets_its_own_id(wire: Wire, version: int) -> None:
     answers = [ask(wire, version) for _ in range(3)]
     assert [(answer.error_code, answer.producer_epoch) for answer in answers] == [(0, 0)] * 3
     assert len({answer.producer_id for answer in answers}) == 3
@@ -47,7 +47,7 @@ def test_an_earlier_id_is_not_looked_at(wire: Wire) -> None:
 @pytest.mark.parametrize(
     "wrong", [{"producer_id": 5}, {"producer_epoch": 5}, {"producer_id": -2}, {"transactional_id": ""}]
 )
-def test_requests_that_cannot_be(wire: Wire, wrong: dict[str, Any]) -> None:
+def test_an_inconsistent_request_is_invalid(wire: Wire, wrong: dict[str, Any]) -> None:
     answer = ask(wire, **wrong)
     assert (answer.error_code, answer.producer_id, answer.producer_epoch) == (ErrorCode.INVALID_REQUEST, -1, -1)
 
@@ -91,7 +91,7 @@ def test_ids_are_not_given_twice_across_restarts(tmp_path: Path, oracle: bool) -
     assert len(set(ids)) == 6
 
 
-def test_a_disk_that_failed(held: Held) -> None:
+def test_a_failed_disk_gives_a_retriable_error(held: Held) -> None:
     held.files.break_syncs(OSError(5, "EIO"))
     request = InitProducerIdRequest(transactional_id=None, transaction_timeout_ms=1)
     answer = held.wire.call(request, InitProducerIdResponse, 5)

@@ -51,7 +51,7 @@ def test_version_0_has_one_timeout() -> None:
     assert (member.session_timeout_ms, member.rebalance_timeout_ms) == (10_000, 10_000)
 
 
-def test_a_static_leader_that_comes_back() -> None:
+def test_a_returning_static_leader_skips_the_assignment() -> None:
     broker = Broker()
     first = broker.ask(join_group, request(group_instance_id="i"), 9)
     broker.groups.sync(first.member_id, 1, {}, instance="i")

@@ -36,13 +36,13 @@ def test_new_versions_report_a_result_for_each_member(version: int) -> None:
 
 
 @pytest.mark.parametrize(("version", "top", "members"), [(2, 25, []), (3, 0, [25])])
-def test_a_group_nobody_knows(version: int, top: int, members: list[int]) -> None:
+def test_leaving_an_unknown_group_gets_unknown_member(version: int, top: int, members: list[int]) -> None:
     request = LeaveGroupRequest("nobody's", "m" if version < 3 else "", [MemberIdentity("m")] if version >= 3 else [])
     answer = Broker().ask(leave_group, request, version)
     assert (answer.error_code, [left.error_code for left in answer.members]) == (top, members)
 
 
-def test_a_coordinator_that_is_elsewhere() -> None:
+def test_a_group_of_another_coordinator_gets_not_coordinator() -> None:
     broker = Broker()
     broker.groups.coordinator.on_partition_lost(0)
     answer = broker.ask(leave_group, LeaveGroupRequest("g", members=[MemberIdentity("m")]), 5)

@@ -19,7 +19,7 @@ def made() -> Broker:
 
 
 @pytest.mark.parametrize("version", range(6))
-def test_all_groups_of_all_shards(version: int) -> None:
+def test_the_groups_of_all_shards_are_listed(version: int) -> None:
     answer = made().ask(list_groups, ListGroupsRequest(), version)
     listed = sorted((g.group_id, g.protocol_type, g.group_state, g.group_type) for g in answer.groups)
     states = ("Stable", "Empty") if version >= 4 else ("", "")

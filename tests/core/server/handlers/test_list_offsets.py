@@ -93,7 +93,7 @@ def test_special_timestamps_find_their_offsets(wire: Wire, topic: Topic, isolati
     assert {timestamp: offset_at(wire, topic, timestamp, isolation=isolation) for timestamp in wanted} == wanted
 
 
-def test_special_offsets_of_nothing(wire: Wire) -> None:
+def test_special_timestamps_work_on_an_empty_partition(wire: Wire) -> None:
     topic = new_topic(wire)
     wanted = {
         LATEST: Seen(0, -1, 0),
@@ -135,11 +135,13 @@ def test_epochs_are_told_from_version_4_on(wire: Wire, topic: Topic) -> None:
         (2010, 5, 2010),
     ],
 )
-def test_the_first_record_that_is_not_older(wire: Wire, topic: Topic, timestamp: int, offset: int, found: int) -> None:
+def test_a_timestamp_finds_the_first_record_at_or_after_it(
+    wire: Wire, topic: Topic, timestamp: int, offset: int, found: int
+) -> None:
     assert offset_at(wire, topic, timestamp) == Seen(offset, found, 0)
 
 
-def test_no_record_is_that_new(wire: Wire, topic: Topic) -> None:
+def test_a_timestamp_after_all_records_finds_nothing(wire: Wire, topic: Topic) -> None:
     assert offset_at(wire, topic, 2011) == NOTHING
     assert offset_at(wire, topic, (1 << 63) - 1) == NOTHING
 
@@ -185,13 +187,13 @@ def test_a_topic_named_twice_is_answered_once(wire: Wire, topic: Topic) -> None:
     assert ask(wire, first, second) == {topic.name: {0: Seen(7, -1, 0), 1: Seen(0, -1, 0)}}
 
 
-def test_nothing_asked_nothing_answered(wire: Wire, topic: Topic) -> None:
+def test_an_empty_request_gets_an_empty_response(wire: Wire, topic: Topic) -> None:
     assert ask(wire) == {}
     assert ask(wire, ListOffsetsTopic(topic.name, [])) == {}
 
 
 @pytest.mark.parametrize("isolation", [7, -1])
-def test_an_isolation_that_is_none(wire: Wire, topic: Topic, isolation: int) -> None:
+def test_an_unknown_isolation_level_is_an_error(wire: Wire, topic: Topic, isolation: int) -> None:
     assert offset_at(wire, topic, LATEST, isolation=isolation) == refused(ErrorCode.UNKNOWN_SERVER_ERROR)
     assert offset_at(wire, topic, EARLIEST, isolation=isolation) == refused(ErrorCode.UNKNOWN_SERVER_ERROR)
 
@@ -237,7 +239,7 @@ def test_nothing_is_waited_for_without_end(held: Held, timestamp: int) -> None:
     assert seen(part) == refused(ErrorCode.REQUEST_TIMED_OUT)
 
 
-def test_a_disk_that_failed(held: Held) -> None:
+def test_a_failed_disk_gives_a_storage_error(held: Held) -> None:
     topic = new_topic(held.wire)
     held.files.break_syncs(OSError(5, "EIO"))
     assert produce(held.wire, topic, make_batch()).error_code == ErrorCode.KAFKA_STORAGE_ERROR
@@ -245,7 +247,7 @@ def test_a_disk_that_failed(held: Held) -> None:
         assert offset_at(held.wire, topic, timestamp) == refused(ErrorCode.KAFKA_STORAGE_ERROR)
 
 
-def test_a_log_that_cannot_be_searched(held: Held) -> None:
+def test_a_damaged_log_fails_only_the_search_by_time(held: Held) -> None:
     topic = new_topic(held.wire)
     produce(held.wire, topic, make_batch())
 
@@ -276,7 +278,7 @@ def test_a_restart_raises_the_epoch_before_any_append(tmp_path: Path, oracle: bo
         assert offset_at(wire, empty, EARLIEST).epoch == epoch
 
 
-def test_a_partition_without_a_leader(held: Held) -> None:
+def test_a_leaderless_partition_gets_not_leader(held: Held) -> None:
     topic = new_topic(held.wire)
 
     def resign() -> None:

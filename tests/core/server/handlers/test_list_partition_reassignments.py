@@ -33,7 +33,7 @@ def test_the_list_is_empty_without_reassignments(wire: Wire) -> None:
 
 
 @pytest.mark.parametrize("asked", [None, [ListPartitionReassignmentsTopics("t", [0, 1, 7])]])
-def test_what_is_under_way(asked: list[ListPartitionReassignmentsTopics] | None) -> None:
+def test_ongoing_reassignments_are_listed(asked: list[ListPartitionReassignmentsTopics] | None) -> None:
     image = with_topics(NewTopic("t", 2, 1), NewTopic("u", 1, 1))
     change = PartitionChangeRecord(
         partition_id=1,

@@ -36,7 +36,7 @@ def test_transactions_are_listed_by_each_filter(wire: Wire) -> None:
     assert listed(transactional_id_pattern=busy.name[:-1]) == []
 
 
-def test_what_cannot_be_filtered_by(wire: Wire) -> None:
+def test_unknown_states_and_broken_patterns_are_reported(wire: Wire) -> None:
     Producer(wire.call, new_name()).ready()
     answer = wire.call(ListTransactionsRequest(["nonsense"]), ListTransactionsResponse, 2)
     assert (answer.error_code, answer.unknown_state_filters, answer.transaction_states) == (0, ["nonsense"], [])

@@ -71,7 +71,7 @@ def topic(wire: Wire) -> Topic:
 
 
 @pytest.mark.parametrize("version", range(14))
-def test_a_topic_in_every_version(wire: Wire, shared: Reachable, topic: Topic, version: int) -> None:
+def test_a_topic_is_described_in_every_version(wire: Wire, shared: Reachable, topic: Topic, version: int) -> None:
     answer = whole(wire, named(topic.name), version)
     assert [(broker.node_id, broker.host, broker.port) for broker in answer.brokers] == [(1, shared.host, shared.port)]
     assert answer.cluster_id is None if version < 2 else answer.cluster_id
@@ -86,7 +86,7 @@ def test_a_topic_in_every_version(wire: Wire, shared: Reachable, topic: Topic, v
     assert [(part.replica_nodes, part.isr_nodes, part.offline_replicas) for part in parts] == [([1], [1], [])] * 2
 
 
-def test_all_topics_and_none(wire: Wire, topic: Topic) -> None:
+def test_null_asks_for_all_topics_and_an_empty_list_for_none_after_version_0(wire: Wire, topic: Topic) -> None:
     for version, all_topics in ((0, []), (1, None), (4, None), (12, None)):
         assert topic.name in {found.name for found in ask(wire, all_topics, version)}
     for version in (1, 4, 9, 12):
@@ -99,7 +99,7 @@ def test_null_where_version_0_has_none_closes(wire: Wire) -> None:
     assert wire.closed_by_broker()
 
 
-def test_names_that_are_not_there(wire: Wire, topic: Topic) -> None:
+def test_an_unknown_topic_gets_its_error_beside_the_others(wire: Wire, topic: Topic) -> None:
     assert sorted(ask(wire, named("absent", topic.name))) == [
         Seen(0, topic.name, topic.id, 2),
         Seen(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "absent"),
@@ -108,7 +108,7 @@ def test_names_that_are_not_there(wire: Wire, topic: Topic) -> None:
 
 @pytest.mark.parametrize("name", ["", ".", "..", "a b", "x" * 250, "ä"])
 @pytest.mark.parametrize("create", [False, True])
-def test_names_that_cannot_be(wire: Wire, name: str, create: bool) -> None:
+def test_an_invalid_name_gets_invalid_topic(wire: Wire, name: str, create: bool) -> None:
     assert ask(wire, named(name), allow_auto_topic_creation=create) == [Seen(ErrorCode.INVALID_TOPIC_EXCEPTION, name)]
 
 
@@ -247,7 +247,7 @@ def test_one_request_auto_creates_a_limited_number_of_topics(held: Held, monkeyp
     assert [found.code for found in ask(held.wire, named(*names), allow_auto_topic_creation=True)] == [0] * 5
 
 
-def test_a_broker_that_makes_no_topics(tmp_path: Path, oracle: bool) -> None:
+def test_no_topic_is_created_if_auto_creation_is_off(tmp_path: Path, oracle: bool) -> None:
     if oracle:
         pytest.skip("needs a broker of its own")
     with InProcessBroker(tmp_path, {"auto.create.topics.enable": "false"}) as broker, broker.connect() as wire:

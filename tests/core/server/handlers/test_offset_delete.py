@@ -72,14 +72,14 @@ def new_group() -> str:
     return f"group-{uuid.uuid4().hex[:12]}"
 
 
-def test_whole_requests_that_are_refused(story: Story) -> None:
+def test_an_unknown_or_empty_group_id_fails_the_request(story: Story) -> None:
     nobody = new_group()
     for topics in ([(story.t, [0])], [("nothing", [0])], []):
         assert story.delete(nobody, *topics) == (ErrorCode.GROUP_ID_NOT_FOUND, [])
     assert story.delete("", (story.t, [0])) == (ErrorCode.INVALID_GROUP_ID, [])
 
 
-def test_positions_of_a_group_without_members(story: Story) -> None:
+def test_offsets_of_a_group_without_members_are_deleted(story: Story) -> None:
     group, t, u, nothing = new_group(), story.t, story.u, new_name()
     story.teller.commit(8, group, (t, 0, 5, "m"), (t, 1, 6, ""), (u, 0, 7, ""))
     assert story.delete(group, (t, [0, 9, -1, 0]), (nothing, [0, 1])) == (

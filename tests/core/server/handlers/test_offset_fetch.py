@@ -55,7 +55,7 @@ def test_old_versions_return_the_offsets_of_one_group(version: int) -> None:
 
 
 @pytest.mark.parametrize("version", range(2, 8))
-def test_all_topics_of_one_group(version: int) -> None:
+def test_null_topics_return_all_offsets_of_the_group(version: int) -> None:
     broker = made()
     answer = broker.ask(offset_fetch, one("g", every=True), version)
     assert parts(answer.topics) == [("t", [(0, 5, "m", 0)]), ("gone", [(0, 6, "", 0)])]
@@ -68,7 +68,7 @@ def test_an_unknown_group_has_no_error() -> None:
 
 
 @pytest.mark.parametrize(("version", "top", "topics"), [(1, 0, [("t", [(0, -1, "", 16)])]), (2, 16, []), (7, 16, [])])
-def test_a_coordinator_that_is_elsewhere(version: int, top: int, topics: list[Any]) -> None:
+def test_a_group_of_another_coordinator_gets_not_coordinator(version: int, top: int, topics: list[Any]) -> None:
     broker = made()
     broker.groups.coordinator.on_partition_lost(0)
     answer = broker.ask(offset_fetch, one("g", ("t", [0])), version)
@@ -76,7 +76,7 @@ def test_a_coordinator_that_is_elsewhere(version: int, top: int, topics: list[An
 
 
 @pytest.mark.parametrize("version", [8, 9])
-def test_several_groups_by_name(version: int) -> None:
+def test_several_groups_are_fetched_by_topic_name(version: int) -> None:
     groups = [
         OffsetFetchRequestGroup("g", topics=[OffsetFetchRequestTopics("t", partition_indexes=[0])]),
         OffsetFetchRequestGroup("g", topics=None),
@@ -90,7 +90,7 @@ def test_several_groups_by_name(version: int) -> None:
     ]
 
 
-def test_groups_by_topic_id() -> None:
+def test_offsets_are_fetched_by_topic_id() -> None:
     broker = made()
     t = broker.topic_id("t")
     groups = [

@@ -89,7 +89,7 @@ def test_epoch_end_offsets_are_kept_across_a_restart(tmp_path: Path, oracle: boo
         assert ask(wire, topic, 0, current=0) == (ErrorCode.FENCED_LEADER_EPOCH, -1, -1)
 
 
-def test_a_partition_without_a_leader(held: Held) -> None:
+def test_a_leaderless_partition_gets_not_leader(held: Held) -> None:
     topic = new_topic(held.wire)
 
     def resign() -> None:

@@ -104,7 +104,7 @@ def test_a_partition_named_twice_gets_the_last_batch_and_one_answer(wire: Wire) 
     assert ask(wire, absent) == [("absent", [Outcome(3)])]
 
 
-def test_nothing_asked_nothing_answered(wire: Wire) -> None:
+def test_an_empty_request_gets_an_empty_response(wire: Wire) -> None:
     topic = new_topic(wire)
     assert ask(wire, TopicProduceData(topic.name, topic.id, [])) == []
     assert wire.call(ProduceRequest(None, -1, 1, []), ProduceResponse, 9) == ProduceResponse()
@@ -156,7 +156,7 @@ REFUSED = {
 
 
 @pytest.mark.parametrize("name", REFUSED)
-def test_records_that_are_refused(wire: Wire, name: str) -> None:
+def test_invalid_records_get_their_error_and_leave_the_log_unchanged(wire: Wire, name: str) -> None:
     records, code, log_start = REFUSED[name]
     topic = new_topic(wire)
     assert sent(wire, topic, records) == Outcome(code, -1, -1, log_start)
@@ -174,11 +174,11 @@ TAKEN = {
 
 
 @pytest.mark.parametrize("name", TAKEN)
-def test_records_that_look_odd_and_are_taken(wire: Wire, name: str) -> None:
+def test_unusual_but_valid_records_are_accepted(wire: Wire, name: str) -> None:
     assert sent(wire, new_topic(wire), TAKEN[name]) == Outcome(0, 0, -1, 0)
 
 
-def test_limits_of_a_topic(wire: Wire) -> None:
+def test_topic_limits_on_size_and_timestamps_are_enforced(wire: Wire) -> None:
     small = new_topic(wire, max_message_bytes=str(len(BATCH)))
     assert sent(wire, small, BATCH).code == 0
     assert sent(wire, small, make_batch([b"longer value"])) == Outcome(ErrorCode.MESSAGE_TOO_LARGE)
@@ -251,7 +251,7 @@ def test_the_last_five_batches_are_known_as_duplicates(wire: Wire) -> None:
     assert fetch_one(wire, topic).high_watermark == 6
 
 
-def test_epochs_of_a_producer(wire: Wire) -> None:
+def test_a_new_epoch_starts_at_sequence_zero_and_fences_the_old_one(wire: Wire) -> None:
     topic = new_topic(wire)
     assert sent(wire, topic, numbered(1, 3, 0)) == appended(0)
     assert sent(wire, topic, numbered(1, 4, 5)) == OUT_OF_ORDER, "a new epoch begins at 0"
@@ -442,7 +442,9 @@ def versioned(wire: Wire, oracle: bool) -> Topic:
 
 
 @pytest.mark.parametrize("version", [7, 8, 13])
-def test_a_version_conflict_in_a_code_that_the_client_knows(wire: Wire, versioned: Topic, version: int) -> None:
+def test_a_version_conflict_uses_an_error_code_that_the_client_knows(
+    wire: Wire, versioned: Topic, version: int
+) -> None:
     topic = versioned
     first = versioned_batch([("a", 1), ("b", 1)], "id-1")
     assert sent(wire, topic, first, version).base_offset == 0

@@ -135,7 +135,7 @@ def test_the_order_of_requests_is_kept(wire: Wire, acks: int) -> None:
     assert values(stored(wire, topic)) == [*sent, b"last"]
 
 
-def test_the_brokers_time_and_a_codec(wire: Wire) -> None:
+def test_a_recompressed_batch_gets_the_log_append_time(wire: Wire) -> None:
     topic = new_topic(wire, compression_type="gzip", message_timestamp_type="LogAppendTime")
     part = produce(wire, topic, batch(b"v", LARGE, at=TIMESTAMP))
     (kept,) = stored(wire, topic)
@@ -144,7 +144,7 @@ def test_the_brokers_time_and_a_codec(wire: Wire) -> None:
 
 
 @pytest.mark.parametrize("value", [b"a" * 1500, b"a" * 50_000])
-def test_what_is_too_large_by_the_topics_codec(wire: Wire, value: bytes) -> None:
+def test_a_batch_that_is_too_large_after_recompression_is_rejected(wire: Wire, value: bytes) -> None:
     topic = new_topic(wire, compression_type="uncompressed", max_message_bytes="1000")
     assert seen(produce(wire, topic, batch(value, codec="gzip"))) == (ErrorCode.MESSAGE_TOO_LARGE, -1, -1)
 
@@ -171,7 +171,7 @@ def set_config(wire: Wire, topic: Topic, key: str, value: str) -> None:
     assert answer.error_code == 0, answer
 
 
-def test_a_codec_that_is_set_later(wire: Wire) -> None:
+def test_a_changed_codec_applies_to_later_batches(wire: Wire) -> None:
     topic = new_topic(wire)
     assert seen(produce(wire, topic, batch(b"before", codec="gzip"))) == (0, 0, 0)
     set_config(wire, topic, "compression.type", "zstd")

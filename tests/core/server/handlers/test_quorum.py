@@ -23,7 +23,7 @@ def test_a_candidate_with_a_shorter_log_gets_no_vote() -> None:
     assert (partition.leader_epoch, partition.vote_granted) == (7, False)  # the other log is shorter
 
 
-def test_controllers_serve_them_all() -> None:
+def test_controllers_serve_all_quorum_apis() -> None:
     served = DispatchTable(ListenerKind.CONTROLLER).apis
     names = ("Vote", "BeginQuorumEpoch", "EndQuorumEpoch", "Fetch", "FetchSnapshot", "UpdateRaftVoter")
     assert {*names, "AddRaftVoter", "RemoveRaftVoter"} <= {api.name for api in served.values()}

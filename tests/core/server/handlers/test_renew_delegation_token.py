@@ -29,6 +29,6 @@ def test_only_a_renewer_may_renew_the_token_of_another_user(tokens_broker: InPro
         assert answered(bob, b"made up", 300_000).error_code == 62
 
 
-def test_nobody_knows_who_asks(wire: Wire) -> None:
+def test_an_anonymous_client_cannot_renew_a_token(wire: Wire) -> None:
     refused = answered(wire, b"", 0)
     assert (refused.error_code, refused.expiry_timestamp_ms) == (64, -1)

@@ -8,6 +8,6 @@ from moldau.core.server.handlers.sasl_handshake import sasl_handshake
 from tests.support.metadata.handler_context import context, started
 
 
-def test_nothing_to_choose_from() -> None:
+def test_a_handshake_on_a_listener_without_sasl_is_an_illegal_state() -> None:
     got = sasl_handshake(context(started()), SaslHandshakeRequest("PLAIN"), 1)
     assert got == SaslHandshakeResponse(ErrorCode.ILLEGAL_SASL_STATE, [])

@@ -42,7 +42,7 @@ def test_positions_wait_for_the_marker(wire: Wire, version: int, *, commit: bool
     assert position(wire, group, topic, stable=True) == (5 if commit else -1, 0)
 
 
-def test_a_group_that_was_not_added(wire: Wire) -> None:
+def test_offsets_of_a_group_that_was_not_added_are_rejected(wire: Wire) -> None:
     topic, group, me = new_topic(wire).name, new_name(), Producer(wire.call, new_name())
     me.begin()
     me.group_ready(group)

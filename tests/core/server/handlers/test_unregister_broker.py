@@ -6,6 +6,6 @@ from moldau.core.protocol.messages.unregister_broker import UnregisterBrokerRequ
 from tests.support.wire.connection import Wire
 
 
-def test_nobody_there_and_itself(wire: Wire) -> None:
+def test_an_unknown_broker_and_the_node_itself_cannot_be_unregistered(wire: Wire) -> None:
     answers = [wire.call(UnregisterBrokerRequest(broker), UnregisterBrokerResponse, 0) for broker in (7, 1)]
     assert [answer.error_code for answer in answers] == [102, 42]

@@ -13,7 +13,7 @@ from tests.support.wire.connection import Wire
 
 
 @pytest.mark.parametrize("version", [0, 1, 2])
-def test_what_is_and_what_cannot_be(wire: Wire, version: int) -> None:
+def test_the_current_level_is_accepted_and_an_invalid_update_fails_all(wire: Wire, version: int) -> None:
     same = FeatureUpdateKey("metadata.version", 30, version == 0)
     answer = wire.call(UpdateFeaturesRequest(feature_updates=[same]), UpdateFeaturesResponse, version)
     assert answer.error_code == 0

@@ -31,7 +31,7 @@ def encode(_answer: object) -> bytes:
     return b"encoded"
 
 
-def test_codes_at_the_top_and_deep_inside() -> None:
+def test_error_codes_are_counted_at_any_depth_of_a_response() -> None:
     counts = ResponseCounters()
     top = counts.counting(encode, HeartbeatResponse)
     assert top(HeartbeatResponse(error_code=ErrorCode.UNKNOWN_MEMBER_ID)) == b"encoded"
@@ -69,7 +69,7 @@ def test_fetches_count_bytes_and_failures_by_topic() -> None:
     assert counts.gone == TopicFetchCounters(2, 5, 1)
 
 
-def test_a_partition_that_is_not_there_of_a_topic_that_is() -> None:
+def test_an_unknown_partition_counts_as_a_failure_of_its_known_topic() -> None:
     counts = FetchCounters()
     unknown = PartitionData(7, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, records=b"")
     counts.counting_chunks(lambda _answer: [], by_id=False)(answer("t", PartitionData(0, records=b"12"), unknown))
@@ -96,7 +96,7 @@ def test_topics_that_are_not_there_take_no_room() -> None:
     assert counts.errors == {3: 100}
 
 
-def test_the_loops_lag_and_idleness() -> None:
+def test_the_meter_reports_event_loop_lag_and_idle_share() -> None:
     busy_ns = 0
     meter = EventLoopMeter(100, lambda: busy_ns)
     for tick in range(IDLE_WINDOW_MS // 100 + 1):

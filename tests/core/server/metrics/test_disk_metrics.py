@@ -9,7 +9,7 @@ from moldau.core.server.metrics.disk_metrics import compaction, disk_space, perc
 from tests.support.deploy.metrics_scrape import Samples
 
 
-def test_room_of_each_directory(tmp_path: Path) -> None:
+def test_size_and_free_space_are_exported_for_each_existing_directory(tmp_path: Path) -> None:
     page = Samples("".join(disk_space([str(tmp_path), "/no/such/directory"])))
     assert page.labels_of("moldau_log_directory_free_bytes") == [{"directory": str(tmp_path)}]
     size = page.get("moldau_log_directory_size_bytes", directory=str(tmp_path))

@@ -33,7 +33,7 @@ def page_of(quotas: ClientQuotaManager | None, now_ms: int, series_max: int = 10
     return Samples("".join(clients.pieces())), clients.left_out
 
 
-def test_rates_and_what_was_held_back() -> None:
+def test_rates_and_throttle_times_are_exported_per_client() -> None:
     clock = ManualClock()
     quotas = with_quotas(
         {frozenset({("user", "alice")}): {PRODUCE: 100.0, FETCH: 10.0}, frozenset({("ip", None)}): {CONNECTION: 1.0}}

@@ -34,7 +34,7 @@ def use(site: Site) -> None:
             assert brokers.any.ask(request, CreateTopicsResponse).topics[0].error_code == code
 
 
-def test_usage_limits_and_rejections(tmp_path: Path) -> None:
+def test_usage_limits_and_rejections_are_exported_per_tenant(tmp_path: Path) -> None:
     with tenant_broker(tmp_path, {"moldau.metrics.principal": "User:root"}, names=()) as site:
         use(site)
         wait_until("it is measured", lambda: samples(site.server).get("moldau_tenant_usage", **LIMIT) == 2)
@@ -52,7 +52,9 @@ def test_usage_limits_and_rejections(tmp_path: Path) -> None:
         ({"moldau.metrics.principal": "User:root", "moldau.metrics.tenants.max": "1"}, ["blue"], 1),
     ],
 )
-def test_who_sees_which_tenants(tmp_path: Path, settings: dict[str, str], shown: list[str], left_out: int) -> None:
+def test_the_metrics_principal_and_limit_select_the_exported_tenants(
+    tmp_path: Path, settings: dict[str, str], shown: list[str], left_out: int
+) -> None:
     with tenant_broker(tmp_path, settings, names=()) as site:
         use(site)
         page = samples(site.server)

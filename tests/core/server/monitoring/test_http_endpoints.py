@@ -167,7 +167,7 @@ def test_it_is_off_unless_asked_for(tmp_path: Path) -> None:
         assert broker.broker.listeners.monitoring.endpoint is None
 
 
-def test_a_listener_that_cannot_be(tmp_path: Path) -> None:
+def test_a_malformed_or_taken_metrics_listener_stops_the_start(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"moldau\.metrics\.listener"):
         InProcessBroker(tmp_path, {"moldau.metrics.listener": "9644"}).start()
     with socket.create_server(("127.0.0.1", 0)) as taken:

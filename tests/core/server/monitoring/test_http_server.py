@@ -164,7 +164,7 @@ def test_a_request_may_come_in_pieces_and_end_early(running: Running) -> None:
         assert f"line {LINES - 1}" in parse(bytes(said)).body
 
 
-def test_a_request_that_is_too_long(running: Running) -> None:
+def test_an_oversized_request_head_gets_431(running: Running) -> None:
     assert (
         parse(talk("127.0.0.1", running.port, [b"GET /short HTTP/1.1\r\n" + b"a" * http_server.HEAD_MAX])).status == 431
     )
@@ -191,7 +191,7 @@ def test_whatever_it_is_sent_it_answers_and_goes_on(running: Running, head: byte
     assert running.get("/short") == (200, "short\n")
 
 
-def test_no_more_than_so_many_connections_and_long_pages(running: Running) -> None:
+def test_connections_and_long_pages_are_limited(running: Running) -> None:
     silent = [
         socket.create_connection(("127.0.0.1", running.port), timeout=20) for _ in range(http_server.CONNECTIONS_MAX)
     ]

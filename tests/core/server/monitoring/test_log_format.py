@@ -56,9 +56,9 @@ def test_console_lines_have_the_level_logger_message_and_trace() -> None:
     assert trace[-1] == "ValueError: why"
 
 
-def test_only_the_level_and_worse() -> None:
+def test_messages_below_the_level_are_not_logged() -> None:
     assert said("console", "FATAL") == ""
 
 
-def test_a_line_by_itself() -> None:
+def test_a_json_line_carries_extra_fields() -> None:
     assert json.loads(log_format.json_line("INFO", "ready", broker=1))["broker"] == 1

@@ -15,7 +15,7 @@ def lines(caplog: pytest.LogCaptureFixture) -> list[str]:
     return found
 
 
-def test_one_line_an_interval_with_what_is_new(caplog: pytest.LogCaptureFixture) -> None:
+def test_one_line_per_interval_reports_the_new_records(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO, "moldau.server")
     status = BrokerStatus(2, 5, 100)
     log = StatusLog(10_000, lambda: status)

@@ -61,7 +61,7 @@ def test_signals_go_to_the_child() -> None:
     assert process.returncode == 7
 
 
-def test_a_child_that_a_signal_ends() -> None:
+def test_a_child_killed_by_a_signal_gives_128_plus_its_number() -> None:
     process = start("os.kill(os.getpid(), signal.SIGKILL)")
     process.communicate(timeout=60)
     assert process.returncode == 128 + signal.SIGKILL

@@ -12,7 +12,7 @@ from moldau.core.server.process.crash_fencing import crash_note, fence_crashed_b
 from tests.support.brokers.ports import free_port
 
 
-def test_no_note_where_nobody_could_be_told() -> None:
+def test_no_crash_note_is_made_without_an_epoch_and_a_controller() -> None:
     assert crash_note(-1, NodeAddress("here", 9093, "CONTROLLER")) == crash_note(7, None) == ""
 
 

@@ -160,7 +160,7 @@ def test_a_broker_says_that_one_which_ran_beside_it_is_missing(tmp_path: Path, p
     assert "holds orders-0 of broker 3: unless that broker runs separately, start with --brokers 3" in broker.said
 
 
-def test_a_log_for_machines(tmp_path: Path, processes: list[Process]) -> None:
+def test_the_json_log_format_writes_one_object_per_line(tmp_path: Path, processes: list[Process]) -> None:
     broker = Process(tmp_path, moldau_log_format="json", moldau_log_level="INFO")
     processes.append(broker)
     broker.ready()
@@ -176,7 +176,7 @@ def test_a_log_for_machines(tmp_path: Path, processes: list[Process]) -> None:
 
 
 @pytest.mark.parametrize("name", ["auto", "uvloop", "asyncio"])
-def test_the_loop_that_is_asked_for(name: str) -> None:
+def test_the_requested_event_loop_is_used(name: str) -> None:
     loop = loop_factory(name)()
     try:
         kind = type(loop).__module__.partition(".")[0]

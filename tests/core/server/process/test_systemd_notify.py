@@ -72,14 +72,14 @@ def test_an_unusable_environment_disables_the_watchdog(environment: dict[str, st
     notifier.close()
 
 
-def test_why_a_start_failed() -> None:
+def test_a_failed_start_reports_its_errno_and_status() -> None:
     locked = StorageError("in use\nby another")
     locked.__cause__ = BlockingIOError(errno.EAGAIN, "locked")
     assert failed_start(locked) == (f"ERRNO={errno.EAGAIN}", "STATUS=in use by another")
     assert failed_start(StorageError("x")) == ("ERRNO=0", "STATUS=x")
 
 
-def test_a_manager_that_is_gone(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_missing_service_manager_is_logged_and_not_fatal(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO, "moldau.server")
     notifier = SystemdNotifier(str(tmp_path / "nobody"))
     notifier.send(READY)

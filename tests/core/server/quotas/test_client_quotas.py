@@ -55,7 +55,7 @@ def test_the_most_specific_quota_applies() -> None:
         assert quotas.limit(FETCH, *WHO) is None
 
 
-def test_who_shares_a_meter() -> None:
+def test_clients_share_a_meter_according_to_the_quota_entity() -> None:
     per_user = with_quotas({frozenset({("user", "alice")}): {PRODUCE: 10.0}})
     assert held_ms(client(per_user, "alice", "one"), 100) == 0
     assert held_ms(client(per_user, "alice", "two"), 100) > 0
@@ -148,7 +148,7 @@ def test_clients_that_do_not_know_the_refusal_are_held_back() -> None:
     assert with_quotas({frozenset({("user", "bob")}): {MUTATION: 1.0}}).mutations(WHO, 0, strict=True).admit(99) is None
 
 
-def test_connections_of_an_address() -> None:
+def test_connection_rates_are_limited_per_address() -> None:
     quotas = with_quotas({frozenset({("ip", None)}): {CONNECTION: 1.0}, frozenset({("ip", "::1")}): {CONNECTION: 2.0}})
     assert sum(quotas.may_connect("10.0.0.1", 0) for _ in range(50)) == 10
     assert sum(quotas.may_connect("::1", 0) for _ in range(50)) == 20
@@ -178,7 +178,7 @@ def test_clients_with_ever_new_names_take_no_more_memory() -> None:
     assert len(quotas._meters) == len(quotas._buckets) == 1
 
 
-def test_no_quotas_any_more() -> None:
+def test_removing_all_quotas_ends_throttling() -> None:
     quotas = with_quotas({frozenset({("user", None)}): {PRODUCE: 10.0}})
     assert not quotas.update({})
     assert held_ms(client(quotas, *WHO), 10**9) == 0

@@ -117,7 +117,7 @@ def test_who_was_stopped_hears_nothing_more(kind: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("command", [("/no/such/program",), BABBLER])
-def test_a_process_that_cannot_be_had_or_understood(kind: str, command: tuple[str, ...], tmp_path: Path) -> None:
+def test_a_missing_or_babbling_process_fails_the_round(kind: str, command: tuple[str, ...], tmp_path: Path) -> None:
     rig = rig_of(tmp_path)
 
     async def main() -> None:
@@ -132,7 +132,7 @@ def test_a_process_that_cannot_be_had_or_understood(kind: str, command: tuple[st
     run(kind, main)
 
 
-def test_in_a_thread_of_its_own(kind: str, tmp_path: Path) -> None:
+def test_the_cleaner_process_works_from_a_thread_other_than_the_main_one(kind: str, tmp_path: Path) -> None:
     """As in a program that has a broker in a thread."""
     rig = rig_of(tmp_path)
     heard: list[CleanerReport] = []

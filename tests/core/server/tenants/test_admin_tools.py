@@ -18,7 +18,7 @@ CONFIGS = "kafka.admin.ConfigCommand"
 
 @pytest.mark.peer
 @pytest.mark.prove
-def test_groups_acls_and_configs(tmp_path: Path) -> None:
+def test_the_kafka_tools_manage_groups_acls_and_configs_inside_a_tenant(tmp_path: Path) -> None:
     with tenant_broker(tmp_path / "data") as site:
         login = ("--bootstrap-server", site.bootstrap, "--command-config", site.properties("red/admin", tmp_path / "p"))
 

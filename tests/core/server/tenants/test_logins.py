@@ -60,7 +60,7 @@ def id_of(site: Site, name: str) -> str:
     return tenants.describe_tenant(site.root, name).tenant.id
 
 
-def test_scram_reauthentication_and_a_delegation_token(site: Site) -> None:
+def test_reauthentication_and_delegation_tokens_stay_in_the_virtual_cluster(site: Site) -> None:
     expected = id_of(site, "red")
     with site.wire("red/admin") as wire, Wire(*site.listeners[0]) as delegate:
         assert cluster_id(wire) == expected

@@ -157,7 +157,7 @@ def test_the_fast_path_checks_the_clients_own_rights(site: Site, red: Wire, vers
         assert produce(wire, allowed, batch, version=version).error_code == denied
 
 
-def test_one_request_with_own_unknown_and_invalid_topics(red: Wire) -> None:
+def test_each_topic_of_a_mixed_request_gets_its_own_result(red: Wire) -> None:
     names = [new_topic(red).name, "missing", "."]
     request = produce_request(Topic(names[0]), batches.build([b"x"]))
     request.topic_data += [produce_request(Topic(name), batches.build([b"x"])).topic_data[0] for name in names[1:]]

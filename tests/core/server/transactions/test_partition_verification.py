@@ -37,14 +37,14 @@ def wire(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Wire]:
 @pytest.mark.parametrize(
     ("version", "error"), [(7, ErrorCode.INVALID_TXN_STATE), (11, ErrorCode.TRANSACTION_ABORTABLE), (12, 0), (13, 0)]
 )
-def test_a_partition_that_was_not_added(wire: Wire, version: int, error: int) -> None:
+def test_a_partition_that_was_not_added_is_rejected_or_added_by_version(wire: Wire, version: int, error: int) -> None:
     topic, me = new_topic(wire), Producer(wire.call, new_name())
     me.begin()
     assert me.produce(topic, b"a", version=version).error_code == error
     assert me.describe().transaction_state == ("Empty" if error else "Ongoing")
 
 
-def test_another_producer_than_the_coordinator_knows(wire: Wire) -> None:
+def test_a_wrong_producer_epoch_or_id_is_rejected(wire: Wire) -> None:
     topic, me = new_topic(wire), Producer(wire.call, new_name())
     me.begin()
     me.epoch += 1
@@ -54,7 +54,7 @@ def test_another_producer_than_the_coordinator_knows(wire: Wire) -> None:
 
 
 @pytest.mark.parametrize(("version", "error"), [(11, ErrorCode.NOT_ENOUGH_REPLICAS), (12, 51)])
-def test_a_batch_that_comes_before_the_markers_of_the_last_transaction(version: int, error: int) -> None:
+def test_a_batch_before_the_previous_markers_gets_a_retriable_error(version: int, error: int) -> None:
     rig = Transactions(holds_markers=True)
     admission = TransactionalAppend(PartitionVerifier(rig.coordinator, lambda: True), "pay", version)
     refusal = admission.refusal(ErrorCode.CONCURRENT_TRANSACTIONS)
@@ -62,7 +62,7 @@ def test_a_batch_that_comes_before_the_markers_of_the_last_transaction(version: 
 
 
 @pytest.mark.parametrize("version", [11, 12])
-def test_a_batch_beside_one_for_a_topic_that_the_coordinator_does_not_know_yet(version: int) -> None:
+def test_a_batch_that_was_not_attempted_gets_a_retriable_error(version: int) -> None:
     admission = TransactionalAppend(PartitionVerifier(Transactions().coordinator, lambda: True), "pay", version)
     refusal = admission.refusal(ErrorCode.OPERATION_NOT_ATTEMPTED)
     assert refusal.code is ErrorCode.NOT_ENOUGH_REPLICAS, "clients try again after it, and give up after the other"

@@ -7,7 +7,7 @@ from moldau.core.server.handlers.common.acls import filter_of, has_no_unknown
 from moldau.security.acl import AclFilter
 
 
-def test_zero_is_no_number() -> None:
+def test_zero_in_any_acl_field_counts_as_unknown() -> None:
     assert has_no_unknown(2, 3, 3, 3)
     assert has_no_unknown(99, 3, 3, 3)
     assert not any(

@@ -59,7 +59,9 @@ def test_a_topic_that_comes_in_pieces_stays_in_pieces() -> None:
         (True, False, -1, True),
     ],
 )
-def test_what_ends_a_wait(closed: bool, offline: bool, epoch: int, ends: bool) -> None:
+def test_a_closed_offline_or_fenced_partition_ends_the_wait(
+    closed: bool, offline: bool, epoch: int, ends: bool
+) -> None:
     partition = SimpleNamespace(closed=closed, log=SimpleNamespace(offline=offline), leader_epoch=4)
     assert ends_wait(cast(Any, partition), FetchPartition(0, epoch)) == ends
 
@@ -70,7 +72,7 @@ def test_a_refusal_knows_no_offsets() -> None:
     assert (part.records, part.aborted_transactions) == (b"", None)
 
 
-def test_what_is_read_of_transactions() -> None:
+def test_read_committed_stops_at_open_transactions_and_lists_aborted_ones() -> None:
     rig = LogRig()
     partition = Partition(rig.log(), 0, internal=False)
     for batch in (

@@ -96,7 +96,7 @@ def _watermark(simulation: Simulation) -> int:
     return partition.high_watermark
 
 
-def test_it_answers_as_the_long_way_does(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_fast_path_responds_like_the_general_path(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(follower_fetch, "COPY_MAX", 300)  # more is too large for it
     taken: list[int] = []
     make = follower_fetch.encode_response

@@ -154,7 +154,7 @@ def test_an_error_is_told_each_time_and_its_end_too(wire: Wire, topic: Topic) ->
 
 
 @pytest.mark.parametrize("version", [12, 17])
-def test_a_topic_that_comes_later(wire: Wire, topic: Topic, version: int) -> None:
+def test_a_session_picks_up_a_topic_that_is_created_later(wire: Wire, topic: Topic, version: int) -> None:
     later = Topic(f"later-{uuid.uuid4().hex[:8]}", uuid.uuid4().bytes)
     asked = [
         FetchTopic(later.name, later.id, [fetch_partition()]),
@@ -175,7 +175,7 @@ def test_a_topic_that_comes_later(wire: Wire, topic: Topic, version: int) -> Non
         assert seen(wire.call(nothing, FetchResponse, version)).parts == []
 
 
-def test_a_topic_that_is_made_anew_under_its_name(wire: Wire, second_wire: Wire, topic: Topic) -> None:
+def test_a_session_follows_a_topic_recreated_under_its_name(wire: Wire, second_wire: Wire, topic: Topic) -> None:
     reader = Reader(wire, topic, 1)
     deletion = DeleteTopicsRequest([DeleteTopicState(topic.name)], timeout_ms=30_000)
     assert second_wire.call(deletion, DeleteTopicsResponse, 6).responses[0].error_code == 0
@@ -197,7 +197,7 @@ def test_a_session_by_ids_tells_a_topic_that_is_gone_from_one_made_anew(wire: Wi
 # -- sessions come and go
 
 
-def test_what_names_no_session_that_is(wire: Wire, topic: Topic) -> None:
+def test_an_unknown_session_id_is_not_found(wire: Wire, topic: Topic) -> None:
     for session_id, epoch in ((0, 5), (9, 3), (0, 1), (0, -2), (-5, 7)):
         answer = wire.call(fetch_request(topic, session_id=session_id, session_epoch=epoch), FetchResponse, VERSION)
         assert seen(answer) == Answer(int(ErrorCode.FETCH_SESSION_ID_NOT_FOUND), 0, [])
@@ -243,7 +243,7 @@ def test_an_emptied_session_ends(wire: Wire, topic: Topic) -> None:
     assert reader.take(reader.send(fetch_partition(0, 0), gone=(0,))) == Answer(0, 0, [(0, 0, 1, len(SMALL))])
 
 
-def test_a_session_of_nothing(wire: Wire, topic: Topic) -> None:
+def test_a_session_may_start_without_partitions(wire: Wire, topic: Topic) -> None:
     first = wire.call(FetchRequest(max_wait_ms=LONG_MS, min_bytes=1, session_epoch=0), FetchResponse, VERSION)
     assert (first.error_code, first.responses) == (0, [])
     assert first.session_id > 0
@@ -289,7 +289,7 @@ def test_an_answer_waits_for_min_bytes_of_all_its_partitions(wire: Wire, second_
     assert {part[0]: part[3] // len(SMALL) for part in reader.take(sent).parts} == {0: 1, 1: 2, 2: 1}
 
 
-def test_nothing_happened_in_time(wire: Wire, topic: Topic) -> None:
+def test_a_wait_without_news_ends_with_an_empty_response(wire: Wire, topic: Topic) -> None:
     reader = Reader(wire, topic, 1, 1, 0)
     for wait_ms in (SHORT_MS, 0, -1):
         assert reader.ask(max_wait_ms=wait_ms) == []
@@ -393,7 +393,7 @@ def test_a_reader_is_fenced_while_it_waits(held: Held) -> None:
         assert reader.take(sent).parts == [(0, int(ErrorCode.FENCED_LEADER_EPOCH), -1, 0)]
 
 
-def test_a_partition_without_a_leader(held: Held) -> None:
+def test_a_leaderless_partition_ends_the_wait_with_not_leader(held: Held) -> None:
     topic = new_topic(held.wire)
     reader = Reader(held.wire, topic, version=16)
 
@@ -407,7 +407,7 @@ def test_a_partition_without_a_leader(held: Held) -> None:
     assert reader.ask(max_wait_ms=LONG_MS) == [(0, int(ErrorCode.NOT_LEADER_OR_FOLLOWER), -1, 0)]
 
 
-def test_requests_that_are_wrong_as_a_whole(wire: Wire, topic: Topic) -> None:
+def test_an_invalid_request_fails_its_partitions_and_keeps_the_session(wire: Wire, topic: Topic) -> None:
     reader = Reader(wire, topic, 0, 0)
     assert reader.ask(max_bytes=-1) == [(0, -1, -1, 0), (1, 0, 1, len(SMALL))]
     assert reader.ask(fetch_partition(0, 1), fetch_partition(1, 1)) == [(0, 0, 1, 0)]
@@ -436,7 +436,7 @@ def test_records_that_are_gone_are_told_but_end_no_wait(held: Held) -> None:
     assert reader.take(sent).parts == [(0, 0, 3, len(SMALL))]
 
 
-def test_an_id_that_becomes_known_later(held: Held) -> None:
+def test_a_session_picks_up_a_topic_id_that_becomes_known_later(held: Held) -> None:
     later = Topic("", uuid.uuid4().bytes)
     reader = Reader(held.wire, later, version=17)
     unknown = (0, int(ErrorCode.UNKNOWN_TOPIC_ID), -1, 0)
