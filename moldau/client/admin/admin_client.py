@@ -45,7 +45,7 @@ from moldau.client.model import (
 )
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.net.tls_renewal import RenewedClient
-from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
+from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, MoldauError
 from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
 
 T = TypeVar("T")
@@ -154,6 +154,18 @@ class Admin:
                     raise
                 configs = bounded
 
+    def create_unless_exists(
+        self, name: str, partitions: int, replication_factor: int, configs: Mapping[str, str]
+    ) -> bool:
+        """As `create_replicated_topic`, for a topic that other processes create too. Returns whether this call did."""
+        try:
+            self.create_replicated_topic(name, partitions, replication_factor, configs)
+        except KafkaException as error:
+            if error.args[0].code() != ErrorCode.TOPIC_ALREADY_EXISTS:
+                raise
+            return False
+        return True
+
     def _create_with_best_factor(
         self, name: str, partitions: int, replication_factor: int, configs: Mapping[str, str]
     ) -> None:
@@ -186,6 +198,17 @@ class Admin:
     def topic_configs(self, name: str) -> list[ConfigDescription]:
         with explain_authorization("describe-configs", TOPIC, name):
             return self._configs(ConfigResource(ResourceType.TOPIC, name))
+
+    def require_compacted(self, name: str, consequence: str) -> None:
+        """Raise ConfigError unless the topic is only compacted. `consequence` says what its retention would do."""
+        policy = next(
+            (config.value for config in self.topic_configs(name) if config.name == "cleanup.policy"), "compact"
+        )
+        if policy != "compact":
+            raise ConfigError(
+                f"topic {name} has cleanup.policy={policy}, so {consequence}; "
+                f"`moldau topic alter {name} --set cleanup.policy=compact` fixes it"
+            )
 
     def broker_configs(self, node_id: int) -> list[ConfigDescription]:
         with explain_authorization("describe-configs", CLUSTER):

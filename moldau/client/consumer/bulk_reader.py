@@ -14,7 +14,7 @@ from typing import NamedTuple
 from moldau.client.config import Connection
 from moldau.client.consumer.read_committed import committed_batches
 from moldau.client.errors import Unreachable, raise_for_error
-from moldau.client.model import Address, PartitionKey
+from moldau.client.model import EARLIEST, LATEST, Address, PartitionKey
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.client_protocol import PendingResponse
 from moldau.client.net.leader_cache import LeaderCache, PartitionLeader
@@ -35,6 +35,7 @@ from moldau.core.protocol.messages.list_offsets import (
 )
 
 _RETRY_S = 0.1
+_TRANSACTION_OPEN = "a transaction is open; if it stays so, see `moldau txn list --hanging`"
 
 # The leader changed, or does not know yet that it leads: refresh the metadata and retry.
 _LEADER_CHANGED = frozenset(
@@ -227,6 +228,23 @@ class BulkReader:
                 self._retry_later()
             if time.monotonic() >= deadline:
                 return []
+
+    def whole_topic(self, topic: str, timeout_s: float, *, with_open: bool = False) -> Iterator[tuple[int, Record]]:
+        """(partition, record) from the start of a topic to its current end, for a reader with no other partitions.
+
+        `with_open` also waits for the transactions that are open now. Raises Unreachable after `timeout_s`.
+        """
+        partitions = [(topic, number) for number in range(self.partitions(topic))]
+        ends = self.offsets(partitions, LATEST, with_open=with_open)
+        self.seek(self.offsets(partitions, EARLIEST))
+        deadline = time.monotonic() + timeout_s
+        while self.forget_finished(ends):
+            if time.monotonic() > deadline:
+                guess = _TRANSACTION_OPEN if with_open else "its leader is slow"
+                raise Unreachable(f"{topic} cannot be read to its end: {self.problem or guess}")
+            for part in self.read(1.0):
+                for record in part.records():
+                    yield part.partition, record
 
     def _retry_later(self) -> None:
         self._stale = True

@@ -19,7 +19,6 @@ from __future__ import annotations
 
 import hashlib
 import re
-import time
 from collections.abc import Mapping
 from functools import cached_property
 
@@ -38,7 +37,6 @@ from moldau.client.diagnostics.permission_check import (
     require_permissions,
 )
 from moldau.client.errors import NotFound, Unreachable
-from moldau.client.model import EARLIEST, LATEST
 
 NAME = "_moldau-applied"
 DEFAULT_SET = "default"
@@ -118,16 +116,8 @@ class Ledger:
 
     def _read(self, topic: str) -> None:
         with BulkReader(self._connection) as reader:
-            places = [(topic, partition) for partition in range(reader.partitions(topic))]
-            ends = reader.offsets(places, LATEST)
-            reader.seek(reader.offsets(places, EARLIEST))
-            deadline = time.monotonic() + READ_S
-            while reader.forget_finished(ends):
-                if time.monotonic() > deadline:
-                    raise Unreachable(f"{topic} cannot be read to its end: {reader.problem or 'its leader is slow'}")
-                for part in reader.read(1.0):
-                    for record in part.records():
-                        self._take(record.key, record.value)
+            for _, record in reader.whole_topic(topic, READ_S):
+                self._take(record.key, record.value)
 
     def _take(self, key: bytes | None, value: bytes | None) -> None:
         try:

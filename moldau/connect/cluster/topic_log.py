@@ -14,13 +14,13 @@ from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.errors import Unreachable
 from moldau.client.model import EARLIEST, LATEST, PartitionKey
-from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, MoldauError
+from moldau.connect.runtime.offsets.offset_store import COMPACTED
+from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 
 logger = logging.getLogger("moldau.connect")
 
 _RETRY_S = 1.0
 _FETCH_WAIT_MS = 500
-_SEGMENT_BYTES = str(16 << 20)  # small, because a worker reads the topic at its start and the last segment is whole
 
 
 class _Replayable(Protocol):
@@ -33,20 +33,10 @@ S = TypeVar("S", bound=_Replayable)
 def ensure_topic(cluster: Admin, setting: str, name: str, partitions: int, replicas: int) -> int:
     """Create the topic, or check that it is compacted. Returns its partitions. Raises ConfigError, KafkaException."""
     if not cluster.has_topic(name):
-        try:
-            configs = {"cleanup.policy": "compact", "segment.bytes": _SEGMENT_BYTES}
-            cluster.create_replicated_topic(name, partitions, replicas, configs)
-        except KafkaException as error:
-            if error.args[0].code() != ErrorCode.TOPIC_ALREADY_EXISTS:  # another worker was faster
-                raise
-        return len(cluster.new_topics([name])[0].partitions)
-    policy = next((each.value for each in cluster.topic_configs(name) if each.name == "cleanup.policy"), "compact")
-    if policy != "compact":
-        raise ConfigError(
-            f"{setting}: topic {name} has cleanup.policy={policy}, so its records would expire; "
-            f"`moldau topic alter {name} --set cleanup.policy=compact` fixes it"
-        )
-    return len(cluster.topics([name])[0].partitions)
+        cluster.create_unless_exists(name, partitions, replicas, COMPACTED)
+    else:
+        cluster.require_compacted(name, f"the records of {setting} would expire")
+    return len(cluster.new_topics([name])[0].partitions)
 
 
 class TopicLog(Generic[S]):

@@ -5,22 +5,14 @@ from __future__ import annotations
 import time
 
 from moldau.client.config import Connection
-from moldau.client.errors import Unreachable, raise_for_error
-from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.errors import COORDINATOR_NOT_READY, Unreachable, raise_for_error
+from moldau.client.net.broker_pool import GROUP_KEY, BrokerPool, find_coordinator
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.messages.describe_groups import DescribeGroupsRequest, DescribeGroupsResponse
-from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
 
 GROUP = "schema-registry"
 PROTOCOL_TYPE = "sr"
 RETRY_S = 0.1
-
-# The coordinator has moved or is not ready.
-_COORDINATOR_ERRORS = (
-    ErrorCode.NOT_COORDINATOR,
-    ErrorCode.COORDINATOR_NOT_AVAILABLE,
-    ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
-)
 
 
 class ConfluentGroup:
@@ -46,7 +38,7 @@ class ConfluentGroup:
                 continue
             except KafkaError as error:
                 self.close()
-                if error.code not in _COORDINATOR_ERRORS or time.monotonic() > deadline:
+                if error.code not in COORDINATOR_NOT_READY or time.monotonic() > deadline:
                     raise
             except BaseException:
                 self.close()
@@ -55,17 +47,16 @@ class ConfluentGroup:
 
     def close(self) -> None:
         if self._brokers is not None:
-            self._brokers.__exit__(None, None, None)
+            self._brokers.close()
         self._brokers, self._coordinator = None, -1
 
     def _has_members(self) -> bool:
         if self._brokers is None:
             self._brokers = BrokerPool(self._connection)
         if self._coordinator < 0:
-            asked = FindCoordinatorRequest(coordinator_keys=[self.name])
-            (found,) = self._brokers.any.ask(asked, FindCoordinatorResponse).coordinators
-            raise_for_error(found.error_code, found.error_message)
-            self._coordinator = found.node_id
+            coordinator = find_coordinator(self._brokers, GROUP_KEY, self.name)
+            raise_for_error(coordinator.error_code, coordinator.error_message)
+            self._coordinator = coordinator.node_id
         link = self._brokers.node(self._coordinator)
         (group,) = link.ask(DescribeGroupsRequest([self.name]), DescribeGroupsResponse).groups
         if group.error_code == ErrorCode.GROUP_ID_NOT_FOUND:

@@ -30,29 +30,18 @@ class RegistryView(NamedTuple):
 
 def ensure_topic(connection: Connection, name: str) -> None:
     """Ensure that the topic exists, compacted, with one partition. Raises ConfigError, KafkaException, Unreachable."""
-    from confluent_kafka import KafkaException
-
     from moldau.client.admin.admin_client import Admin
 
     cluster = Admin(connection)
     try:
         (topic,) = cluster.topics([name])
     except NotFound:
-        try:
-            cluster.create_replicated_topic(name, 1, -1, {"cleanup.policy": "compact"})
-        except KafkaException as error:
-            if error.args[0].name() != "TOPIC_ALREADY_EXISTS":  # another registry was faster
-                raise
+        cluster.create_unless_exists(name, 1, -1, {"cleanup.policy": "compact"})
         cluster.new_topics([name])
         return
     if len(topic.partitions) != 1:
         raise ConfigError(f"topic {name} has {len(topic.partitions)} partitions; schemas need a topic with one")
-    policy = next((each.value for each in cluster.topic_configs(name) if each.name == "cleanup.policy"), "compact")
-    if policy != "compact":
-        raise ConfigError(
-            f"topic {name} has cleanup.policy={policy}, with which schemas would be lost: "
-            f"`moldau topic alter {name} --set cleanup.policy=compact` fixes it"
-        )
+    cluster.require_compacted(name, "schemas would be lost")
 
 
 class SchemasTopic:

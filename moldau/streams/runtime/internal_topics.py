@@ -9,7 +9,6 @@ from contextlib import suppress
 from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
-from moldau.core.base.errors import ErrorCode
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, OperatorPlan, TablePlan
 from moldau.streams.dsl.row_versions import RowVersionsNode
 from moldau.streams.errors import KeysMoved, MissedRows, MissingSourceTopic, NotCopartitioned, StateMismatch
@@ -141,14 +140,9 @@ def _partitions(cluster: Admin, topic: str) -> int:
 
 def ensure_topic(cluster: Admin, topic: str, partitions: int, configs: dict[str, str]) -> int:
     """Create the topic if it is missing, and return its partition count."""
-    if not cluster.has_topic(topic):  # CreateTopics would need the right to create it
-        try:
-            cluster.create_replicated_topic(topic, partitions, -1, configs)
-        except KafkaException as error:
-            if error.args[0].code() != ErrorCode.TOPIC_ALREADY_EXISTS:
-                raise
-        else:
-            return partitions
+    # Asked first, because CreateTopics needs the right to create it.
+    if not cluster.has_topic(topic) and cluster.create_unless_exists(topic, partitions, -1, configs):
+        return partitions
     # Another process may have just created it, and not all brokers know it yet.
     (found,) = cluster.new_topics([topic])
     return len(found.partitions)

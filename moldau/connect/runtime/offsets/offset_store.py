@@ -8,43 +8,27 @@ The topic is compacted, so an existing key is rewritten byte for byte, whoever w
 
 from __future__ import annotations
 
-import time
 from collections.abc import Mapping
 from typing import Any
 
 import msgspec
-from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
-from moldau.client.errors import Unreachable
-from moldau.client.model import EARLIEST, LATEST
 from moldau.connect.records import Partition, Position, Positions, Scalar
-from moldau.core.base.errors import ConfigError, ErrorCode
 
-# Small, because every source start reads the topic and the active segments are not compacted.
-_SEGMENT_BYTES = str(16 << 20)
+# Small segments, because a worker or source reads its topics when it starts, and the active segments are not compacted.
+COMPACTED = {"cleanup.policy": "compact", "segment.bytes": str(16 << 20)}
 _LONGEST_WAIT_S = 120.0  # for other connectors' open transactions to end
 
 
 def ensure_offsets_topic(cluster: Admin, name: str, partitions: int, replicas: int) -> None:
     """Create the topic, or check that it is compacted. Raises ConfigError, KafkaException."""
     if not cluster.has_topic(name):
-        try:
-            cluster.create_replicated_topic(
-                name, partitions, replicas, {"cleanup.policy": "compact", "segment.bytes": _SEGMENT_BYTES}
-            )
-        except KafkaException as error:
-            if error.args[0].code() != ErrorCode.TOPIC_ALREADY_EXISTS:
-                raise
-        return
-    policy = next((each.value for each in cluster.topic_configs(name) if each.name == "cleanup.policy"), "compact")
-    if policy != "compact":
-        raise ConfigError(
-            f"topic {name} has cleanup.policy={policy}, so source offsets would be lost; "
-            f"set it to compact, or name another topic with offset.storage.topic"
-        )
+        cluster.create_unless_exists(name, partitions, replicas, COMPACTED)
+    else:
+        cluster.require_compacted(name, "source offsets would be lost unless offset.storage.topic names another topic")
 
 
 class SourceOffsetStore:
@@ -57,24 +41,15 @@ class SourceOffsetStore:
 
     def load(self, connection: Connection, topic: str) -> None:
         """Load all committed offsets. Raises Unreachable, KafkaError."""
-        with BulkReader(connection) as reader, BulkReader(connection, read_committed=False) as ends_reader:
-            places = [(topic, partition) for partition in range(reader.partitions(topic))]
-            # Not the last stable offset: our records may come after another connector's open transaction.
-            ends = ends_reader.offsets(places, LATEST)
-            reader.seek(reader.offsets(places, EARLIEST))
+        with BulkReader(connection) as reader:
             # After partitions are added, a key may move to another one. The later timestamp wins.
             last: dict[bytes | None, tuple[int, int]] = {}
-            deadline = time.monotonic() + _LONGEST_WAIT_S
-            while reader.forget_finished(ends):
-                if time.monotonic() > deadline:
-                    why = reader.problem or "a transaction is open; if it stays so, see `moldau txn list --hanging`"
-                    raise Unreachable(f"{topic} cannot be read to its end: {why}")
-                for part in reader.read(1.0):
-                    for record in part.records():
-                        place, time_ms = last.get(record.key, (part.partition, 0))
-                        if place == part.partition or record.timestamp >= time_ms:
-                            last[record.key] = part.partition, record.timestamp
-                            self.take(record.key, record.value)
+            # Also open transactions: our records may come after one of another connector.
+            for partition, record in reader.whole_topic(topic, _LONGEST_WAIT_S, with_open=True):
+                last_partition, time_ms = last.get(record.key, (partition, 0))
+                if last_partition == partition or record.timestamp >= time_ms:
+                    last[record.key] = partition, record.timestamp
+                    self.take(record.key, record.value)
 
     def take(self, key: bytes | None, value: bytes | None) -> None:
         """Apply a record of the topic. Other connectors' records and unknown formats are skipped."""

@@ -123,11 +123,7 @@ class DeadLetterQueue:
             require_permissions(writer, [RequiredAcl("write,create", TOPIC, topic)])
         cluster = Admin(admin)
         if not cluster.has_topic(topic):
-            try:
-                cluster.create_replicated_topic(topic, 1, self._settings.dead_replicas, {})
-            except KafkaException as error:
-                if error.args[0].code() != KafkaError.TOPIC_ALREADY_EXISTS:  # another task was faster
-                    raise
+            cluster.create_unless_exists(topic, 1, self._settings.dead_replicas, {})
         settings = {
             "partitioner": "murmur2_random",
             "enable.idempotence": True,

@@ -21,7 +21,6 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.errors import Unreachable
-from moldau.client.model import EARLIEST, LATEST
 from moldau.core.base.errors import MoldauError
 from moldau.streams.runtime.internal_topics import ensure_topic, key_topic
 from moldau.worker.rest import RestError
@@ -65,17 +64,9 @@ class QueryKey:
         if not Admin(self._connection).has_topic(self._topic):
             return b""
         with BulkReader(self._connection) as reader:
-            place = [(self._topic, 0)]
-            ends = reader.offsets(place, LATEST)
-            reader.seek(reader.offsets(place, EARLIEST))
-            deadline = time.monotonic() + self._connection.timeout_s
-            while reader.forget_finished(ends):
-                if time.monotonic() > deadline:
-                    raise Unreachable(f"it cannot be read: {reader.problem or 'its leader is slow'}")
-                for part in reader.read(1.0):
-                    for record in part.records():
-                        if record.value is not None and len(record.value) == KEY_BYTES:
-                            return bytes(record.value)
+            for partition, record in reader.whole_topic(self._topic, self._connection.timeout_s):
+                if partition == 0 and record.value is not None and len(record.value) == KEY_BYTES:
+                    return bytes(record.value)
         return b""
 
     def _create(self) -> bytes:
