@@ -79,7 +79,7 @@ async def receive(bootstrap: str, count: int) -> list[bytes]:
         await consumer.stop()
 
 
-def test_a_client_on_the_same_loop_and_a_directory_that_keeps(tmp_path: Path) -> None:
+def test_records_survive_a_restart_with_a_client_on_the_same_loop(tmp_path: Path) -> None:
     async def run() -> list[bytes]:
         broker = Broker(tmp_path / "data", config={"num.partitions": 1, "auto.create.topics.enable": True})
         async with broker:
@@ -168,7 +168,9 @@ def test_the_environment_is_not_asked(monkeypatch: pytest.MonkeyPatch) -> None:
         ({"log.dirs": "/a"}, r"log\.dirs and data_dir"),
     ],
 )
-def test_settings_that_cannot_be(tmp_path: Path, config: dict[str, str], text: str) -> None:
+def test_invalid_settings_are_rejected_before_a_directory_is_created(
+    tmp_path: Path, config: dict[str, str], text: str
+) -> None:
     async def run() -> None:
         async with Broker(tmp_path / "data", config=config):
             pass
@@ -200,7 +202,7 @@ def test_a_directory_in_use_is_said(tmp_path: Path) -> None:
     asyncio.run(run())
 
 
-def test_two_starts_and_two_stops() -> None:
+def test_a_second_start_is_an_error_and_a_second_stop_is_not() -> None:
     async def run() -> None:
         broker = Broker()
         assert await broker.stop()

@@ -32,7 +32,7 @@ def test_the_default_context_is_left_out() -> None:
     ("subject", "topic"),
     [("orders-value", "orders"), ("orders-key", "orders"), (":.lab:a-value", "a"), ("com.Order", "com.Order")],
 )
-def test_the_topic_whose_rights_count(subject: str, topic: str) -> None:
+def test_a_subject_maps_to_the_topic_whose_acls_apply(subject: str, topic: str) -> None:
     assert subjects.parse(subject).topic == topic
     assert subjects.parse("-value").topic == "-value"
 
@@ -43,7 +43,7 @@ def test_references_stay_in_their_context() -> None:
     assert subjects.qualify(":.x:inner", "outer") == ":.x:inner"
 
 
-def test_names_that_are_none() -> None:
+def test_invalid_subject_names_are_rejected() -> None:
     assert subjects.is_valid("a b/ü")
     for name in ("", "a\nb", "a\0", ":.lab:", "__GLOBAL", "x" * 20_000):
         assert not subjects.is_valid(name)

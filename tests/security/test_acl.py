@@ -64,7 +64,7 @@ def test_a_super_user_may_all(acls: list[AclBinding], question: tuple[str, str, 
 
 
 @given(st.lists(BINDINGS, max_size=8), QUESTIONS)
-def test_who_may_with_one_resource_may_with_some(
+def test_access_to_one_resource_implies_access_to_some_resource(
     acls: list[AclBinding], question: tuple[str, str, int, int, str]
 ) -> None:
     principal, host, operation, resource, _ = question

@@ -46,7 +46,7 @@ def test_what_is_written_is_read(some: list[AclBinding]) -> None:
     assert text(reversed(some)) == written
 
 
-def test_several_operations_and_comments() -> None:
+def test_a_line_may_have_several_operations_and_a_comment() -> None:
     found = parse(
         "# who reads\n\n  allow User:alice read,write on topic orders  # both\nallow User:alice READ on topic orders"
     )
@@ -81,7 +81,7 @@ def test_the_cluster_has_one_name() -> None:
         ('allow "User:\\x" read on topic t', "not a valid JSON string"),
     ],
 )
-def test_what_is_no_entry(line: str, words: str) -> None:
+def test_a_malformed_entry_is_rejected_with_its_line(line: str, words: str) -> None:
     with pytest.raises(AclSyntaxError, match=words) as raised:
         parse(f"# first\n{line}")
     assert str(raised.value).startswith("line 2: ")

@@ -110,7 +110,7 @@ def test_an_invalid_grant_is_rejected_with_a_reason(grant: dict[str, Any], text:
         roles.role_acls("User:a", grant)
 
 
-def test_the_stored_form_of_markers() -> None:
+def test_role_markers_have_their_stored_names() -> None:
     assert [acl.name for acl in roles.role_acls("User:red/a", {"role": "reader", "topics": "*"}, "red")] == [
         "red.",
         "red.role:reader::topics:*",
@@ -176,7 +176,7 @@ class View(msgspec.Struct):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("tenant", [pytest.param("", marks=pytest.mark.prove), "red"])
-def test_a_writer_a_stream_program_and_a_reader(site: Site, tmp_path: Path, tenant: str) -> None:
+def test_the_writer_stream_and_reader_roles_suffice_for_a_pipeline(site: Site, tmp_path: Path, tenant: str) -> None:
     writer = holder(site, tenant, "web", role="writer", topics="views", transactional_ids="web-*")
     Admin(writer).create_topic("views", 1, 1, {})
     producer = writer.producer({"transactional.id": "web-1"})
@@ -204,7 +204,7 @@ def test_a_writer_a_stream_program_and_a_reader(site: Site, tmp_path: Path, tena
 
 @pytest.mark.slow
 @pytest.mark.parametrize("tenant", [pytest.param("", marks=pytest.mark.prove), "red"])
-def test_a_source_and_a_sink(site: Site, tmp_path: Path, tenant: str) -> None:
+def test_the_connector_role_suffices_for_a_source_and_a_sink(site: Site, tmp_path: Path, tenant: str) -> None:
     source = ConnectRig(tmp_path, holder(site, tenant, "lines", role="connector", writes="lines"))
     source.grow(3)
     assert not source.once(source.source()).failure

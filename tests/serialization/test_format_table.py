@@ -38,7 +38,7 @@ ID = "123e4567-e89b-12d3-a456-426614174000"
         ("msgpack", {"a": [1.5]}, b"\x81\xa1a\x91\xcb\x3f\xf8" + bytes(6), '{"a":[1.5]}'),
     ],
 )
-def test_a_value_its_bytes_and_its_text(name: str, value: Any, data: bytes, text: str) -> None:
+def test_each_format_converts_between_value_bytes_and_text(name: str, value: Any, data: bytes, text: str) -> None:
     form = format_named(name)
     assert (form.encode(value), form.decode(data), form.from_text(text.encode())) == (data, value, data)
     shown = form.to_json(data)

@@ -69,7 +69,7 @@ def client(registry: Registry) -> Iterator[RegistryClient]:
     found.close()
 
 
-def test_what_is_asked_and_answered(registry: Registry, client: RegistryClient) -> None:
+def test_calls_send_the_expected_requests_and_parse_the_responses(registry: Registry, client: RegistryClient) -> None:
     assert client.subjects(deleted=True) == ["a/b-value"]
     found = client.version("a/b-value")
     assert (found.id, found.kind, found.version, found.text) == (3, "JSON", 2, "{}")
@@ -91,7 +91,7 @@ def test_what_is_asked_and_answered(registry: Registry, client: RegistryClient) 
     ]
 
 
-def test_levels_of_subjects_and_of_all(client: RegistryClient) -> None:
+def test_levels_are_read_globally_and_per_subject(client: RegistryClient) -> None:
     assert client.level() == "BACKWARD"
     assert client.level("s", inherited=False) is None
     with pytest.raises(RegistryRejected, match="no level"):
@@ -104,14 +104,14 @@ def test_refusals_carry_the_registrys_code(client: RegistryClient) -> None:
     assert (refused.value.status, refused.value.code) == (404, 40402)
 
 
-def test_what_is_no_registry(client: RegistryClient) -> None:
+def test_a_server_that_is_not_a_registry_raises_unreachable(client: RegistryClient) -> None:
     with pytest.raises(RegistryUnreachable, match="is not a schema registry"):
         client.request("GET", "/contexts")
     with refusing_port() as port, pytest.raises(RegistryUnreachable, match=f" at http://127.0.0.1:{port}: Conn"):
         RegistryClient(f"127.0.0.1:{port}").subjects()
 
 
-def test_what_does_not_speak_http() -> None:
+def test_a_server_that_does_not_speak_http_raises_unreachable() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
 
         def answer() -> None:
@@ -149,11 +149,11 @@ def test_a_login_in_the_address_is_sent_and_not_shown() -> None:
 
 
 @pytest.mark.parametrize("url", ["", "ftp://x", "http://", "http://x:port", "http://x?y=1", "http://[::1"])
-def test_what_is_no_address(url: str) -> None:
+def test_an_invalid_registry_url_is_rejected(url: str) -> None:
     with pytest.raises(ConfigError, match="the registry's address"):
         RegistryClient(url)
 
 
-def test_a_token_that_would_add_headers() -> None:
+def test_a_token_with_control_characters_is_rejected() -> None:
     with pytest.raises(ConfigError, match="control characters"):
         RegistryClient("http://x", token="a\r\nX: y")

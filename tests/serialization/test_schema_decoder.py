@@ -84,7 +84,7 @@ def test_schema_ids_are_read_from_the_prefix_or_a_header() -> None:
         assert frame(other) is None
 
 
-def test_values_and_kept_schemas(decoder: SchemaDecoder, client: FakeClient) -> None:
+def test_values_are_decoded_with_a_cached_schema(decoder: SchemaDecoder, client: FakeClient) -> None:
     for _ in range(3):
         found = decoder.decode(framed(1))
         assert found is not None
@@ -94,14 +94,14 @@ def test_values_and_kept_schemas(decoder: SchemaDecoder, client: FakeClient) -> 
     assert decoder.decode(b"plain text") is None
 
 
-def test_schemas_that_use_others(decoder: SchemaDecoder, client: FakeClient) -> None:
+def test_referenced_schemas_are_fetched(decoder: SchemaDecoder, client: FakeClient) -> None:
     found: Any = decoder.decode(framed(2, b""))
     assert found.value == {"i": {}}
     (inner,) = fetch_references(cast(RegistryClient, client), client.schemas[2])
     assert inner.name == "ns.Inner"
 
 
-def test_data_that_does_not_fit_its_schema(decoder: SchemaDecoder) -> None:
+def test_data_that_does_not_fit_its_schema_is_reported(decoder: SchemaDecoder) -> None:
     found: Any = decoder.decode(framed(1, b"\x7f"))
     assert found.value is None
     assert "the data does not fit schema 1" in found.problem

@@ -99,7 +99,9 @@ def confluent(api: Api) -> Iterator[SchemaRegistryClient]:
         yield client
 
 
-def test_avro_with_logical_types_and_a_reference(api: Api, confluent: SchemaRegistryClient, cache_of: CacheOf) -> None:
+def test_avro_logical_types_and_references_interoperate_with_confluent(
+    api: Api, confluent: SchemaRegistryClient, cache_of: CacheOf
+) -> None:
     api.register("place", PLACE)
     cache, reference = cache_of(), ("shop.Place", "place", 1)
     theirs = AvroSerializer(confluent, ConfluentSchema(AVRO, "AVRO", [ConfluentReference(*reference)]))(ORDER, CONTEXT)
@@ -111,7 +113,9 @@ def test_avro_with_logical_types_and_a_reference(api: Api, confluent: SchemaRegi
     assert (str(read["fee"]), read["at"].tzinfo) == ("-1.280", UTC)
 
 
-def test_avro_across_a_schema_change(confluent: SchemaRegistryClient, cache_of: CacheOf) -> None:
+def test_avro_is_read_across_a_schema_change_as_by_confluent(
+    confluent: SchemaRegistryClient, cache_of: CacheOf
+) -> None:
     old = record({"name": "id", "type": "int"}, {"name": "gone", "type": "string", "default": "-"})
     new = record(
         {"name": "id", "type": "long"}, {"name": "tags", "type": {"type": "array", "items": "int"}, "default": [1]}
@@ -138,7 +142,9 @@ def order_class() -> Any:
 
 
 @pytest.mark.parametrize("normalize", [False, True])
-def test_protobuf_that_we_write(api: Api, confluent: SchemaRegistryClient, cache_of: CacheOf, normalize: bool) -> None:
+def test_confluent_reads_our_protobuf(
+    api: Api, confluent: SchemaRegistryClient, cache_of: CacheOf, normalize: bool
+) -> None:
     api.register("place.proto", PLACE_PROTO, schemaType="PROTOBUF")
     cache, references = cache_of({"normalize.schemas": normalize}), [SchemaReference("place.proto", "place.proto", 1)]
     data = RegistrySerializer(cache, "PROTOBUF", "orders", PROTO, references, message_name="shop.Outer.Order")(MESSAGE)
@@ -149,7 +155,7 @@ def test_protobuf_that_we_write(api: Api, confluent: SchemaRegistryClient, cache
 
 
 @pytest.mark.parametrize("in_header", [False, True])
-def test_protobuf_that_confluent_writes(confluent: SchemaRegistryClient, cache_of: CacheOf, in_header: bool) -> None:
+def test_we_read_the_protobuf_of_confluent(confluent: SchemaRegistryClient, cache_of: CacheOf, in_header: bool) -> None:
     message = order_class()(id=2**64 - 1, state=1, raw=[b"\xff"], count={}, day={"year": 2024, "month": 2, "day": 29})
     message.price.MergeFromString(decimal_to_protobuf(Decimal("-1.28"), 3).SerializeToString())
     message.at.FromDatetime(MOMENT)
@@ -164,7 +170,7 @@ def test_protobuf_that_confluent_writes(confluent: SchemaRegistryClient, cache_o
     assert (value, name) == (MESSAGE, "shop.Outer.Order")
 
 
-def test_json_schema_with_a_reference_and_a_change(
+def test_json_schema_is_validated_with_references_and_across_a_change(
     api: Api, confluent: SchemaRegistryClient, cache_of: CacheOf
 ) -> None:
     api.register("price", '{"$id":"http://shop/price.json","type":"number","minimum":0}', schemaType="JSON")
@@ -192,7 +198,7 @@ def test_json_schema_with_a_reference_and_a_change(
         read(first.replace(b"1.5", b"-1"))
 
 
-def test_null_and_data_of_another_format(api: Api, cache_of: CacheOf) -> None:
+def test_null_passes_and_data_of_another_format_is_rejected(api: Api, cache_of: CacheOf) -> None:
     cache = cache_of()
     read, write = RegistryDeserializer(cache, "PROTOBUF", "t"), RegistrySerializer(cache, "AVRO", "t", '"int"')
     assert (read(None), write(None), api.get("/subjects")) == (None, None, [])

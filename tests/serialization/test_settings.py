@@ -81,7 +81,7 @@ def login_sent(settings: SerializerSettings) -> str:
     return base64.b64decode(secret).decode() if scheme == "Basic" else secret
 
 
-def test_the_login_that_is_sent(echo: RestServer) -> None:
+def test_the_settings_decide_which_login_is_sent(echo: RestServer) -> None:
     def sent(given: dict[str, str], client: dict[str, str] = LOGIN) -> str:
         return login_sent(SerializerSettings.parse(given, client, {"MOLDAU_REGISTRY": echo.url}))
 
@@ -108,7 +108,7 @@ def test_an_inherited_login_is_not_sent_in_the_clear(url: str, is_sent: bool) ->
     assert "secret" not in repr(settings)
 
 
-def test_client_certificates_and_the_inherited_ca(tmp_path: Path) -> None:
+def test_client_certificates_and_the_inherited_ca_are_used(tmp_path: Path) -> None:
     site = Site(tmp_path)
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=site.ca)
     context.load_cert_chain(site.broker)

@@ -7,7 +7,7 @@ from datetime import timedelta
 from moldau.streams import App, TestDriver, count, tumbling
 
 
-def test_keys_clock_and_reads() -> None:
+def test_the_driver_routes_keys_and_closes_windows_as_its_clock_moves() -> None:
     app = App("test")
     words = app.stream("words", value=str)
     words.to("copies")

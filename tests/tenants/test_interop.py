@@ -23,7 +23,7 @@ SUITES = [
 ]
 SELECTION = [
     f"{PROTOCOL}admin_clients.py::test_confluent_lists_describes_and_deletes_groups",
-    f"{PROTOCOL}transactions.py::test_a_client_of_another_language[franz-go/transactions]",
+    f"{PROTOCOL}transactions.py::test_clients_of_other_languages_commit_and_abort_transactions[franz-go/transactions]",
 ]
 
 # Tenants are denied these requests; the isolation test checks that.
@@ -37,7 +37,7 @@ OF_THE_REAL_CLUSTER = [
 ]
 # These send their own requests to node 1, and expect it to be every leader and coordinator.
 FOR_ONE_NODE = [
-    f"{PROTOCOL}transactions.py::test_transactions_in_a_row",
+    f"{PROTOCOL}transactions.py::test_consecutive_transactions_work_also_when_epochs_run_out",
     f"{PROTOCOL}transactions.py::test_an_older_client_begins_where_epochs_have_run_out",
     f"{PROTOCOL}transactions.py::test_a_delayed_end_does_not_touch_the_next_transaction",
 ]
@@ -57,7 +57,7 @@ def passed_as(broker: str, tests: list[str], without: list[str]) -> int:
 
 
 @pytest.mark.slow
-def test_a_selection_on_one_node(result: Result) -> None:
+def test_a_selection_of_interop_tests_passes_inside_a_tenant(result: Result) -> None:
     result(passed=passed_as(TenantBroker.name, SELECTION, []))
 
 

@@ -70,7 +70,9 @@ def test_a_super_user_sees_stored_names(world: World) -> None:
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("thorough", DEPTHS)
 @pytest.mark.parametrize("start", [tenant_broker, *only_in_prove(tenant_cluster)])
-def test_every_api_and_version(start: Start, tmp_path: Path, result: Result, *, thorough: bool) -> None:
+def test_tenants_are_isolated_in_every_api_and_version(
+    start: Start, tmp_path: Path, result: Result, *, thorough: bool
+) -> None:
     with populated(tmp_path, start) as world:
         apis = world.served
         if start is tenant_cluster and not thorough:  # every change is a round of the quorum

@@ -106,7 +106,7 @@ def test_a_record_goes_round_in_spite_of_everything(
     assert {api: fault.hits for api, fault in met.items()} == dict.fromkeys(met, 1)
 
 
-def test_a_producer_id_that_comes_at_the_second_try(broker: ThreadedBroker, faults: Faults, topic: str) -> None:
+def test_a_producer_retries_a_failed_init_producer_id(broker: ThreadedBroker, faults: Faults, topic: str) -> None:
     refused = faults.fail("InitProducerId", "COORDINATOR_LOAD_IN_PROGRESS")
     producer = confluent_kafka.Producer(
         {"bootstrap.servers": broker.bootstrap_servers, "enable.idempotence": True, "log_level": 0}

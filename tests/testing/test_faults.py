@@ -49,7 +49,7 @@ def test_the_next_requests_fail_and_change_nothing(
     assert produce(wire, asked, BATCH).base_offset == 1
 
 
-def test_an_api_in_other_spellings_and_versions_never_seen(faults: Faults, broker: ThreadedBroker) -> None:
+def test_an_api_is_named_in_any_spelling_or_by_its_key(faults: Faults, broker: ThreadedBroker) -> None:
     for name in ("api_versions", "APIVERSIONS", 18):
         faults.fail(name, ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
         with Wire("127.0.0.1", broker.port) as fresh:
@@ -57,7 +57,7 @@ def test_an_api_in_other_spellings_and_versions_never_seen(faults: Faults, broke
         assert answer.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
 
 
-def test_all_requests_until_the_end_of_the_block(faults: Faults, wire: Wire, topic: str) -> None:
+def test_an_unlimited_fault_lasts_until_the_end_of_its_block(faults: Faults, wire: Wire, topic: str) -> None:
     with faults.fail("Produce", NOT_LEADER, times=None) as fault:
         assert {produce(wire, Topic(topic), BATCH).error_code for _ in range(5)} == {NOT_LEADER}
     assert fault.hits == 5
@@ -101,7 +101,7 @@ def test_metadata_fails_by_topic_and_still_names_the_brokers(
     assert fault.hits == 0
 
 
-def test_what_cannot_be_set(faults: Faults) -> None:
+def test_invalid_faults_are_rejected(faults: Faults) -> None:
     with pytest.raises(LookupError, match="there is no API 'Produk'; there are"):
         faults.fail("Produk", NOT_LEADER)
     with pytest.raises(LookupError, match="there is no API 999"):
@@ -285,7 +285,7 @@ def test_the_wall_clock_is_right_again_afterwards(faults: Faults, broker: Thread
 # -- disk
 
 
-def test_a_full_disk_and_room_again(faults: Faults, wire: Wire, topic: str) -> None:
+def test_a_full_disk_fails_writes_until_it_is_freed(faults: Faults, wire: Wire, topic: str) -> None:
     asked = Topic(topic)
     assert produce(wire, asked, BATCH).base_offset == 0
     faults.fill_disk()
@@ -317,7 +317,7 @@ def test_a_broker_without_a_movable_clock_says_so() -> None:
         alone.fill_disk()
 
 
-def test_faults_of_a_broker_on_the_same_loop() -> None:
+def test_faults_work_for_a_broker_on_the_same_loop() -> None:
     async def run() -> None:
         clock = MovedClock()
         async with Broker(clock=clock) as broker:

@@ -182,7 +182,7 @@ async def test_a_blocking_client_and_the_loop_of_the_test(moldau_topic, moldau_p
 
 
 @pytest.mark.interop
-def test_with_the_clients_in_python(run: Run) -> None:
+def test_the_fixtures_work_with_the_pure_python_clients(run: Run) -> None:
     ini = "    ignore:(read|open)_text is deprecated:DeprecationWarning\n"  # kafka-python at import
     assert run(PYTHON_CLIENTS, ini=ini) == {"passed": 2}
 
@@ -234,7 +234,7 @@ def moldau_config():
 """
 
 
-def test_settings_from_the_ini_file(pytester: pytest.Pytester) -> None:
+def test_broker_settings_come_from_the_ini_file(pytester: pytest.Pytester) -> None:
     pytester.makeini(
         "[pytest]\nmoldau_config =\n  num.partitions=5\n  auto.create.topics.enable = false\nmoldau_partitions = 2\n"
     )
@@ -242,7 +242,7 @@ def test_settings_from_the_ini_file(pytester: pytest.Pytester) -> None:
     pytester.runpytest_inprocess("-p", "no:asyncio").assert_outcomes(passed=1)
 
 
-def test_settings_from_a_fixture(pytester: pytest.Pytester) -> None:
+def test_broker_settings_come_from_an_overridden_fixture(pytester: pytest.Pytester) -> None:
     pytester.makeini("[pytest]\nmoldau_partitions = 2\n")
     pytester.makeconftest(SETTINGS_FIXTURE)
     pytester.makepyfile(SETTINGS)

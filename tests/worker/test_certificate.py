@@ -27,7 +27,7 @@ def test_a_changed_certificate_is_reloaded_only_when_it_is_complete(tmp_path: Pa
     assert certificate.context() is not before
 
 
-def test_a_directory_as_kubernetes_mounts_it(tmp_path: Path) -> None:
+def test_a_directory_needs_a_matching_key_and_certificate(tmp_path: Path) -> None:
     pair = issued("pair", "localhost")
     (tmp_path / "tls.key").write_bytes(pair.key)
     with pytest.raises(ConfigError, match="No such file"):
@@ -39,7 +39,7 @@ def test_a_directory_as_kubernetes_mounts_it(tmp_path: Path) -> None:
         ReloadingCertificate(str(tmp_path))
 
 
-def test_a_key_with_a_password(tmp_path: Path) -> None:
+def test_an_encrypted_key_needs_its_password(tmp_path: Path) -> None:
     pair = issued("pair", "localhost")
     key = serialization.load_pem_private_key(pair.key, None)
     form = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8

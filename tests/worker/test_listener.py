@@ -79,7 +79,7 @@ def test_a_password_is_not_sent_over_plain_http() -> None:
     listener.close()
 
 
-def test_host_names_without_a_login() -> None:
+def test_without_a_login_only_the_allowed_host_names_are_served() -> None:
     security = ListenerSecurity(names=["flag.example"]).over(ListenerSecurity(names=["Setting.example"]))
     listener = open_listener("127.0.0.1", 0, [route("GET", "/", lambda _: {})], SASL, security, exposure="")
     listener.start()

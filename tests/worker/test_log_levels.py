@@ -37,7 +37,7 @@ def test_the_root_is_above_all() -> None:
     assert below.level == logging.root.level == logging.WARNING
 
 
-def test_what_is_not_there() -> None:
+def test_unknown_loggers_and_levels_are_rejected() -> None:
     with pytest.raises(RestError, match=r"Logger no\.such not found"):
         log_levels.level("no.such")
     with pytest.raises(RestError, match="invalid log level 'LOUD'"):

@@ -102,7 +102,7 @@ def test_a_malformed_chunked_body_gets_its_error_status(
         assert connection.recv(100).split()[1] == str(status).encode()
 
 
-def test_names_in_paths_queries_and_bodies(listener: RestServer) -> None:
+def test_handlers_get_decoded_paths_queries_and_bodies(listener: RestServer) -> None:
     assert ask(listener, "GET", "/hello/a%2Fb%20c?x=1&y=")[:2] == (200, {"hello": "a/b c", "x": "1", "y": ""})
     assert ask(listener, "GET", "/hello/ann/")[:2] == (200, {"hello": "ann"})
     status, body, answer = ask(listener, "POST", "/echo", b'{"a": [1]}')
@@ -130,7 +130,7 @@ def test_refusals_have_kafka_connects_shape(
     assert ask(listener, method, path)[:2] == (status, {"error_code": status, "message": said})
 
 
-def test_broken_and_large_bodies(listener: RestServer) -> None:
+def test_malformed_and_oversized_bodies_are_rejected(listener: RestServer) -> None:
     assert ask(listener, "POST", "/echo", b"{")[0] == 400
     assert ask(listener, "POST", "/echo", None, **{"Content-Length": str(BODY_MAX + 1)})[0] == 413
     assert ask(listener, "POST", "/echo", None, **{"Content-Length": "-1"})[0] == 400
@@ -165,7 +165,7 @@ def test_no_more_requests_at_once_than_there_is_room_for(listener: RestServer, m
     small.close()
 
 
-def test_connections_that_are_kept(listener: RestServer) -> None:
+def test_keep_alive_connections_are_reused_and_do_not_delay_close(listener: RestServer) -> None:
     routes = [route("POST", "/echo", _echo), route("GET", "/refuse", _refuse)]
     kept = RestServer("127.0.0.1", 0, routes, keep_alive=True, names=["registry"])
     kept.start()

@@ -17,7 +17,7 @@ FIRST = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 SECOND = "00-0af7651916cd43dd8448eb211c80319c-00f067aa0ba902b7-00"
 
 
-def test_one_parent_or_many_links() -> None:
+def test_one_trace_is_the_parent_and_several_become_links() -> None:
     provider, exporter = TracerProvider(), InMemorySpanExporter()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
     tracer = Tracer(provider)

@@ -19,7 +19,7 @@ def test_the_place_is_the_last_one_that_is_not_ours() -> None:
     assert "ValueError: 'no topic!' is not a valid name for a topic" in text
 
 
-def test_text_that_is_no_python() -> None:
+def test_a_syntax_error_is_described_with_its_file_and_line() -> None:
     with pytest.raises(SyntaxError) as raised:
         compile("a = 1\nb = = 2", "pages.py", "exec")
     assert describe_user_error(raised.value) == "pages.py, line 2: SyntaxError: invalid syntax"

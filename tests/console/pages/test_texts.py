@@ -67,7 +67,7 @@ def evil(full: Full) -> Iterator[Full]:
 
 
 @pytest.mark.slow
-def test_every_linked_page_passes_the_text_check(evil: Full) -> None:
+def test_user_input_stays_text_on_every_linked_page(evil: Full) -> None:
     seen: set[str] = set()
     written: dict[str, str] = {}
     left = ["/c/here/overview", "/c/here/topics?internal=1", "/c/here/topics/evil/record?partition=0&offset=0"]

@@ -57,7 +57,7 @@ def put(kafka: ConnectApi, config: dict[str, str]) -> None:
     eventually("it is stored", lambda: kafka("PUT", f"/connectors/{config['name']}/config", config)[0] in (200, 201))
 
 
-def test_from_kafka_connect_and_back(tmp_path: Path) -> None:
+def test_connectors_move_from_kafka_connect_and_back_without_loss(tmp_path: Path) -> None:
     log, copy, ours = tmp_path / "in", tmp_path / "copy", tmp_path / "ours"
     lines = [f"line {number:02}" for number in range(30)]
 

@@ -117,7 +117,9 @@ def test_no_page_is_forgotten() -> None:
 
 @pytest.mark.parametrize("looks", LOOK_PAIRS)
 @pytest.mark.parametrize("address", VIEWS.values())
-def test_every_page_in_every_look(world: World, window: Tab, address: str, looks: Sequence[Look]) -> None:
+def test_every_page_renders_cleanly_in_every_look(
+    world: World, window: Tab, address: str, looks: Sequence[Look]
+) -> None:
     page = window.look_at(f"{world.url}/{address}", looks)
     expect(page.get_by_role("heading", level=1)).to_have_count(1)
     window.assert_quiet()
@@ -125,7 +127,9 @@ def test_every_page_in_every_look(world: World, window: Tab, address: str, looks
 
 @pytest.mark.parametrize("looks", LOOK_PAIRS)
 @pytest.mark.parametrize(("path", "button"), [("topics/orders", "Delete records"), ("acls", "Create an ACL")])
-def test_dialogues_in_every_look(world: World, window: Tab, path: str, button: str, looks: Sequence[Look]) -> None:
+def test_dialogs_open_and_close_by_keyboard_in_every_look(
+    world: World, window: Tab, path: str, button: str, looks: Sequence[Look]
+) -> None:
     page = window.page
     page.goto(f"{world.url}/{path}")
     page.locator("summary", has_text=button).press("Enter")
@@ -216,7 +220,7 @@ def test_several_problems_above_the_map_are_far_enough_apart_to_be_tapped(world:
 
 
 @pytest.mark.peer
-def test_the_map_of_apache_kafka(apache_kafka: BrokerProcess) -> None:
+def test_the_map_of_an_apache_kafka_cluster_links_to_working_pages(apache_kafka: BrokerProcess) -> None:
     """Without a worker or a program to ask, groups and topic names tell what is there."""
     for topic in ("mapped", "mapped-app-counts-changelog"):
         make_topic(apache_kafka.bootstrap, topic, 1)
@@ -271,7 +275,7 @@ def test_a_connector_is_paused_changed_and_deleted(world: World, user: Visitor) 
     user.act("Delete", "Delete the connector", "was deleted")
 
 
-def test_a_schema_from_its_first_version_to_its_end(world: World, user: Visitor) -> None:
+def test_a_schema_is_registered_changed_and_deleted_in_the_browser(world: World, user: Visitor) -> None:
     user.open("schemas")
     subject = f"{user.suffix}-value"
     user.act("Register a schema", "Register", "was registered", subject=subject, text=ORDER)
@@ -326,7 +330,7 @@ def test_a_broker_gets_a_setting_and_loses_it(world: World, user: Visitor) -> No
     expect(row).to_have_count(0)
 
 
-def test_below_the_path_of_a_proxy(world: World, tmp_path: Path) -> None:
+def test_the_console_works_below_the_path_of_a_proxy(world: World, tmp_path: Path) -> None:
     port = free_port()
     url = f"http://127.0.0.1:{port}/kafka/ui"
     with Console(tmp_path, ["-b", world.bootstrap, "--url", url], port=port), world.browser.tab() as tab:

@@ -183,7 +183,7 @@ def test_a_connect_worker_checks_logins_and_acls(cluster: Cluster, capsys: pytes
         assert run(["diff", *apply, *cluster.login("admin")]) == Exit.OK
 
 
-def test_the_processes_of_a_stream_program(cluster: Cluster) -> None:
+def test_the_processes_of_a_stream_program_check_logins_and_acls(cluster: Cluster) -> None:
     (cluster.directory / "words.py").write_text(PROGRAM)
     words = [f"w{number}" for number in range(20)]
     producer = Producer(dict(cluster.root.settings))

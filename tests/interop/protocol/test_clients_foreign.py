@@ -38,7 +38,7 @@ def told(name: str, broker: BrokerProcess) -> tuple[dict[str, object], str]:
 
 
 @pytest.mark.parametrize("name", ["kafkajs", "platformatic", "franz-go", "kafka-go"])
-def test_a_client_with_groups(name: str, broker: BrokerProcess) -> None:
+def test_clients_of_other_languages_use_groups_and_offsets_by_time(name: str, broker: BrokerProcess) -> None:
     story, _ = told(name, broker)
     third, beyond = story.pop("by_time")
     assert (third, beyond in BEYOND) == (2, True)
@@ -46,7 +46,7 @@ def test_a_client_with_groups(name: str, broker: BrokerProcess) -> None:
 
 
 @pytest.mark.parametrize("name", [*only_in_prove("java-4.3.1"), "java-4.4.0"])
-def test_javas_client_with_each_assignor(name: str, broker: BrokerProcess) -> None:
+def test_the_java_client_works_with_each_assignor(name: str, broker: BrokerProcess) -> None:
     story, _ = told(name, broker)
     assert story == {"by_time": [2, -1], "groups": dict.fromkeys(ASSIGNORS, GROUP), "deleted": True}
 

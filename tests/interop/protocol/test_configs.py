@@ -147,7 +147,7 @@ def eventually_value(wire: Wire, topic: Topic, key: str, value: str) -> bool:
     return True
 
 
-def test_all_settings_at_once(wire: Wire, topic: Topic) -> None:
+def test_alter_configs_replaces_all_settings_of_a_topic(wire: Wire, topic: Topic) -> None:
     def replace(*settings: tuple[str, str]) -> tuple[int, str | None]:
         wanted = [whole.AlterableConfig(*setting) for setting in settings]
         request = whole.AlterConfigsRequest([whole.AlterConfigsResource(TOPIC, topic.name, wanted)])

@@ -36,7 +36,7 @@ def kafka(tmp_path_factory: pytest.TempPathFactory) -> tuple[Transcript, Path]:
     return told(broker), broker.data_dir
 
 
-def test_both_say_the_same(kafka: tuple[Transcript, Path], tmp_path: Path) -> None:
+def test_group_responses_equal_those_of_kafka(kafka: tuple[Transcript, Path], tmp_path: Path) -> None:
     moldau = told(MoldauBroker(tmp_path))
     differences = [pair for pair in zip(kafka[0], moldau, strict=True) if pair[0] != pair[1]]
     assert differences == [], "\n".join(f"Kafka:  {theirs}\nMoldau: {ours}" for theirs, ours in differences)

@@ -28,7 +28,7 @@ def seen_by(members: list[Member]) -> set[bytes]:
 
 
 @pytest.mark.parametrize("kind", MEMBERS, ids=lambda kind: kind.name)
-def test_a_group_of_three_whose_members_come_and_go(kind: type[Member], broker: BrokerProcess, new_topic) -> None:
+def test_members_that_come_and_go_read_each_record_once(kind: type[Member], broker: BrokerProcess, new_topic) -> None:
     topic, group = new_topic(PARTITIONS), f"group-{uuid.uuid4().hex[:8]}"
     everyone: list[Member] = []
     try:

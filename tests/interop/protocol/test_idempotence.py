@@ -70,7 +70,7 @@ async def _aiokafka(bootstrap: str, topic: str, halfway: threading.Event) -> Non
 
 @pytest.mark.parametrize("end", [*only_in_prove(BrokerProcess.stop), BrokerProcess.kill], ids=["stop", "kill -9"])
 @pytest.mark.parametrize("produce", [through_confluent, through_aiokafka], ids=["confluent-kafka", "aiokafka"])
-def test_each_record_once_and_in_order_across_a_restart(
+def test_each_record_is_stored_once_and_in_order_across_a_restart(
     produce: Callable[[str, str, threading.Event], None], end: Callable[[BrokerProcess], object], tmp_path: Path
 ) -> None:
     with chosen(tmp_path) as broker:

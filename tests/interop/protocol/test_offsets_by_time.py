@@ -86,7 +86,7 @@ CLIENTS: list[Callable[[str, str, int], int | None]] = [by_confluent, by_aiokafk
 
 
 @pytest.mark.parametrize("ask", CLIENTS, ids=lambda ask: ask.__name__)
-def test_the_first_record_at_or_after_a_moment(
+def test_each_client_finds_the_first_record_at_or_after_a_time(
     ask: Callable[[str, str, int], int | None], broker: BrokerProcess, timed_topic: str
 ) -> None:
     for moment, expected in (

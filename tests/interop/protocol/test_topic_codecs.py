@@ -48,7 +48,7 @@ def test_java_writes_and_reads(broker: BrokerProcess, new_topic: Any) -> None:
     assert codecs_of(broker, topic) == {NUMBERS["lz4"]}
 
 
-def test_an_idempotent_producer_with_five_requests_under_way(broker: BrokerProcess, new_topic: Any) -> None:
+def test_pipelined_idempotent_batches_keep_their_order_when_recompressed(broker: BrokerProcess, new_topic: Any) -> None:
     topic = new_topic(1, **{"compression.type": "zstd"})
     settings = {"enable.idempotence": True, "max.in.flight": 5, "batch.num.messages": 50, "linger.ms": 1}
     producer = confluent_kafka.Producer({"bootstrap.servers": broker.bootstrap, **settings})

@@ -80,7 +80,9 @@ def test_python_clients_commit_and_abort_transactions(name: str, broker: BrokerP
 
 
 @pytest.mark.parametrize("name", ["kafkajs/transactions", "franz-go/transactions", "java-exactly-once"])
-def test_a_client_of_another_language(name: str, broker: BrokerProcess, prefix: str) -> None:
+def test_clients_of_other_languages_commit_and_abort_transactions(
+    name: str, broker: BrokerProcess, prefix: str
+) -> None:
     check(json.loads(foreign.run(name, broker.bootstrap, prefix)))
 
 
@@ -88,7 +90,9 @@ def test_a_client_of_another_language(name: str, broker: BrokerProcess, prefix: 
 @pytest.mark.parametrize(
     ("version", "epochs_left"), [("4.3.1", None), pytest.param("4.4.0", None, marks=pytest.mark.prove), ("4.4.0", 20)]
 )
-def test_transactions_in_a_row(broker: BrokerProcess, version: str, epochs_left: int | None) -> None:
+def test_consecutive_transactions_work_also_when_epochs_run_out(
+    broker: BrokerProcess, version: str, epochs_left: int | None
+) -> None:
     """Also where the epochs of the producer's id run out, as they do every 32,767 transactions."""
     with Wire(broker.host, broker.port) as wire:
         topic, me = new_topic(wire), Producer(wire.call, f"row-{uuid.uuid4().hex[:8]}")

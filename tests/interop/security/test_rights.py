@@ -81,7 +81,7 @@ def test_connectors_run_with_the_documented_acls(
             until(lambda count=5 * start: len(written(sink.output)) == count)
 
 
-def test_teams_with_sources_of_the_same_name(
+def test_two_teams_can_run_sources_with_the_same_name(
     tenant: Callable[..., Connection], admin: Connection, tmp_path: Path
 ) -> None:
     for team in ("red", "blue"):
@@ -97,7 +97,7 @@ def test_teams_with_sources_of_the_same_name(
         assert {topic.name for topic in Admin(rig.connection).topics()} == {team, f"{team}-offsets"}
 
 
-def test_a_source_whose_transactional_id_is_denied(tenant: Callable[..., Connection], tmp_path: Path) -> None:
+def test_a_source_names_its_denied_transactional_id(tenant: Callable[..., Connection], tmp_path: Path) -> None:
     """What is fatal to its producer comes again when that is closed, and must not take the place of the reason."""
     rig = ConnectRig(tmp_path, tenant("idless", "source connector NAME", TOPIC="lines", NAME="other"))
     with rig.worker() as worker:
@@ -123,7 +123,7 @@ def test_a_stream_program_runs_with_the_documented_acls(tenant: Callable[..., Co
         run(connection)
 
 
-def test_a_stream_program_whose_group_is_denied(tenant: Callable[..., Connection], admin: Connection) -> None:
+def test_a_stream_program_names_its_denied_group(tenant: Callable[..., Connection], admin: Connection) -> None:
     """It waited for its partitions without a word."""
     Admin(admin).create_topic("in", 1, 1, {})
     connection = tenant("groupless", "stream program APP", INPUT="in", OUTPUT="in", APP="other")

@@ -41,7 +41,7 @@ def gets_in(listener: SaslListener, mechanism: str, name: str, password: str) ->
     return bool(admin.list_topics(timeout=PATIENCE_S).brokers)
 
 
-def test_a_user_from_the_first_password_to_the_last(place: Place) -> None:
+def test_a_user_is_created_changed_and_deleted(place: Place) -> None:
     moldau, name = place.moldau, f"user-{uuid.uuid4().hex[:8]}"
     moldau("user", "create", name, "--mechanism", "SCRAM-SHA-256", "--mechanism", "SCRAM-SHA-512", stdin=b"pencil\n")
     assert gets_in(place.listener, "SCRAM-SHA-512", name, "pencil")
@@ -60,7 +60,7 @@ def test_a_user_from_the_first_password_to_the_last(place: Place) -> None:
     wait_until("the user is gone", gone)  # Apache Kafka answers before its broker has heard of it
 
 
-def test_a_token_from_its_making_to_its_end(place: Place) -> None:
+def test_a_token_is_created_used_and_expired(place: Place) -> None:
     moldau = place.moldau
     made = moldau.json("user", "token", "create", "--renewer", "bob", "--lifetime", "PT12H")
     assert (made["owner"], made["renewers"]) == (ALICE[0], ["bob"])

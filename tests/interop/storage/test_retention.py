@@ -82,7 +82,7 @@ def test_retention_by_size_deletes_segments_and_moves_the_start(broker: BrokerPr
     assert (part.error_code, part.log_start_offset) == (0, 30)
 
 
-def test_by_age_with_the_active_segment(broker: BrokerProcess, wire: Wire) -> None:
+def test_retention_by_time_also_deletes_the_active_segment(broker: BrokerProcess, wire: Wire) -> None:
     topic = new_topic(wire, segment_bytes=str(SEGMENT), retention_ms=str(3_600_000))
     fill(wire, topic, 15, NOW - 2 * 3_600_000)
     wait(lambda: earliest(wire, topic) == 15)

@@ -43,7 +43,7 @@ def left_in(directory: Path) -> dict[str, Any]:
     }
 
 
-def test_controllers_that_begin_together(tmp_path: Path) -> None:
+def test_initial_controllers_are_formatted_as_by_the_kafka_tool(tmp_path: Path) -> None:
     requirements.need_peer()
     run_tool("kafka.tools.StorageTool", *arguments(tmp_path / "theirs"))
     assert run(["storage", *arguments(tmp_path / "ours")]) == Exit.OK

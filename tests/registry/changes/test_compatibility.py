@@ -31,7 +31,7 @@ def test_the_level_decides_which_versions_count(topic: MemoryTopic) -> None:
     assert "{oldSchemaVersion: 2}" in str(error.value)
 
 
-def test_groups_of_compatible_versions(topic: MemoryTopic) -> None:
+def test_compatibility_is_checked_only_within_a_group(topic: MemoryTopic) -> None:
     done(topic, config_changes.set_level(topic.state, "s", {"compatibilityGroup": "major"}))
     register(topic, "s", '"int"', metadata={"properties": {"major": "1"}})
     with refused(40901):

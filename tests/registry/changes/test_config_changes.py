@@ -102,6 +102,6 @@ def test_only_empty_contexts_can_be_deleted(topic: MemoryTopic) -> None:
         ({"defaultRuleSet": {"domainRules": [{"name": "a"}]}}, 42210),
     ],
 )
-def test_settings_that_are_none(topic: MemoryTopic, config: dict[str, object], code: int) -> None:
+def test_invalid_config_changes_get_their_error_codes(topic: MemoryTopic, config: dict[str, object], code: int) -> None:
     with refused(code):
         config_changes.set_level(topic.state, "s", config)

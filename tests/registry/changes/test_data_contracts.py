@@ -14,7 +14,7 @@ def rule(name: str, mode: str = "READ", type: str = "CEL") -> dict[str, str]:
     return {"name": name, "mode": mode, "type": type}
 
 
-def test_defaults_and_overrides_of_the_config(topic: MemoryTopic) -> None:
+def test_config_defaults_and_overrides_are_merged_into_a_schema(topic: MemoryTopic) -> None:
     config = {
         "defaultMetadata": {"properties": {"owner": "nobody", "team": "a"}, "tags": {"**.ssn": ["PII"]}},
         "overrideMetadata": {"properties": {"team": "b"}},
@@ -40,7 +40,7 @@ def test_defaults_and_overrides_of_the_config(topic: MemoryTopic) -> None:
         {"migrationRules": [rule("a", "READ")]},
     ],
 )
-def test_rules_that_could_not_be_carried_out(rules: Any) -> None:
+def test_malformed_rules_are_rejected(rules: Any) -> None:
     with refused(42210):
         data_contracts.check_rules(rules)
 

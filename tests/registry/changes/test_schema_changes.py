@@ -83,7 +83,7 @@ def test_references_are_resolved_when_a_schema_is_registered(topic: MemoryTopic)
     assert found is not None, "what was there before is still read"
 
 
-def test_deletions_in_their_order(topic: MemoryTopic) -> None:
+def test_a_permanent_deletion_needs_a_soft_one_first(topic: MemoryTopic) -> None:
     register(topic, "s", '"int"')
     register(topic, "s", '"long"')
     with refused(40405):
@@ -108,7 +108,7 @@ def test_deletions_in_their_order(topic: MemoryTopic) -> None:
     assert topic.state.with_id(1) == []
 
 
-def test_a_schema_that_another_registry_wrote_in_its_own_way(topic: MemoryTopic) -> None:
+def test_a_schema_stored_in_another_formatting_is_recognized(topic: MemoryTopic) -> None:
     key = {"keytype": "SCHEMA", "subject": "s", "version": 1, "magic": 1}
     text = '{ "type" : "record", "name" : "R", "fields" : [ ] }'
     topic.put(key, {"subject": "s", "version": 1, "id": 1, "schema": text, "deleted": False})

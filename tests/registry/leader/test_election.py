@@ -58,7 +58,7 @@ def test_the_next_one_goes_on_with_the_ids(connection: Connection) -> None:
             assert register(second, "b") == 2
 
 
-def test_read_only_while_confluents_registry_is_at_work(
+def test_the_registry_is_read_only_while_a_confluent_registry_is_in_its_group(
     connection: Connection, caplog: pytest.LogCaptureFixture
 ) -> None:
     with joined_as(connection, "schema-registry", "sr"), member(connection, "guest", "http://guest") as guest:

@@ -14,7 +14,7 @@ HEADERS = {"Authorization": "Basic x", "Accept": "a/b", "Cookie": "c"}
 REQUEST = RestRequest({}, {}, b"{}", (), HEADERS, "POST", "/subjects/a%2Fb?x=1")
 
 
-def test_what_is_passed_on_and_back() -> None:
+def test_a_request_is_forwarded_with_its_login_and_without_cookies() -> None:
     seen: list[RestRequest] = []
 
     def answer(request: RestRequest) -> RestResponse:
@@ -35,7 +35,7 @@ def test_what_is_passed_on_and_back() -> None:
     assert "Cookie" not in seen[0].headers
 
 
-def test_leaders_that_are_none() -> None:
+def test_an_unreachable_or_former_leader_gives_no_response() -> None:
     forwarder = LeaderForwarder()
     with refusing_port() as port:
         assert forwarder.forward(f"http://127.0.0.1:{port}", REQUEST) is None
@@ -47,7 +47,7 @@ def test_leaders_that_are_none() -> None:
     forwarder.close()
 
 
-def test_a_leader_that_breaks_off(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_request_whose_leader_breaks_off_is_an_error_and_not_resent(monkeypatch: pytest.MonkeyPatch) -> None:
     """Nobody knows what became of the request, so it is not sent again."""
     import socket
     import threading

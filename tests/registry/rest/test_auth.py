@@ -89,7 +89,7 @@ def test_subjects_have_the_rights_of_their_topics(guarded: Connection) -> None:
         *(basic("bob", "wrong"), basic("nobody", "x"), basic("a\0b", "x"), basic("bob", "")),
     ],
 )
-def test_who_is_not_let_in(guarded: Connection, authorization: str | None) -> None:
+def test_invalid_credentials_get_401(guarded: Connection, authorization: str | None) -> None:
     with pytest.raises(RegistryError) as refused:
         logins(guarded).caller(authorization)
     assert refused.value.code == 401
@@ -108,7 +108,7 @@ def test_answers_hold_for_some_seconds(guarded: Connection) -> None:
     access.caller(basic("bob", "b")).require(AclOperation.READ, "later-value")
 
 
-def test_a_cluster_that_is_away(guarded: Connection) -> None:
+def test_an_unreachable_cluster_fails_the_permission_check(guarded: Connection) -> None:
     with refusing_port() as port:
         away = replace(guarded, bootstrap=f"127.0.0.1:{port}")
         with pytest.raises(RegistryError, match="Could not get your permissions from the cluster") as refused:
@@ -144,7 +144,7 @@ def test_the_rights_that_the_manual_names_are_enough(guarded: Connection) -> Non
         registry.close()
 
 
-def test_users_whose_password_is_for_another_mechanism(guarded: Connection) -> None:
+def test_scram_users_log_in_although_the_registry_uses_plain(guarded: Connection) -> None:
     """The registry logs in as an administrator by PLAIN, and the tenants are SCRAM users of the cluster."""
     set_password(guarded, "carol", "c", [ScramMechanism.SCRAM_SHA_512])
     set_password(guarded, "dave", "d", [ScramMechanism.SCRAM_SHA_256])
@@ -161,7 +161,7 @@ def test_users_whose_password_is_for_another_mechanism(guarded: Connection) -> N
     assert refused.value.code == 401
 
 
-def test_a_listener_that_wants_certificates_too(tmp_path: Path) -> None:
+def test_callers_log_in_on_a_listener_that_also_requires_certificates(tmp_path: Path) -> None:
     site = Site(tmp_path / "site")
     settings = {
         "sasl.enabled.mechanisms": "PLAIN",

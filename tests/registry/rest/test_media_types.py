@@ -34,7 +34,7 @@ def test_answers_have_the_type_that_a_client_likes_most(api: Api, accept: str, a
     assert api.answer.headers["Content-Type"] == answered
 
 
-def test_what_is_no_json(api: Api) -> None:
+def test_media_types_other_than_json_are_rejected(api: Api) -> None:
     for accept in ("text/*", "application/octet-stream", "application/vnd.schemaregistry.v2+json", f"{JSON};q=0"):
         assert api.ask("GET", "/subjects", Accept=accept) == (406, 406)
     level = {"compatibility": "NONE"}

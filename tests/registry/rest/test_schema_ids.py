@@ -10,7 +10,7 @@ INNER = '{"type":"record","name":"Inner","fields":[]}'
 OUTER = '{"type":"record","name":"Outer","fields":[{"name":"i","type":"Inner"}]}'
 
 
-def test_subjects_versions_and_ids(api: Api) -> None:
+def test_subjects_versions_and_ids_are_listed(api: Api) -> None:
     api.register("inner", INNER)
     api.register("a%2Fb", OUTER, references=[{"name": "Inner", "subject": "inner", "version": 1}])
     api.register("c", INNER)

@@ -7,7 +7,7 @@ from tests.support.registry.registry_api import Api
 V1 = "application/vnd.schemaregistry.v1+json"
 
 
-def test_a_serializers_round_trip(api: Api) -> None:
+def test_a_serializer_registers_looks_up_and_fetches_its_schema(api: Api) -> None:
     assert api.ask("POST", "/subjects/orders-value/versions?normalize=False", {"schema": '"int"'}) == (200, {"id": 1})
     assert api.answer.headers["Content-Type"] == V1
     assert api.ask("POST", "/subjects/orders-value?normalize=False&deleted=False", {"schema": '"int"'}) == (
@@ -18,7 +18,7 @@ def test_a_serializers_round_trip(api: Api) -> None:
     assert api.get("/subjects/orders-value/versions/latest")["version"] == 1
 
 
-def test_soft_and_hard_deletes(api: Api) -> None:
+def test_a_soft_delete_hides_a_version_and_a_hard_delete_removes_it(api: Api) -> None:
     api.register("s", '"int"')
     api.register("s", '"long"')
     assert api.ask("DELETE", "/subjects/s/versions/latest") == (200, 2)
@@ -36,7 +36,7 @@ def test_soft_and_hard_deletes(api: Api) -> None:
     assert api.ask("GET", "/schemas/ids/1") == (404, 40403)
 
 
-def test_versions_found_by_their_metadata(api: Api) -> None:
+def test_the_latest_version_with_the_given_metadata_is_found(api: Api) -> None:
     api.register("s", '"int"', metadata={"properties": {"release": "1", "x": "y"}})
     api.register("s", '"long"', metadata={"properties": {"release": "2", "x": "y"}})
     assert api.get("/subjects/s/metadata?key=x&value=y&key=release&value=1")["version"] == 1
@@ -64,7 +64,7 @@ def test_a_name_without_a_context_is_found_in_others(api: Api) -> None:
     assert api.ask("GET", "/contexts/./subjects/s/versions/1") == (404, 40401)
 
 
-def test_types_instead_of_references(api: Api) -> None:
+def test_an_inlined_type_finds_the_schema_that_references_it(api: Api) -> None:
     """So a serializer sends the schema of a generated class."""
     inner = '{"type":"record","name":"Inner","fields":[]}'
     api.register("inner", inner)
@@ -85,7 +85,7 @@ def test_an_alias_reads_and_writes_its_target_subject(api: Api) -> None:
     assert [(each["subject"], each["version"], each["aliases"]) for each in found] == [("orders", 2, ["bestellungen"])]
 
 
-def test_versions_by_the_type_of_their_rules(api: Api) -> None:
+def test_schemas_are_filtered_by_rule_type(api: Api) -> None:
     rules = {"domainRules": [{"name": "a", "type": "CEL", "mode": "READ"}]}
     api.register("s", '"int"')
     api.register("s", '"long"', ruleSet=rules)

@@ -31,7 +31,7 @@ def test_keys_round_trip_in_their_stored_form(key: SchemasKey, data: bytes) -> N
     assert parse_key(data) == key
 
 
-def test_keys_of_older_registries() -> None:
+def test_keys_of_older_registries_are_parsed() -> None:
     assert parse_key(b'{"keytype":"CONFIG","subject":null,"magic":0}') == SchemasKey(KeyType.CONFIG)
     assert parse_key(b'{"magic":1,"version":3,"keytype":"SCHEMA","subject":"s"}') == SchemasKey(KeyType.SCHEMA, "s", 3)
 
@@ -46,7 +46,7 @@ def test_keys_of_older_registries() -> None:
         b"[" * 100_000,
     ],
 )
-def test_what_is_no_key_of_ours(data: bytes | None) -> None:
+def test_foreign_and_malformed_keys_are_skipped(data: bytes | None) -> None:
     assert parse_key(data) is None
 
 

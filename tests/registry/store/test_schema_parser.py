@@ -32,7 +32,7 @@ def test_references_of_references_come_first() -> None:
     assert parser.parse("c", "AVRO", record("C", "B", "A"), both) is schema
 
 
-def test_references_that_cannot_be() -> None:
+def test_missing_and_conflicting_references_are_rejected() -> None:
     topic = MemoryTopic()
     put(topic, "a", record("A"))
     put(topic, "other", record("A", "int"))

@@ -20,7 +20,7 @@ def put(topic: MemoryTopic, subject: str, version: int, schema_id: int, text: st
     topic.put(schema_key(subject, version), fields)
 
 
-def test_versions_ids_and_what_refers_to_them() -> None:
+def test_records_build_the_versions_ids_and_references() -> None:
     topic = MemoryTopic()
     state = topic.state
     put(topic, "a", 1, 1)
@@ -36,7 +36,7 @@ def test_versions_ids_and_what_refers_to_them() -> None:
     assert state.latest("a") == state.version("a", 1)
 
 
-def test_a_deleted_subject_and_the_same_one_made_again() -> None:
+def test_a_deleted_subject_can_be_registered_again() -> None:
     topic = MemoryTopic()
     state = topic.state
     put(topic, "a", 1, 1)
@@ -70,7 +70,7 @@ def test_the_largest_id_outlives_its_record() -> None:
     assert state.leader == "http://a"
 
 
-def test_settings_and_the_keys_they_stand_under() -> None:
+def test_levels_and_modes_are_inherited_and_overridden() -> None:
     topic = MemoryTopic()
     state = topic.state
     assert (state.level("a"), state.mode("a")) == ("BACKWARD", "READWRITE")

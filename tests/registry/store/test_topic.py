@@ -28,7 +28,7 @@ def topic(connection: Connection) -> Iterator[SchemasTopic]:
     found.close()
 
 
-def test_what_is_there_and_what_comes(connection: Connection, topic: SchemasTopic) -> None:
+def test_existing_and_new_records_are_read(connection: Connection, topic: SchemasTopic) -> None:
     writer = SchemasWriter(connection, "read", "reads")
     writer.write([version(1), version(2)])
     topic.start()
@@ -40,7 +40,7 @@ def test_what_is_there_and_what_comes(connection: Connection, topic: SchemasTopi
     assert not topic.wait_until(last + 100, 0.01)
 
 
-def test_topics_of_another_kind(connection: Connection) -> None:
+def test_an_unsuitable_schemas_topic_is_rejected(connection: Connection) -> None:
     cluster = Admin(connection)
     cluster.create_topic("two-partitions", 2, 1, {"cleanup.policy": "compact"})
     with pytest.raises(ConfigError, match="has 2 partitions"):

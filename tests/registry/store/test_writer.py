@@ -21,7 +21,7 @@ def test_who_comes_later_fences_the_one_before(connection: Connection) -> None:
     assert second.write([SchemasRecord(b"a", b"3")]) > 1
 
 
-def test_a_record_that_is_too_large(connection: Connection) -> None:
+def test_an_oversized_record_is_rejected_and_the_writer_goes_on(connection: Connection) -> None:
     ensure_topic(connection, "small")
     writer = SchemasWriter(connection, "small", "large")
     with pytest.raises(RegistryError, match="larger than a record of topic small may be") as refused:

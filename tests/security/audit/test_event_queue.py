@@ -81,7 +81,7 @@ def test_a_client_that_asks_again_and_again_is_told_of_once_a_minute() -> None:
     assert json.loads(events[2])["data"] == {"host": "h", "refusals": 8}
 
 
-def test_what_is_refused_when_nothing_can_be_told() -> None:
+def test_only_a_refusing_queue_reports_full() -> None:
     dropping, _ = trail()
     dropping.failing = True
     assert not dropping.full

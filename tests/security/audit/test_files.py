@@ -37,7 +37,7 @@ def test_what_was_written_is_safe_and_the_next_run_goes_on() -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_a_crash_in_the_middle_of_a_line(seed: int) -> None:
+def test_a_crash_within_a_line_leaves_a_log_that_verifies(seed: int) -> None:
     """Half a line stays where it is; the next run says how long it is."""
     disk = MemoryFiles()
     files = AuditFiles(disk, "/audit", 1 << 30)
@@ -87,7 +87,7 @@ def test_the_oldest_files_make_room() -> None:
     assert disk.open_handles() == []
 
 
-def test_a_file_that_was_begun_and_no_more() -> None:
+def test_a_file_without_a_complete_line_does_not_break_the_chain() -> None:
     disk = MemoryFiles()
     assert AuditFiles(disk, "/audit", 1).end() == AuditFileEnd()
     files = AuditFiles(disk, "/audit", 1 << 30)

@@ -31,7 +31,7 @@ def test_files_begin_anew_when_they_are_large() -> None:
     assert first["data"] == {"previous": json.loads(writes[0].lines[-1])["chain"], "torn_bytes": 0, "closed": True}
 
 
-def test_how_a_file_ends() -> None:
+def test_the_end_of_a_file_is_found_also_after_a_torn_line() -> None:
     journal = AuditJournal(AuditFileEnd(), 10_000, opening)
     data = b"".join(line for each in journal.write([MAKER.event(AuditEventType.CLOSED, 0, {})]) for line in each.lines)
     assert end_of(file_name(1), len(data), data) == AuditFileEnd(2, journal.chain, 0, True)

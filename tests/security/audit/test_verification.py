@@ -30,7 +30,7 @@ def check(log: Log, known: KnownAuditLine | None = None) -> AuditVerification:
     return verify(log.items(), known)
 
 
-def test_a_log_as_it_was_written() -> None:
+def test_an_unchanged_log_verifies() -> None:
     log = written()
     assert len(log) > 3
     found = check(log)
@@ -94,7 +94,7 @@ def test_every_kind_of_tampering_is_detected(forge: object) -> None:
         assert check(log).problems, seed
 
 
-def test_a_tail_that_was_cut_off() -> None:
+def test_a_truncated_log_is_detected_with_a_known_last_line() -> None:
     log = written()
     end = check(log).last
     log[list(log)[-1]].pop()
@@ -102,7 +102,7 @@ def test_a_tail_that_was_cut_off() -> None:
     assert "is missing: the log was truncated" in check(log, KnownAuditLine(end.sequence, end.chain)).problems[0]
 
 
-def test_half_a_line_at_the_end() -> None:
+def test_a_half_written_last_line_is_only_a_remark() -> None:
     log = written(closed=False)
     name = list(log)[-1]
     log[name][-1] = log[name][-1][:-20]

@@ -49,12 +49,12 @@ def test_clocks_may_differ_a_little() -> None:
         token(claims(NOW_S)).replace(".", "\n.", 1),
     ],
 )
-def test_what_is_no_token(text: str) -> None:
+def test_a_malformed_token_is_rejected(text: str) -> None:
     with pytest.raises(InvalidToken):
         parse(text)
 
 
-def test_without_a_signature_only_where_that_is_asked_for() -> None:
+def test_unsigned_tokens_are_accepted_only_in_unsigned_mode() -> None:
     plain = token(claims(NOW_S), {"alg": "none", "kid": None}, lambda _: b"")
     assert parse(plain, unsigned=True).claims["sub"] == "alice"
     with pytest.raises(InvalidToken):
@@ -73,7 +73,7 @@ def test_an_unsigned_token_needs_less() -> None:
 
 
 @pytest.mark.parametrize("kind", [None, "JWT", "at+jwt", "JOSE", "application/jose"])
-def test_what_a_header_may_call_it(kind: str | None) -> None:
+def test_the_usual_typ_headers_are_accepted(kind: str | None) -> None:
     assert parse(token(claims(NOW_S), {"typ": kind})).claims["sub"] == "alice"
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from moldau.security.jwt.key_refresh import UNKNOWN_KEY_MS, KeyRefreshSchedule
 
 
-def test_now_and_then_and_sooner_after_a_failure() -> None:
+def test_keys_are_refreshed_periodically_with_backoff_after_failures() -> None:
     times = KeyRefreshSchedule(refresh_ms=1000, backoff_ms=100, backoff_max_ms=300)
     assert times.begin(0)
     assert not times.begin(5000)  # one at a time

@@ -55,7 +55,7 @@ _UNKNOWN_KEYS = (
 
 
 @pytest.mark.parametrize("what", list(REFUSED)[:6])
-def test_the_library_alone_would_take_them(what: str) -> None:
+def test_the_library_alone_accepts_tokens_that_we_reject(what: str) -> None:
     """Should one of these fail, the library has become stricter, and a check of ours may go."""
     keys = {"keys": [entry for entry in json.loads(key_set())["keys"] if entry["kty"] == "RSA"]}
     assert jwt.decode(REFUSED[what](now_s()), keys, algorithms=None, audience=AUDIENCE)["sub"] == "alice"

@@ -17,7 +17,7 @@ def validated(claims: dict[str, Any], wanted: ExpectedClaims = WANTED) -> Valida
     return validate_claims({"sub": "a", "iat": 1, "exp": 9, **claims}, wanted, 0)
 
 
-def test_nested_claims_and_names_with_dots() -> None:
+def test_tenant_and_groups_come_from_nested_and_dotted_claims() -> None:
     found = validated({"https://example.org/team": ["red"], "access": {"my.app": {"roles": ["x", "y"]}}})
     assert (found.tenant, found.groups) == ("red", {"x", "y"})
     assert (validated({}).tenant, validated({}).groups) == ("", set())

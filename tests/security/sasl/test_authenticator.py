@@ -27,7 +27,7 @@ def test_a_client_can_authenticate_again() -> None:
         assert (one.state, one.user) == (SaslState.DONE, "alice")
 
 
-def test_another_principal_or_mechanism_the_second_time() -> None:
+def test_reauthentication_cannot_change_the_principal() -> None:
     one = dialogue()
     one.handshake("PLAIN")
     one.step(GOOD)
@@ -37,7 +37,7 @@ def test_another_principal_or_mechanism_the_second_time() -> None:
     assert one.state is SaslState.FAILED
 
 
-def test_a_mechanism_that_is_not_enabled() -> None:
+def test_a_mechanism_that_is_not_enabled_ends_the_exchange() -> None:
     one = dialogue()
     assert not one.handshake("GSSAPI")
     with pytest.raises(IllegalSaslState):
@@ -53,7 +53,7 @@ def test_a_step_out_of_order_is_an_illegal_state() -> None:
         one.handshake("PLAIN")
 
 
-def test_too_long_and_too_many() -> None:
+def test_token_size_and_count_are_limited() -> None:
     one = dialogue()
     one.handshake("PLAIN")
     with pytest.raises(AuthenticationFailed):
@@ -81,7 +81,7 @@ class Slow(SaslServer):
         return self.answer
 
 
-def test_a_proof_that_takes_a_while() -> None:
+def test_an_asynchronous_check_completes_or_fails_the_login() -> None:
     for answer, after in ((b"", SaslState.DONE), (AuthenticationFailed("no"), SaslState.FAILED)):
         slow = Slow()
         one = SaslServerAuthenticator({"S": lambda slow=slow: slow}, 100)  # type: ignore[misc]

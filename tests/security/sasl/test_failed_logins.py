@@ -33,7 +33,7 @@ def test_the_number_of_tracked_addresses_is_bounded() -> None:
     assert logins.too_many(f"host-{failed_logins.ADDRESSES_MAX}", 0)
 
 
-def test_what_counts_as_one_address() -> None:
+def test_an_ipv6_network_counts_as_one_address() -> None:
     assert network("2001:db8::1") == network("2001:db8::ffff:0:0:2") != network("2001:db8:0:1::1")
     assert network("::ffff:10.0.0.1") == network("10.0.0.1") == "10.0.0.1"
     assert network("somewhere") == "somewhere"

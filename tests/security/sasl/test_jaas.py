@@ -10,7 +10,7 @@ from moldau.security.sasl.jaas import jaas_options, parse_jaas, plain_users
 PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule"
 
 
-def test_users_and_their_passwords() -> None:
+def test_users_and_passwords_are_read_from_the_options() -> None:
     text = f'{PLAIN} required username="admin" user_alice="a;=\\"b" user_bob=\'c d\';'
     assert plain_users(text) == {"alice": 'a;="b', "bob": "c d"}
 
@@ -58,7 +58,7 @@ def test_an_entry_may_span_several_lines() -> None:
         "org.apache.kafka.common.security.scram.ScramLoginModule required user_a=hidden;",
     ],
 )
-def test_refused_without_its_secret(text: str) -> None:
+def test_a_malformed_entry_is_rejected_without_showing_its_secret(text: str) -> None:
     with pytest.raises(ConfigError) as caught:
         plain_users(text)
     assert "hidden" not in str(caught.value)

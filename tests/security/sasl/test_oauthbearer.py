@@ -25,7 +25,7 @@ def said(one: OAuthBearerSaslServer, message: bytes) -> object:
     return answer.value
 
 
-def test_the_example_of_the_rfc() -> None:
+def test_the_example_of_the_rfc_is_parsed() -> None:
     extensions = b"host=server.example.com\x01port=143\x01"
     auth = b"auth=Bearer vF9dft4qmTc2Nvb3RlckBhbHR==\x01"
     assert parse_first(b"n,a=user@example.com,\x01" + extensions + auth + b"\x01") == (
@@ -65,6 +65,6 @@ def test_a_refusal_takes_one_more_round(last: bytes) -> None:
         b"n,,\x01auth=Bearer a.b.c\x01x=1\x01x=2\x01\x01",
     ],
 )
-def test_messages_that_are_none(message: bytes) -> None:
+def test_a_malformed_message_fails_the_login(message: bytes) -> None:
     with pytest.raises(AuthenticationFailed):
         exchange(ValidatedToken("alice", 5)).step(message)

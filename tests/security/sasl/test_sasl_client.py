@@ -24,7 +24,7 @@ def test_both_sides_of_scram_prove_themselves(mechanism: ScramMechanism) -> None
     assert there.user == "a=b,c"
 
 
-def test_a_server_that_does_not_know_the_password() -> None:
+def test_a_wrong_server_signature_fails_the_login() -> None:
     here = client_messages("SCRAM-SHA-256", "alice", "secret", "mine")
     next(here)
     here.send(b"r=mine1,s=c2FsdA==,i=4096")

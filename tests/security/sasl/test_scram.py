@@ -38,7 +38,7 @@ def exchange(
     return ScramSaslServer(mechanism, known, nonce, SECRET)
 
 
-def test_the_example_of_rfc_7677() -> None:
+def test_the_exchange_matches_the_example_of_rfc_7677() -> None:
     salt = base64.b64decode("W22ZaJ0SNY7soEsUEjb6gQ==")
     users = {"user": made(SHA256, "pencil", salt, 4096)}
     server = exchange(users, nonce="%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0")
@@ -99,7 +99,7 @@ def test_who_is_not_there_fails_like_a_wrong_password() -> None:
         *(b"n,,m=x,n=user,r=y", b"n,,n=user,r=y,m=x", b"n,a=other,n=user,r=x", b"n,,n=user,r="),
     ],
 )
-def test_first_messages_that_are_none(first: bytes) -> None:
+def test_a_malformed_first_message_fails_the_login(first: bytes) -> None:
     with pytest.raises(AuthenticationFailed):
         exchange({"user": made(SHA256, "pencil")}).step(first)
 
@@ -140,7 +140,7 @@ def test_what_is_known_may_come_later() -> None:
 
 
 @pytest.mark.parametrize("spoil", ["nonce", "binding", "proof", "short", "base64"])
-def test_final_messages_that_are_not_his(spoil: str) -> None:
+def test_a_tampered_final_message_fails_the_login(spoil: str) -> None:
     server = exchange({"user": made(SHA256, "pencil")})
     said = server.step(b"n,,n=user,r=client").decode()
     final = final_message(SHA256, "pencil", "n=user,r=client", said)

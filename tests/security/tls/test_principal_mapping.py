@@ -23,7 +23,7 @@ ALICE = "CN=Alice,OU=Data,O=Moldau,C=DE"
         ("RULE:.*/x/", "xx"),  # Java replaces the empty match at the end too
     ],
 )
-def test_the_first_rule_that_fits_the_whole_name(rules: str, user: str) -> None:
+def test_the_first_rule_that_matches_the_whole_name_decides(rules: str, user: str) -> None:
     assert SslPrincipalMapper(rules).user(ALICE) == user
 
 
@@ -34,6 +34,6 @@ def test_nobody_is_let_in_without_a_rule(rules: str) -> None:
 
 
 @pytest.mark.parametrize("rules", ["default", "RULE:x", "RULE:a/b/c", "RULE:(/x/", "RULE:[a[b]]/x/", "RULE:\\p{L}+/x/"])
-def test_what_is_no_rule(rules: str) -> None:
+def test_an_invalid_rule_is_rejected(rules: str) -> None:
     with pytest.raises(ValueError, match="Invalid rule"):
         SslPrincipalMapper(rules)

@@ -11,7 +11,7 @@ from tests.support.security.certificates import bare_authority, issued_by
 from tests.support.security.tls import shake_hands, strict_context
 
 
-def test_an_authority_without_key_usage(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_ca_without_key_usage_is_trusted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ssl, "create_default_context", strict_context)
     ca = bare_authority().certificate.decode()
     server = issued_by(bare_authority(), "broker", "localhost")

@@ -67,7 +67,7 @@ def test_a_pem_file_may_hold_several_certificates() -> None:
     assert [each.subject for each in x509.in_pem(b"noise\n" + pem + b"\n" + pem)] == ["CN=x", "CN=x"]
 
 
-def test_pem_on_one_line() -> None:
+def test_pem_on_one_line_gets_its_line_breaks_back() -> None:
     pem = oracle.load_der_x509_certificate(WHOLE).public_bytes(serialization.Encoding.PEM).decode()
     assert x509.pem_lines(pem) == pem
     assert x509.pem_lines(f"{pem}{pem}".replace("\n", " ")) == pem + pem

@@ -84,7 +84,7 @@ def test_avro_logical_types_get_fitting_examples(base: dict[str, Any], logical: 
     assert example("AVRO", base | {"logicalType": logical}) == expected
 
 
-def test_avro_defaults_unions_references_and_recursion() -> None:
+def test_avro_examples_handle_defaults_unions_references_and_recursion() -> None:
     schema = record(
         "Node",
         customer=["null", "Customer"],
@@ -116,7 +116,7 @@ def test_exponential_schemas_give_a_small_example_or_an_error() -> None:
         example("JSON", {"type": "string", "minLength": 10**12})
 
 
-def test_protobuf_oneofs_maps_imports_and_well_known_types() -> None:
+def test_protobuf_examples_handle_oneofs_maps_imports_and_well_known_types() -> None:
     text = """syntax = "proto3";
     import "google/protobuf/timestamp.proto"; import "google/protobuf/wrappers.proto"; import "money.proto";
     import "google/protobuf/any.proto"; import "google/protobuf/struct.proto"; import "confluent/type/decimal.proto";
@@ -167,7 +167,7 @@ def test_protobuf_oneofs_maps_imports_and_well_known_types() -> None:
         ),
     ],
 )
-def test_json_schema_formats_and_constraints(schema: dict[str, Any], expected: Any) -> None:
+def test_json_examples_satisfy_formats_and_constraints(schema: dict[str, Any], expected: Any) -> None:
     other = ReferencedText("id.json", json.dumps({"properties": {"id": {"format": "uuid"}}}))
     assert example("JSON", schema, other) == expected
 
@@ -181,6 +181,6 @@ def test_json_schema_formats_and_constraints(schema: dict[str, Any], expected: A
         ("JSON", {"type": "integer", "minimum": 2, "maximum": 1}),
     ],
 )
-def test_schemas_without_a_value(kind: str, schema: Any) -> None:
+def test_a_schema_without_any_value_has_no_example(kind: str, schema: Any) -> None:
     with pytest.raises(SchemaError, match=r"no value|no message"):
         example(kind, schema)

@@ -47,7 +47,7 @@ def nullable(**constraints: Any) -> dict[str, Any]:
     return {"oneOf": [{"type": "null"}, {"type": "array", "items": {"type": "string", **constraints}}]}
 
 
-def test_whole_sentences_in_both_directions() -> None:
+def test_both_directions_are_explained_in_whole_sentences() -> None:
     assert explain(avro(total="int"), avro(sum="int"), "FULL", 3) == [
         f'Field "total" was added without a default, {BACKWARD}: give it a default, or an alias if it was renamed.',
         f'Field "sum" was removed and had no default, {FORWARD}: keep it, or first register a version with a default.',
@@ -97,7 +97,9 @@ def test_whole_sentences_in_both_directions() -> None:
         (closed(), closed(n={}), "FORWARD", 'Field "n" was added to an object that allowed no other properties'),
     ],
 )
-def test_the_field_and_its_change(old: ParsedSchema, new: ParsedSchema, level: str, change: str) -> None:
+def test_an_explanation_names_the_field_and_its_change(
+    old: ParsedSchema, new: ParsedSchema, level: str, change: str
+) -> None:
     (sentence,) = explain(new, old, level, 3)
     assert sentence.startswith(f"{change}, {BACKWARD if level == 'BACKWARD' else FORWARD}: ")
 

@@ -170,7 +170,7 @@ def test_protobuf_numbers_stay_and_are_never_reused() -> None:
     )
 
 
-def test_protobuf_fields_that_are_not_set() -> None:
+def test_unset_protobuf_fields_get_their_defaults() -> None:
     text = """syntax = "proto3"; enum C { C_UNSPECIFIED = 0; red = 1; }
         message M { int64 n = 1; optional int64 o = 2; optional int64 p = 3; C color = 4; string id = 5; }"""
     fields = [

@@ -126,7 +126,7 @@ def plain(value):
 @pytest.mark.slow
 @pytest.mark.parametrize("functions", [BOUNDED, BOUNDED | GROWING], ids=["partial", "stored"])
 @pytest.mark.parametrize("is_windowed", [False, True])
-def test_aggregates_of_a_stream(functions, is_windowed, seed):
+def test_aggregates_of_a_stream_equal_a_model(functions, is_windowed, seed):
     random_, app = random.Random(seed), App("app")
     bids = app.stream("bids", value=Bid, timestamp="at").filter(col("item") >= 0).group_by("item")
     if is_windowed:
@@ -147,7 +147,7 @@ def test_aggregates_of_a_stream(functions, is_windowed, seed):
 
 
 @pytest.mark.parametrize("seed", range(amount("aggregate_seeds", test=2, prove=40)))
-def test_a_chain_of_three_tables(seed):
+def test_a_chain_of_three_tables_equals_a_model(seed):
     app = App("app")
     bids = app.stream("bids", value=Bid, timestamp="at").filter(col("item") >= 0)
     pairs = bids.group_by("item", "who").aggregate("pairs", n=s.count(), price=s.last("price"))

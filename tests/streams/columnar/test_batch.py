@@ -27,7 +27,7 @@ def test_columns_and_rows_agree_after_a_selection() -> None:
     assert len(some) == 2
 
 
-def test_an_integer_beyond_64_bits() -> None:
+def test_an_integer_beyond_64_bits_is_an_overflow() -> None:
     with pytest.raises(OverflowError, match="'size' holds an integer beyond 64 bits"):
         batch(Row(1 << 63)).with_fields(["size"])
 

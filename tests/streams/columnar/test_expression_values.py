@@ -97,7 +97,7 @@ PRAGUE = "Europe/Prague"
     ],
     ids=repr,
 )
-def test_the_value_of_an_expression(expr: Expr, expected: Any) -> None:
+def test_expressions_compute_the_expected_values(expr: Expr, expected: Any) -> None:
     found = result(expr)
     assert Decimal(found) == Decimal(expected) if "E" in str(found) else found == expected
 

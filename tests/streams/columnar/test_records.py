@@ -49,7 +49,9 @@ def content(records: RecordColumns) -> list[list[object]]:
 
 @settings(deadline=None)
 @given(st.lists(RECORDS, min_size=1, max_size=3), st.integers(0, 20), st.sampled_from(["none", "zstd", "lz4"]))
-def test_both_ways_give_the_same(batches: list[list[Record]], position: int, codec: str) -> None:
+def test_compiled_and_plain_decoding_give_the_same_records(
+    batches: list[list[Record]], position: int, codec: str
+) -> None:
     fetched = part(batches, position, codec)
     compiled = _compiled(fetched, kernels)
     assert content(compiled) == content(_one_by_one(fetched))

@@ -19,6 +19,6 @@ def test_each_aggregate_has_its_result_type() -> None:
     assert aggregates.max("name").result(SCHEMA) is FieldType.STR
 
 
-def test_no_sum_of_names() -> None:
+def test_the_sum_of_a_string_field_is_rejected() -> None:
     with pytest.raises(TypeError, match=r"sum\(name\) needs a number, not str"):
         aggregates.sum("name").result(SCHEMA)

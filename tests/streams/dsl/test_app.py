@@ -13,7 +13,7 @@ class View(msgspec.Struct):
     at: int
 
 
-def test_what_an_app_refuses() -> None:
+def test_invalid_names_and_stream_options_are_rejected() -> None:
     with pytest.raises(ValueError, match="not a valid name for an app"):
         App("top pages")
     app = App("test")

@@ -31,7 +31,7 @@ def test_mermaid_and_dot_drawings_have_the_edges_of_the_plan() -> None:
     assert {"  n2 -> n3;", "  n6 -> n3;"} <= set(as_dot(plan).splitlines())
 
 
-def test_the_report_and_the_console() -> None:
+def test_the_report_describes_operators_for_the_console() -> None:
     steps = described(program().plan()).steps
     assert (steps[3].kind, steps[3].name, steps[3].parent) == ("operator", "both", None)
     assert [origin(steps, at) for at in steps[3].inputs] == ["a", "b"]

@@ -18,7 +18,7 @@ def test_each_time_is_in_its_window(size: int, time: int) -> None:
     assert start % size == 0
 
 
-def test_what_is_no_size() -> None:
+def test_an_invalid_window_size_or_grace_is_rejected() -> None:
     with pytest.raises(ValueError, match="at least 1 ms"):
         tumbling(timedelta(0))
     with pytest.raises(TypeError, match="must be a timedelta"):

@@ -52,7 +52,7 @@ CASES: dict[str, tuple[Callable[[App, Stream], Stream], Row, bytes]] = {
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_every_failure_of_one_record(case: str) -> None:
+def test_each_kind_of_record_failure_follows_the_error_policy(case: str) -> None:
     steps, bad, key = CASES[case]
 
     def driver(**errors: Any) -> TestDriver:

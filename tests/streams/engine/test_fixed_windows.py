@@ -159,7 +159,7 @@ def test_a_window_that_is_on_disk_closes_in_ranges_of_groups(monkeypatch):
     assert "".join(row["item"] * row["n"] for row in rows if row["window_start"] == 0) == "abbcddefgg"
 
 
-def test_the_stored_format_of_a_pane():
+def test_a_pane_has_its_known_stored_bytes():
     driver = TestDriver(counting(hopping(ms(30), every=ms(10)))[0])
     driver.send("bids", Bid("a", 105, 7))
     stored = {each.key: each.value for each in driver.read("app-t-changelog")}

@@ -124,7 +124,7 @@ def test_a_copy_without_times_and_its_pending_records_continue():
     assert driver.read("app-prices-join-table")[-1][:2] == (b"a", None)
 
 
-def test_the_format_of_a_copy():
+def test_a_table_copy_has_its_known_stored_bytes():
     key = b"\0moldau.row:\x80\0\0\0\0\0\0\7pen"
     assert (table_copy_format.version_key(b"pen", 7), table_copy_format.version_value(b"{}")) == (key, b"\1{}")
     assert [table_copy_format.parse_version(key, each) for each in (b"\1", b"\0")] == [

@@ -120,7 +120,7 @@ def test_the_next_join_by_the_same_key_moves_nothing() -> None:
     ]
 
 
-def test_a_topic_that_is_both_stream_and_table() -> None:
+def test_a_topic_can_be_joined_with_itself_as_a_table() -> None:
     app = App("test")
     people = app.stream("people", value=Age, partitioned_by_key=True)
     people.join(app.table("people", value=Age, partitioned_by_key=True), prefix="last_").to("joined")
@@ -131,7 +131,7 @@ def test_a_topic_that_is_both_stream_and_table() -> None:
     assert [record.json()["age"] for record in driver.read("joined")] == [1, 2]
 
 
-def test_fields_of_both_sides() -> None:
+def test_clashing_field_names_need_a_prefix() -> None:
     app = App("test")
     views, people = app.stream("views", value=View), app.table("people", value=View)
     with pytest.raises(ValueError, match="both sides have a field page, user: set prefix="):

@@ -51,7 +51,7 @@ def test_a_function_that_fails_stops_at_its_records() -> None:
         driver.send("rows", 0)
 
 
-def test_values_that_cannot_be_decoded() -> None:
+def test_undecodable_values_stop_the_program_or_are_skipped() -> None:
     def driver(errors: str) -> TestDriver:
         app = App("test")
         app.stream("rows", value=Row, errors=errors).to("results")

@@ -200,7 +200,7 @@ def test_a_large_batch_travels_as_fragments_whose_records_are_all_counted():
     assert max(len(each.value) for each in driver.read("app-t-repartition")) < 5000
 
 
-def test_a_session_of_processing_time():
+def test_a_session_can_use_processing_time():
     driver = TestDriver(counting(session(ms(1000)), time="processing")[0], now_ms=NOW, strict_clock=True)
     for at, pause in ((NOW * 2, 999), (0, 1000), (0, 1000)):
         driver.send("bids", Bid("a", at))
@@ -241,7 +241,7 @@ class Sale(msgspec.Struct):
 
 
 @pytest.mark.parametrize("window", [session(ms(10)), sliding(ms(10), per_record=True)])
-def test_other_aggregates_and_field_types_and_queries(window):
+def test_dynamic_windows_support_other_aggregates_and_field_types(window):
     app, day = App("app"), datetime(2024, 1, 1, tzinfo=UTC)
     sales = app.stream("sales", value=Sale).group_by("shop", "day").window(window)
     sales.aggregate("t", total=sum("price"), mean=mean("shop"), prices=collect("price"), last=last()).to("out")

@@ -176,7 +176,7 @@ def test_a_join_rejects_its_state_if_the_sides_are_swapped():
         driver.restart()
 
 
-def test_the_stored_format_of_joined_results():
+def test_joined_results_have_their_known_stored_bytes():
     app = App("shop")
     counts = events(app).group_by("item").window(tumbling(SECOND), emit="update").aggregate("t", n=count())
     counts.join(app.global_table("shelves", value=Shelf), on="item", name="j").group_all().aggregate("u", n=count())

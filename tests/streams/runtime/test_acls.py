@@ -18,7 +18,9 @@ class View(msgspec.Struct):
     page: str
 
 
-def test_internal_and_dead_letter_topics(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_missing_rights_on_internal_and_dead_letter_topics_are_named(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     app = App("app", settings={"state.dir": str(tmp_path / "state")})
     app.stream("views", value=View, dead_letters="bad").group_by("page").aggregate("n", n=count())
     with team_in(tmp_path / "data") as team:

@@ -17,7 +17,7 @@ from tests.support.brokers.in_process import InProcessBroker
 from tests.support.wire.topic_admin import make_topic
 
 
-def test_made_found_and_deleted(tmp_path: Path) -> None:
+def test_internal_topics_are_created_and_checked_against_their_input(tmp_path: Path) -> None:
     app = App("test")
     app.stream("words", value=str).group_by("value").aggregate("counts", n=count())
     plan = app.plan()

@@ -100,7 +100,7 @@ def has_some(address: str) -> bool:
     return 0 < len(share["partitions"]) < 4
 
 
-def test_a_program_as_a_process(tmp_path: Path) -> None:
+def test_a_program_serves_its_status_and_ends_on_sigterm(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path / "data") as broker:
         make_topic(f"127.0.0.1:{broker.port}", "lines", 1)
         command = [sys.executable, "-c", PROGRAM, f"127.0.0.1:{broker.port}"]

@@ -280,7 +280,7 @@ def test_a_join_waits_for_its_table_and_goes_on_after_a_restart(
         reader.close()
 
 
-def test_topics_that_get_more_partitions_while_it_runs(tmp_path: Path) -> None:
+def test_a_running_program_handles_added_partitions(tmp_path: Path) -> None:
     """The program's own topics say how many there are, and a join waits for so many."""
     with InProcessBroker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"

@@ -49,7 +49,7 @@ def test_many_ways_to_fail_are_not_all_tried() -> None:
     assert not fits(type_of(text), value)
 
 
-def test_a_default_that_might_be_the_record_it_stands_in() -> None:
+def test_a_default_that_could_be_its_own_record_is_rejected() -> None:
     """Avro for Java cannot read such a schema, even if a later branch fits."""
     field = {"name": "d", "type": ["R", {"type": "map", "values": "int"}], "default": {}}
     with pytest.raises(SchemaError, match="default"):

@@ -49,7 +49,9 @@ INT = {"name": "a", "type": "int"}
         ({"type": "fixed", "name": "F", "size": 1}, {"type": "fixed", "name": "F", "size": 2}, "FIXED_SIZE_MISMATCH"),
     ],
 )
-def test_the_rules_of_schema_resolution(reader: object, writer: object, reason: str | None) -> None:
+def test_compatibility_follows_the_rules_of_schema_resolution(
+    reader: object, writer: object, reason: str | None
+) -> None:
     found = differences(reader, writer)
     assert len(found) == (reason is not None)
     assert reason is None or reason in found[0]

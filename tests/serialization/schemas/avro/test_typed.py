@@ -78,7 +78,7 @@ def test_values_are_resolved_to_the_reader_schema(writer: Any, value: Any, reade
         (record("A", x=MICROS), {"x": 2**63 - 1}, None, "A.x: 9223372036854775807 is not a timestamp-micros"),
     ],
 )
-def test_what_cannot_be_resolved(writer: Any, value: Any, reader: Any, problem: str) -> None:
+def test_an_unresolvable_value_raises_a_schema_error(writer: Any, value: Any, reader: Any, problem: str) -> None:
     data = write(writer, value)
     with pytest.raises(SchemaError, match=problem):
         read(writer, data, reader)
@@ -115,7 +115,7 @@ def test_nanoseconds_are_kept() -> None:
     assert write(schema, moment) == data
 
 
-def test_the_branch_of_a_union() -> None:
+def test_a_value_selects_its_union_branch() -> None:
     optional = ("int", {"default": 0})
     union = [
         "null",

@@ -139,7 +139,7 @@ def test_what_is_accepted_takes_every_old_value() -> None:
     assert tried > PAIRS
 
 
-def test_unions_of_many_events(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_large_unions_are_compared_within_the_work_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each is held against those only that a property does not tell apart."""
     monkeypatch.setattr(limits, "MAX_COMPARISONS", 5_000)
 
@@ -178,7 +178,9 @@ def test_the_work_is_bounded(monkeypatch) -> None:
         ({}, {"unevaluatedItems": False}, False),
     ],
 )
-def test_contains_and_unevaluated_items(old: dict[str, object], new: dict[str, object], compatible: bool) -> None:
+def test_contains_and_unevaluated_items_affect_compatibility(
+    old: dict[str, object], new: dict[str, object], compatible: bool
+) -> None:
     base = {"$schema": "https://json-schema.org/draft/2020-12/schema", "type": "array"}
     writer, reader = (parse("JSON", json.dumps(base | each)) for each in (old, new))
     assert (reader.incompatibilities(writer) == []) == compatible

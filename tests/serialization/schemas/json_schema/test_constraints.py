@@ -8,14 +8,14 @@ def nodes(*schemas: dict) -> list[SchemaNode]:
     return [SchemaNode(schema, None, False) for schema in schemas]
 
 
-def test_types_and_listed_values() -> None:
+def test_types_and_enums_of_several_schemas_are_intersected() -> None:
     assert constraints.types(nodes({"type": "number"}, {"type": ["integer", "string"]})) == {"integer"}
     assert constraints.types(nodes({"enum": ["a", 1.0, 2.5]})) == {"string", "integer", "fraction"}
     assert constraints.values(nodes({"enum": [1, True, "a"]}, {"enum": ["a", 1.0]}, {"type": "integer"})) == [1]
     assert constraints.values(nodes({"type": "string"})) is None
 
 
-def test_bounds_of_all_drafts() -> None:
+def test_bounds_are_read_in_the_syntax_of_every_draft() -> None:
     assert constraints.lower({"minimum": 3, "exclusiveMinimum": True}) == (3, True)
     assert constraints.lower({"minimum": 3, "exclusiveMinimum": 4}) == (4, True)
     assert constraints.lower({"minimum": 5, "exclusiveMinimum": 4}) == (5, False)

@@ -42,7 +42,7 @@ def test_where_more_may_hold_nothing_is_told() -> None:
     assert discriminators.of_writer(nodes({**PAID, "minProperties": 2})) == ({}, None)
 
 
-def test_a_required_property_tells() -> None:
+def test_a_missing_required_property_tells_branches_apart() -> None:
     data = discriminators.of_writer(nodes({**PAID, "required": ["a"]}, {"required": ["b"]}))
     assert not discriminators.differ(data, discriminators.of_reader(nodes({"required": ["a", "b"]})))
     assert discriminators.differ(data, discriminators.of_reader(nodes({"required": ["a", "c"]})))

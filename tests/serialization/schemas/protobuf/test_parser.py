@@ -97,7 +97,7 @@ def test_descriptors_are_those_of_the_compiler() -> None:
             assert plain(LinkedFile(read(text, "default"), []).file) == plain(theirs), path
 
 
-def test_names_that_the_compiler_makes() -> None:
+def test_generated_names_equal_those_of_the_compiler() -> None:
     assert entry_name("by_first_name") == "ByFirstNameEntry"
     (message,) = read(PROTO3 + "message A { optional int32 a = 1; oneof b { int32 c = 2; } }", "a.proto").message_type
     assert [(oneof.name) for oneof in message.oneof_decl] == ["b", "_a"]

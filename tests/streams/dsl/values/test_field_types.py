@@ -220,7 +220,7 @@ def test_each_kind_of_value_is_written_and_read_in_each_format(form: str, kind: 
     assert Decimal(driver.read("out")[0].json()["price"]) == Decimal("1.5")
 
 
-def test_the_stored_form_of_the_types_and_of_headers() -> None:
+def test_field_types_and_headers_have_their_known_stored_bytes() -> None:
     app = App("test")
     sales = app.stream("in", value=Sale)
     sales.group_by("color", "id", "place").aggregate("t", total=sum("price"), end=max("at"))

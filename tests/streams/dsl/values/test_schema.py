@@ -19,7 +19,7 @@ class Row(msgspec.Struct):
     level: Annotated[int, msgspec.Meta(ge=0)]
 
 
-def test_fields_of_structs_and_plain_values() -> None:
+def test_structs_and_plain_values_get_their_field_types() -> None:
     kinds = [FieldType.STR, FieldType.INT, FieldType.FLOAT, FieldType.OTHER, FieldType.INT]
     assert list(value_type(Row).schema.values()) == kinds
     assert value_type(str).schema == {"value": FieldType.STR}

@@ -44,7 +44,7 @@ def result(found: Aggregator, cuts: list[list[Row]]) -> list[tuple[Any, ...]]:
 
 @settings(max_examples=30, deadline=None)
 @given(ROWS, st.integers(1, 12))
-def test_any_cut_gives_the_same(rows: list[Row], cut: int) -> None:
+def test_the_result_is_the_same_for_any_split_into_parts(rows: list[Row], cut: int) -> None:
     found = aggregator(
         lambda groups: groups.aggregate(
             "t", n=count(), known=count("size"), total=sum("size"), low=min("size"), high=max("size"), mid=mean("size")
@@ -67,7 +67,7 @@ def test_a_sum_beyond_64_bits_is_an_error_in_parts_and_in_merges() -> None:
         result(found, [half, half])
 
 
-def test_a_reduce_of_ones_own() -> None:
+def test_a_custom_reduce_combines_parts_in_order() -> None:
     found = aggregator(lambda groups: groups.reduce("t", lambda a, b: Row(a.group, a.size * 10 + b.size)))
     rows = [Row("a", 1), Row("b", 2), Row("a", 3), Row("a", 4)]
     assert [row[-1] for row in result(found, [rows[:2], rows[2:]])] == [

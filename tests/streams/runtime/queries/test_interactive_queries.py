@@ -124,7 +124,7 @@ def test_tables_and_metrics_are_served_over_http(listener: RestServer) -> None:
         ("/shares/by-page?window=x", 400, "window must be latest, closed or a time in ms"),
     ],
 )
-def test_what_cannot_be_answered(listener: RestServer, path: str, status: int, said: str) -> None:
+def test_an_invalid_query_gets_its_status_and_reason(listener: RestServer, path: str, status: int, said: str) -> None:
     found, answer = ask(listener, path)
     assert found == status
     assert said in answer["message"]

@@ -76,7 +76,7 @@ def test_key_ranges_work_on_each_kind_of_table(program: tuple[App, TestDriver]) 
 
 
 @pytest.mark.parametrize("name", ["seconds", "stored-seconds", "sessions-name"])
-def test_a_range_of_windows(program: tuple[App, TestDriver], name: str) -> None:
+def test_windows_are_selected_by_a_time_range(program: tuple[App, TestDriver], name: str) -> None:
     view = program[0].view(name, whole=True)
     assert [row["window_start"] for row in view.history("a")] == [0, 5000]
     assert [row["window_start"] for row in view.history("a", since=1000)] == [5000]
@@ -106,7 +106,9 @@ def test_another_process_reads_the_same_query(program: tuple[App, TestDriver]) -
         ("sessions-name", {"window": "closed"}, "use since and until"),
     ],
 )
-def test_queries_that_do_not_fit(program: tuple[App, TestDriver], name: str, given: dict[str, str], said: str) -> None:
+def test_a_query_that_does_not_fit_its_table_is_rejected(
+    program: tuple[App, TestDriver], name: str, given: dict[str, str], said: str
+) -> None:
     with pytest.raises(RestError, match=said):
         TableQuery(program[1]._engine, name, None).rows(given)
 

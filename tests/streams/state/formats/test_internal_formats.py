@@ -80,7 +80,7 @@ def test_the_earlier_forms_are_read() -> None:
     assert decode_join_record(b"\x92\xfb\xc4\x01x") == JoinRecord(-5, b"x")
 
 
-def test_parts_on_their_way() -> None:
+def test_repartitioned_parts_round_trip_in_their_known_format() -> None:
     form = RepartitionFormat(aggregator())
     parts = state().with_columns(pl.lit(7).alias(name) for name in PROVENANCE)
     records = list(form.encode(parts))
