@@ -5,6 +5,8 @@ SHELL := /bin/bash
 VENV_PYTHON := .venv/bin/python
 PYTEST := $(VENV_PYTHON) -m pytest
 STAGE := tools/stage.sh
+# `check` writes here which files hold tests for the later stages.
+LATER_FILES := .pytest_cache/later_files.txt
 # Many container images set this. Each broker that a test starts would then compile its sources: half of its start.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -26,19 +28,18 @@ run: setup-run ## the whole platform on this machine's log files (FOR=SECONDS, A
 check: setup-check ## style, types, layers, unit tests
 	@.venv/bin/ruff check
 	@.venv/bin/ruff format --check --quiet
-	@$(STAGE) types .venv/bin/mypy
 	@$(STAGE) layers .venv/bin/lint-imports
-	@$(STAGE) unit $(PYTEST) -q -n 3 -m "not interop and not peer and not slow and not prove"
+	@$(STAGE) 'types and unit' $(VENV_PYTHON) tools/check.py $(LATER_FILES)
 	@$(VENV_PYTHON) tools/sizes.py
 
 # More workers than cores: tests with processes wait much of their time. A file stays on one worker, with its brokers.
 test: setup check ## check, then real clients, durability, malformed input, the wheel
-	@$(STAGE) slow $(PYTEST) -n 4 --dist loadfile -m "(interop or peer or slow) and not alone and not prove" --durations=10
+	@$(STAGE) slow $(PYTEST) -n 4 --dist loadfile -m "(interop or peer or slow) and not alone and not prove" --durations=10 @$(LATER_FILES)
 	@$(STAGE) alone $(PYTEST) -m "alone and not prove" tests/durability
 
 prove: setup-prove ## the tests marked `prove`, then long runs of simulations, fuzzers and fault tests
 	@$(PYTEST) -m prove
-	@PROVE=1 $(PYTEST) -p no:randomly --timeout=7200 $$(git grep -lE '\b(amount|Seeds|proving)\(' -- 'tests/*/test_*.py')
+	@PROVE=1 $(PYTEST) -p no:randomly --timeout=7200 $$(git grep -lE '\b(amount|examples|Seeds|proving)\(|@given' -- 'tests/*/test_*.py')
 
 bench: setup-prove ## Moldau beside its peers; updates bench/results.json and the figures in the docs
 	@$(VENV_PYTHON) -m bench --save

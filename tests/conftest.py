@@ -12,7 +12,9 @@ from collections.abc import Callable, Generator
 
 import pytest
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 
+from moldau.core.base.memory import GC_THRESHOLDS
 from tests.support import requirements, scale
 from tests.support.simulation import seeds
 from tests.support.threads import OwnThreads, own_threads
@@ -26,8 +28,18 @@ Result = Callable[..., None]
 
 
 # A machine that stalls for a second says nothing about a property: no example has a time limit.
-settings.register_profile("patient", deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.register_profile(
+    "patient", max_examples=scale.examples(25), deadline=None, suppress_health_check=[HealthCheck.too_slow]
+)
 settings.load_profile("patient")
+
+# Hypothesis parses every imported source file for constants to try. That takes longer than a short run's examples,
+# and it has no setting.
+if not scale.proving():
+    providers.is_local_module_file = lambda _path: False
+
+# With the default thresholds, tests that build many objects spend much of their time in the garbage collector.
+gc.set_threshold(*GC_THRESHOLDS)
 
 # Stream programs keep snapshots of their state; those of tests do not stay in the home of whoever runs them.
 os.environ["XDG_STATE_HOME"] = tempfile.mkdtemp(prefix="moldau-tests-state-")

@@ -20,6 +20,11 @@ def amount(name: str, *, test: int, prove: int) -> int:
     return prove if proving() else test
 
 
+def examples(count: int) -> int:
+    """How many examples Hypothesis tries for a property: `count`, and twenty times as many in `make prove`."""
+    return amount("examples", test=count, prove=20 * count)
+
+
 def only_in_prove(*variants: object) -> list[object]:
     """Values of one parameter that only `make prove` runs, because another value represents them in `make test`."""
     return [pytest.param(variant, marks=pytest.mark.prove) for variant in variants]

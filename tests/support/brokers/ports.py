@@ -16,8 +16,11 @@ _given: set[int] = set()
 
 def _ours() -> range:
     """What this process may give away: pytest's workers run side by side, and no port is for two of them."""
-    count = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
-    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+    number, count = map(int, os.environ.get("TEST_SHARD", "1/1").split("/"))
+    worker = number - 1
+    if "PYTEST_XDIST_WORKER" in os.environ:
+        worker = int(os.environ["PYTEST_XDIST_WORKER"].removeprefix("gw"))
+        count = int(os.environ["PYTEST_XDIST_WORKER_COUNT"])
     return range(FIRST + worker % count, LAST, count)
 
 
