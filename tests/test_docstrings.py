@@ -17,6 +17,7 @@ MODULES = (
     "moldau.eventstore.testing",
     "moldau.connect.converters",
     "moldau.connect.testing",
+    "moldau.connect.transforms",
 )
 # Return annotations lead to the other classes, but these are imported only for type checkers, or only by pytest.
 UNANNOTATED = {

@@ -125,7 +125,15 @@ class Texts(Sequence[str]):
 
 
 class SameKeyRecords(Sequence[SourceRecord]):
-    """Records that differ only in their values. A worker sends them without an object per record."""
+    """Records that differ only in their values. A worker sends them without an object per record.
+
+    For internal use.
+
+    Attributes:
+        topic: The topic of all records.
+        key: The key of all records.
+        values: The value of each record.
+    """
 
     __slots__ = ("headers", "key", "topic", "values")
 

@@ -14,28 +14,48 @@ from moldau.connect.settings import declared, parse_settings
 
 
 class TransformFailed(ValueError):
-    """A record that a transform cannot handle. errors.tolerance decides what happens to it."""
+    """Raised by a transform for a record that it cannot handle. `errors.tolerance` decides what happens then."""
 
 
 class Record(msgspec.Struct, gc=False):
-    """A record of a source or for a sink. A struct is a dict; `moldau.connect.records` lists the other types."""
+    """A record as transforms and predicates see it: after a source has read it, or before a sink writes it.
+
+    Attributes:
+        topic: The name of the topic. Change it to route the record.
+        value: The value, of the types that `SourceRecord` lists. A struct is a dict, and None is a tombstone.
+        key: The key.
+        timestamp: The time in epoch milliseconds. Most sources leave it None, for the time of writing.
+        headers: The headers, as pairs of name and value.
+        value_schema: The type of the value, or None.
+        key_schema: The type of the key, or None.
+        partition: The partition. After a source, None chooses it by the key. Before a sink, a change has no effect.
+        offset: The offset before a sink, and None after a source. A change has no effect.
+    """
 
     topic: str
-    value: Any  # None: a tombstone
+    value: Any
     key: Any = None
-    timestamp: int | None = None  # milliseconds since 1970; most sources leave it to the producer
+    timestamp: int | None = None
     headers: Sequence[tuple[str, bytes | None]] = ()
     value_schema: Schema | None = None
     key_schema: Schema | None = None
-    partition: int | None = None  # in a source, None means by the key; in a sink, a change has no effect
-    offset: int | None = None  # None in a source; a change has no effect
+    partition: int | None = None
+    offset: int | None = None
 
     def replace(self, **changes: Any) -> Record:
-        """A new record with these attributes changed. It shares the others with this one."""
+        """Return a copy of the record with some attributes changed. It shares the other values with this record.
+
+        Args:
+            **changes: The new values, by the name of their attribute.
+        """
         return msgspec.structs.replace(self, **changes)
 
     def header(self, name: str) -> bytes | None:
-        """The value of the last header with this name, or None."""
+        """Return the value of the last header with a name, or None if there is none.
+
+        Args:
+            name: The name of the header.
+        """
         return next((value for each, value in reversed(self.headers) if each == name), None)
 
 
@@ -59,13 +79,39 @@ class _Configured:
         self.settings: Mapping[str, Any] = parse_settings(declared(type(self)), settings, type(self).__name__)
 
     def prepare(self) -> None:
-        """Check the settings and set up state. Raises BadSettings. Also called for validation, so open nothing."""
+        """Check the combination of settings, and set up state. The constructor calls it.
+
+        It is also called to validate a configuration, so do not open anything here.
+
+        Raises:
+            BadSettings: The settings conflict with each other.
+        """
 
 
 class Transform(_Configured, ABC):
-    """One step of a chain. It declares its settings with `Setting`.
+    """The base class of transforms, which change, route, split or drop single records.
 
-    Each run of a task has its own instance, which sees each record of that run once, in order.
+    Declare settings as class attributes with `Setting`, and implement `apply`. Each run of a task has its own instance,
+    which sees each record of that run once, in order. Attributes that are not listed are internal.
+
+    Args:
+        settings: The transform's own settings as text, by name.
+        on_key: Whether its type in the configuration ends with `$Key`. The value is kept in `self.on_key`.
+
+    Attributes:
+        counts: Counters that are exported as the task's metrics `transforms.NAME.COUNTER`.
+
+    Raises:
+        BadSettings: A setting is unknown, missing or not valid.
+
+    Example:
+        >>> class AddRegion(Transform):
+        ...     region = Setting("region", str, doc="The region to add to each value.")
+        ...
+        ...     def apply(self, record):
+        ...         return record.replace(value={**record.value, "region": self.region})
+        >>> AddRegion({"region": "eu"}).apply(Record("users", {"id": 7})).value
+        {'id': 7, 'region': 'eu'}
     """
 
     takes_json = False  # whether `apply_same_key` is faster for `JsonValues` than for dicts, with the same result
@@ -104,28 +150,62 @@ class Transform(_Configured, ABC):
 
     @abstractmethod
     def apply(self, record: Record) -> Outcome:
-        """Return a record, a list of records, or None to drop it. Any exception rejects the record.
+        """Transform one record. Any exception rejects the record, and `errors.tolerance` decides what happens then.
 
-        Assign to the record's attributes freely. Replace its key, value and headers instead of changing them in place:
-        other records may share them.
+        Args:
+            record: The record. You may assign to its attributes. Replace its key, value and headers instead of changing
+                them in place, because other records may share them. If you change the fields of a value, update its
+                schema too.
+
+        Returns:
+            The resulting record, a list of records, or None to drop it.
         """
 
     def removes(self, name: str) -> bool:
-        """Return whether it drops or masks this field, and masks its copies. The name may be a former one."""
+        """Return whether the transform drops or masks a field, and also masks its copies.
+
+        For internal use.
+
+        Args:
+            name: The name of the field, which may be one that it had before a rename.
+        """
         del name
         return False
 
     def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords | None:
-        """A shortcut for `apply` on records that have only a topic, a key and values. It may drop some, but add none.
+        """Transform a whole batch at once, as a shortcut for `apply`. It may drop records, but not add any.
 
-        If it returns None or raises, `apply` gets each record, so it must not have changed any state by then.
+        For internal use.
+
+        Args:
+            records: Records that differ only in their values.
+
+        Returns:
+            The resulting records, or None to have `apply` called for each. An exception has the same effect as None, so
+            in both cases no state may have changed.
         """
         del records
         return None
 
 
 class Predicate(_Configured, ABC):
-    """Selects the records that a transform applies to."""
+    """The base class of conditions that select the records to which a transform applies.
+
+    Declare settings as class attributes with `Setting`, and implement `test`.
+
+    Args:
+        settings: The predicate's own settings as text, by name.
+
+    Raises:
+        BadSettings: A setting is unknown, missing or not valid.
+
+    Example:
+        >>> class HasKey(Predicate):
+        ...     def test(self, record):
+        ...         return record.key is not None
+        >>> HasKey({}).test(Record("users", {"id": 7}))
+        False
+    """
 
     def __init__(self, settings: Mapping[str, str]) -> None:
         super().__init__(settings)
@@ -133,4 +213,8 @@ class Predicate(_Configured, ABC):
 
     @abstractmethod
     def test(self, record: Record) -> bool:
-        """Whether the record matches. Any exception rejects the record."""
+        """Return whether a record matches. Any exception rejects the record.
+
+        Args:
+            record: The record, which the predicate must not change.
+        """
