@@ -17,6 +17,7 @@ from moldau.cli.common.output import confirm, emit_object, emit_rows, message, t
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound
+from moldau.client.groups.group_admin import CONSUMER
 from moldau.client.groups.lag import PartitionLag, unread_records
 from moldau.client.groups.offset_reset import (
     OffsetBounds,
@@ -31,9 +32,6 @@ from moldau.client.groups.offset_reset import (
 from moldau.client.model import MemberDescription, PartitionKey
 from moldau.core.base.text import decode_text
 
-CONSUMER = "consumer"  # the type of KIP-848 groups
-UNKNOWN = "unknown"
-
 
 @click.group()
 def group() -> None:
@@ -45,12 +43,7 @@ def group() -> None:
 @output_option
 def list_groups(connection: Connection, output: str) -> None:
     """List consumer groups."""
-    from moldau.client.groups.group_admin import group_states
-
-    items = Admin(connection).groups()
-    # librdkafka has no names for some states of KIP-848 groups.
-    states = group_states(connection) if any(item.state == UNKNOWN for item in items) else {}
-    rows = [{"name": item.name, "state": states.get(item.name, item.state), "type": item.kind} for item in items]
+    rows = [{"name": item.name, "state": item.state, "type": item.kind} for item in Admin(connection).groups()]
     emit_rows(output, ("name", "state", "type"), rows)
 
 
@@ -193,13 +186,12 @@ def delete(connection: Connection, output: str, names: tuple[str, ...], **flags:
 @output_option
 def delete_offsets(connection: Connection, output: str, name: str, **given: Any) -> None:
     """Delete offsets of topics that a group no longer consumes."""
-    from moldau.client.groups.group_admin import delete_offsets_of_group
-
     try:
         wanted = parse_topics(given["topics"])
     except ValueError as error:
         raise CliError(str(error), code=Exit.USAGE) from None
-    committed = Admin(connection).committed(name)
+    cluster = Admin(connection)
+    committed = cluster.committed(name)
     to_delete = {
         key: offset
         for key, offset in sorted(committed.items())
@@ -210,7 +202,7 @@ def delete_offsets(connection: Connection, output: str, name: str, **given: Any)
         message(f"would delete {len(to_delete)} offsets")
     elif to_delete:
         confirm(f"Delete {len(to_delete)} committed offsets of group {name}?", yes=given["yes"])
-        delete_offsets_of_group(connection, name, list(to_delete))
+        cluster.delete_offsets(name, list(to_delete))
     emit_rows(output, ("topic", "partition", "committed"), rows)
 
 
@@ -266,11 +258,7 @@ def _check_no_members(cluster: Admin, name: str) -> None:
 
 def group_details(connection: Connection, cluster: Admin, name: str) -> dict[str, Any]:
     """A group with its offsets, as `--output json` shows it. Raises NotFound."""
-    from moldau.client.groups.group_admin import describe_group
-
     item = cluster.group(name)
-    if item.kind == CONSUMER:  # librdkafka omits the epochs and some states
-        item = describe_group(connection, name, CONSUMER)
     committed = cluster.committed(item.name)
     owners = item.owners
     keys = sorted(set(committed) | set(owners))

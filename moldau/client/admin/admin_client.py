@@ -1,7 +1,8 @@
-"""The admin client for topics and groups: a thin wrapper of confluent-kafka's AdminClient that returns plain values.
+"""The admin interface of commands and workers for topics and groups. It returns plain values.
 
+It sends requests through confluent-kafka's AdminClient, and through our own codec where that lacks an API or a field.
 Every call blocks for at most the connection's `timeout_s`, and retries while a coordinator is loading or moving.
-Rejections are raised as KafkaException, missing resources as NotFound.
+Rejections are raised as KafkaException (by the codec as KafkaError), missing resources as NotFound.
 """
 
 from __future__ import annotations
@@ -34,6 +35,7 @@ from moldau.client.config import Connection
 from moldau.client.diagnostics.authorization_errors import CLUSTER, GROUP, TOPIC, explain_authorization
 from moldau.client.diagnostics.connectivity import FailureWatch
 from moldau.client.errors import COORDINATOR_NOT_READY, UNKNOWN_TOPIC, NotFound
+from moldau.client.groups import group_admin
 from moldau.client.model import (
     BrokerNode,
     ConfigDescription,
@@ -43,6 +45,7 @@ from moldau.client.model import (
     PartitionKey,
     TopicDescription,
 )
+from moldau.client.net.authentication import can_log_in
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.net.tls_renewal import RenewedClient
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, MoldauError
@@ -275,11 +278,14 @@ class Admin:
         listing = self._with_retries(lambda: self._admin.list_consumer_groups(request_timeout=self._timeout_s))
         if listing.errors:
             raise KafkaException(listing.errors[0])
-        found = [
-            GroupDescription(group.group_id, _lower_name(group.state), _lower_name(group.type))
-            for group in listing.valid
+        states = {group.group_id: _lower_name(group.state) for group in listing.valid}
+        # librdkafka has no names for some states of KIP-848 groups.
+        if "unknown" in states.values() and can_log_in(self._connection.settings):
+            states |= group_admin.group_states(self._connection)
+        return [
+            GroupDescription(group.group_id, states[group.group_id], _lower_name(group.type))
+            for group in sorted(listing.valid, key=attrgetter("group_id"))
         ]
-        return sorted(found, key=lambda group: group.name)
 
     def group(self, name: str) -> GroupDescription:
         """Raises NotFound. Older brokers report an unknown group as dead."""
@@ -295,6 +301,8 @@ class Admin:
         group = _group(answer)
         if group.state == "dead":
             raise NotFound(f"group {name} does not exist")
+        if group.kind == group_admin.CONSUMER and can_log_in(self._connection.settings):
+            return group_admin.describe_group(self._connection, name, group.kind)  # librdkafka omits the epochs
         return group
 
     def committed(self, group: str) -> dict[PartitionKey, int]:
@@ -335,6 +343,11 @@ class Admin:
             self._with_retries(
                 lambda: self._admin.delete_consumer_groups([name], request_timeout=self._timeout_s)[name]
             )
+
+    def delete_offsets(self, group: str, partitions: Iterable[PartitionKey]) -> None:
+        """Delete committed offsets. Raises the first partition's error; the other offsets are deleted."""
+        with BrokerPool(self._connection) as brokers:
+            group_admin.delete_offsets(brokers, group, partitions)
 
     def _configs(self, resource: ConfigResource) -> list[ConfigDescription]:
         entries = self._with_retries(

@@ -1,6 +1,7 @@
 """List, describe, commit for and delete groups in our own codec. Rejections are raised as KafkaError.
 
-All groups of a cluster take only a few requests per broker, so that the console can poll them.
+All groups of a cluster take only a few requests per broker, so that the console can poll them. Commands and
+workers use `Admin` instead.
 """
 
 from __future__ import annotations
@@ -262,14 +263,13 @@ def delete_group(brokers: BrokerPool, name: str) -> None:
         raise_for_error(result.error_code, f"group {name} has members: stop them first" if empty else None)
 
 
-def delete_offsets_of_group(connection: Connection, group: str, keys: Iterable[PartitionKey]) -> None:
+def delete_offsets(brokers: BrokerPool, group: str, keys: Iterable[PartitionKey]) -> None:
     """Delete committed offsets. Raises the first partition's error; the other offsets are deleted."""
     topics: dict[str, list[OffsetDeleteRequestPartition]] = {}
     for topic, partition in keys:
         topics.setdefault(topic, []).append(OffsetDeleteRequestPartition(partition))
     request = OffsetDeleteRequest(group, [OffsetDeleteRequestTopic(name, parts) for name, parts in topics.items()])
-    with BrokerPool(connection) as brokers:
-        response = coordinator_of(brokers, group)[0].ask(request, OffsetDeleteResponse)
+    response = coordinator_of(brokers, group)[0].ask(request, OffsetDeleteResponse)
     raise_for_error(response.error_code)
     for topic_response in response.topics:
         for part in topic_response.partitions:

@@ -9,7 +9,7 @@ from contextlib import suppress
 from starlette.responses import JSONResponse, Response
 
 from moldau.client.errors import NotFound
-from moldau.client.groups.group_admin import delete_group, delete_offsets_of_group, one_group
+from moldau.client.groups.group_admin import delete_group, delete_offsets, one_group
 from moldau.client.groups.lag import GroupLag
 from moldau.client.model import GroupDescription, is_authorized
 from moldau.client.pipeline.discovery import discover_programs
@@ -148,9 +148,9 @@ def delete_topic_offsets(context: PageContext) -> Response:
     name, topic = context.form.get("group", ""), context.form.get("topic", "")
     with context.login.brokers() as brokers:
         keys = [key for key in one_group(brokers, name).committed if key[0] == topic]
-    if not keys:
-        raise PageError(f"Group {name} has no committed offsets in {topic or 'that topic'}.", 404)
-    delete_offsets_of_group(context.login.connection, name, keys)
+        if not keys:
+            raise PageError(f"Group {name} has no committed offsets in {topic or 'that topic'}.", 404)
+        delete_offsets(brokers, name, keys)
     text = f"{len(keys)} committed offsets of group {name} in {topic} were deleted."
     return context.done(text, context.url("groups", "show", group=name))
 

@@ -11,7 +11,6 @@ from moldau.cli.admin import groups
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.client.consumer.record_counts import RecordCount
-from moldau.client.groups import group_admin
 from moldau.client.model import GroupDescription, MemberDescription
 from tests.support.cli.fake_cluster import FakeCluster, a_topic
 from tests.support.text_encodings import saved
@@ -29,10 +28,7 @@ def every_offset_is_a_record(_connection: object, committed: dict, ends: dict) -
     return {key: RecordCount(max(0, ends[key] - offset)) for key, offset in committed.items() if key in ends}
 
 
-def test_list_shows_the_state_and_type_of_each_group(
-    cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(group_admin, "group_states", lambda _connection: {"billing": "stable", "next": "reconciling"})
+def test_list_shows_the_state_and_type_of_each_group(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["group", "list"]) == Exit.OK
     assert capsys.readouterr().out.splitlines()[1:] == [
         "billing  stable       classic",
@@ -61,7 +57,7 @@ def test_describe_shows_the_target_assignment_of_a_waiting_member(
         "m-1", "client", "/127.0.0.1", None, (("a", 0), ("a", 1)), (("a", 1),), epoch=4, classic=False
     )
     group = GroupDescription("next", "assigning", "consumer", 1, "uniform", (member,), epoch=6, assignment_epoch=5)
-    monkeypatch.setattr(group_admin, "describe_group", lambda _connection, _name, _kind: group)
+    monkeypatch.setattr(cluster, "group", lambda _name: group)
     assert run(["group", "describe", "next"]) == Exit.OK
     lines = capsys.readouterr().out.splitlines()
     assert lines[0] == (
@@ -179,14 +175,12 @@ def test_delete_removes_a_group_except_in_a_dry_run(cluster: FakeCluster, capsys
 
 
 def test_delete_offsets_removes_only_the_selected_offsets(
-    cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    asked: list[object] = []
-    monkeypatch.setattr(group_admin, "delete_offsets_of_group", lambda _, group, keys: asked.append((group, keys)))
     assert run(["group", "delete-offsets", "billing", "-t", "a", "--dry-run"]) == Exit.OK
-    assert (asked, "would delete 1 offsets" in capsys.readouterr().err) == ([], True)
+    assert (cluster.orders, "would delete 1 offsets" in capsys.readouterr().err) == ([], True)
     assert run(["group", "delete-offsets", "billing", "-t", "a:0", "-t", "b:5", "--yes"]) == Exit.OK
-    assert asked == [("billing", [("a", 0)])]
+    assert cluster.orders == [("delete offsets", "billing", [("a", 0)])]
     assert run(["group", "delete-offsets", "billing", "-t", ":", "--yes"]) == Exit.USAGE
 
 

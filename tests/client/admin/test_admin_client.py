@@ -16,6 +16,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.diagnostics import connectivity
 from moldau.client.errors import AdvertisedUnreachable, LogDirUnwritable, NotFound
+from moldau.client.groups import group_admin
 from moldau.client.model import ConfigDescription, GroupDescription, MemberDescription, PartitionInfo
 from moldau.core.base import errors
 
@@ -201,6 +202,21 @@ def test_a_group_is_described_with_its_members_and_assignments(fake: FakeAdmin, 
     found = cluster.group("g")
     assert (found.state, found.assignor, found.coordinator) == ("stable", "range", 1)
     assert found.members == (MemberDescription("m", "c", "/h", "i", (("t", 0), ("t", 1))),)
+
+
+@pytest.mark.parametrize(("settings", "state"), [({}, "assigning"), ({"ssl.keystore.location": "user.p12"}, "unknown")])
+def test_the_codec_completes_a_kip_848_group_if_it_can_log_in(
+    fake: FakeAdmin, monkeypatch: pytest.MonkeyPatch, settings: dict[str, str], state: str
+) -> None:
+    response = group_answer(ConsumerGroupState.UNKNOWN)
+    response.type = ConsumerGroupType.CONSUMER
+    fake.give("list_consumer_groups", done(SimpleNamespace(errors=[], valid=[response])))
+    fake.give("describe_consumer_groups", {"g": done(response)})
+    monkeypatch.setattr(group_admin, "group_states", lambda _: {"g": "assigning", "new": "empty"})
+    monkeypatch.setattr(group_admin, "describe_group", lambda _, name, kind: GroupDescription(name, "assigning", kind))
+    cluster = Admin(Connection.build("x:1", "").with_settings(settings))
+    assert cluster.groups() == [GroupDescription("g", state, "consumer")]
+    assert cluster.group("g").state == state
 
 
 def test_a_dead_or_unknown_group_is_not_found(fake: FakeAdmin, cluster: Admin) -> None:

@@ -13,7 +13,7 @@ from moldau.client.admin.log_dirs import LogDirDescription
 from moldau.client.admin.quorum import QuorumNodeInfo
 from moldau.client.config import Connection
 from moldau.client.groups import group_admin
-from moldau.core.base.errors import KafkaError
+from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.base.ids import uuid_text
 from moldau.core.protocol.codec import encoder
 from moldau.core.protocol.messages.consumer_group_describe import (
@@ -126,15 +126,15 @@ def test_committed_offsets_are_deleted_at_the_coordinator(monkeypatch: pytest.Mo
     parts = [OffsetDeleteResponsePartition(0), OffsetDeleteResponsePartition(1)]
     deleted = OffsetDeleteResponse(topics=[OffsetDeleteResponseTopic("t", parts)])
     fake = answering(monkeypatch, {FindCoordinatorRequest: found, OffsetDeleteRequest: deleted})
-    group_admin.delete_offsets_of_group(CONNECTION, "g", [("t", 0), ("t", 1)])
+    group_admin.delete_offsets(fake, "g", [("t", 0), ("t", 1)])
     assert fake.asked[1] == 2
     request = fake.asked[2]
     assert [(topic.name, [part.partition_index for part in topic.partitions]) for topic in request.topics] == [
         ("t", [0, 1])
     ]
-    parts[1].error_code = 86
+    parts[1].error_code = ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC
     with pytest.raises(KafkaError, match="t-1 cannot be deleted"):
-        group_admin.delete_offsets_of_group(CONNECTION, "g", [("t", 0)])
+        group_admin.delete_offsets(fake, "g", [("t", 0)])
 
 
 def test_classic_member_assignments_are_decoded_in_any_version(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -80,14 +80,12 @@ class FakeCluster:
     def groups(self) -> list[GroupDescription]:
         return [
             GroupDescription("billing", "stable", "classic"),
-            GroupDescription("next", "unknown", "consumer"),
+            GroupDescription("next", "reconciling", "consumer"),
             GroupDescription("old", "empty", "classic"),
         ]
 
     def group(self, name: str) -> GroupDescription:
         member = MemberDescription("m-1", "client", "/127.0.0.1", None, (("a", 0), ("a", 1)))
-        if name == "next":
-            return GroupDescription("next", "unknown", "consumer", 1, "uniform", (member,))
         if name != "billing":
             raise NotFound(f"group {name} does not exist")
         return GroupDescription("billing", "stable", "classic", 1, "range", (member,))
@@ -122,6 +120,9 @@ class FakeCluster:
 
     def commit(self, group: str, offsets: Mapping[PartitionKey, int]) -> None:
         self.orders.append(("commit", group, dict(offsets)))
+
+    def delete_offsets(self, group: str, partitions: Iterable[PartitionKey]) -> None:
+        self.orders.append(("delete offsets", group, list(partitions)))
 
     def delete_group(self, name: str) -> None:
         self.orders.append(("delete group", name))

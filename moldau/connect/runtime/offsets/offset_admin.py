@@ -14,7 +14,6 @@ from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
-from moldau.client.groups.group_admin import delete_offsets_of_group
 from moldau.connect.connector import SinkConnector
 from moldau.connect.records import TopicPartition
 from moldau.connect.runtime.config import ConnectorConfig
@@ -196,4 +195,4 @@ def _change_group(group: str, connection: Connection, offsets: Mapping[TopicPart
         cluster.commit(group, new)
     gone = [(topic, number) for (topic, number), offset in offsets.items() if offset is None]
     if gone:
-        delete_offsets_of_group(connection, group, gone)
+        cluster.delete_offsets(group, gone)
