@@ -135,9 +135,8 @@ def _produce(connection: Connection, topic: str, given: dict[str, Any], check: C
     measured, count, size, rate = BenchResult(), given["count"], given["size"], given["rate"]
     trouble = FailureWatch(connection)
     acknowledgements = AckMonitor(trouble, connection.timeout_s)
-    producer = connection.producer(
-        {"acks": given["acks"], "queue.buffering.max.messages": 500_000, "error_cb": trouble}
-    )
+    callbacks = {"error_cb": trouble, "throttle_cb": acknowledgements.throttled}
+    producer = connection.producer({"acks": given["acks"], "queue.buffering.max.messages": 500_000, **callbacks})
     payload = os.urandom(max(_PAYLOAD, size))
     clock = time.perf_counter
 

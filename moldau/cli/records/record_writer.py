@@ -210,6 +210,7 @@ class CliProducer:
             "delivery.report.only.error": True,
             "on_delivery": self._on_delivery,
             "error_cb": self._on_error,
+            "throttle_cb": self._acknowledgements.throttled,
         }
         self._certificates = TlsWatch(connection.settings)
         self._producer = connection.producer(self._settings)

@@ -20,9 +20,11 @@ from moldau.security.tenants.settings import TOPIC_MAX
 _LOOKUP_S = 5.0  # at most, per request: it delays the report of the error
 _NEXT_STEP = "Free some, or ask for a higher limit"
 _NEXT_STEP_FOR_IDS = "Ask for a higher limit: unused ids expire only after 30 minutes, transactional ones after days"
+_THROTTLED = "its producers were throttled. Send less at once, raise message.timeout.ms, or ask for a higher limit"
 
 _STORAGE, _GROUPS, _PRODUCER_IDS, _PARTITIONS = "max.storage.bytes", "max.groups", "max.producer.ids", "max.partitions"
 _MESSAGE_BYTES = TOPIC_MAX + "max.message.bytes"
+_PRODUCE_RATE = "max.produce.bytes.per.second"
 # By a part of librdkafka's text or of an error's name, which is all that is left of an error that a layer has wrapped.
 _SUSPECTS = {
     "policy violation": (_STORAGE, _GROUPS, _PRODUCER_IDS),
@@ -33,7 +35,7 @@ _SUSPECTS = {
     "transactional id authorization failed": (_PRODUCER_IDS,),
     "unknown topic": (_PARTITIONS,),  # one that cannot be created automatically
     "does not auto-create": (_PARTITIONS,),
-    "message timed out": (_PARTITIONS,),
+    "message timed out": (_PARTITIONS, _PRODUCE_RATE),
     "broker: message size too large": (_MESSAGE_BYTES,),
     "an earlier write": (_STORAGE,),  # of a transaction without delivery reports
 }
@@ -80,6 +82,9 @@ def _reached(tenant: TenantDescription, suspects: Sequence[str], *, by_rejection
             next_step = _NEXT_STEP_FOR_IDS if setting == _PRODUCER_IDS else _NEXT_STEP
             if setting == _MESSAGE_BYTES:
                 full.append(LimitReached(tenant.name, setting, limit, "its topics cannot accept larger batches"))
+            elif setting == _PRODUCE_RATE:
+                if int(tenant.usage.get(f"throttle.ms.{setting}", 0)):
+                    full.append(LimitReached(tenant.name, setting, limit, _THROTTLED))
             elif used >= limit:
                 full.append(LimitReached(tenant.name, setting, limit, f"it uses {used}. {next_step}"))
             elif by_rejections and f"rejections.{setting}" in tenant.usage:

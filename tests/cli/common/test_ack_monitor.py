@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from confluent_kafka import KafkaException
+from confluent_kafka import KafkaException, ThrottleEvent
 
 from moldau.cli.common.ack_monitor import AckMonitor
 from moldau.client.config import Connection
@@ -58,6 +58,18 @@ def test_who_can_only_wait_does_so_for_the_timeout(clock: Clock) -> None:
     for _ in range(4):
         clock.now_s += 5
         acknowledgements.check(1, 1, waiting=False)
+    with pytest.raises(KafkaException, match="_MSG_TIMED_OUT"):
+        acknowledgements.check(1, 1, waiting=True)
+
+
+def test_a_throttle_is_named_once_and_extends_the_timeout(clock: Clock, capsys: pytest.CaptureFixture[str]) -> None:
+    acknowledgements = AckMonitor(Looks(), timeout_s=5, now_s=clock)
+    for _ in range(2):
+        acknowledgements.throttled(ThrottleEvent("broker", 1, 10.0))
+        clock.now_s += 14
+        acknowledgements.check(1, 1, waiting=True)
+    assert capsys.readouterr().err.count("max.produce.bytes.per.second") == 1
+    clock.now_s += 2
     with pytest.raises(KafkaException, match="_MSG_TIMED_OUT"):
         acknowledgements.check(1, 1, waiting=True)
 

@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 import pytest
-from confluent_kafka import KafkaError, KafkaException
+from confluent_kafka import KafkaError, KafkaException, ThrottleEvent
 
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.records import record_writer
@@ -172,6 +172,13 @@ def test_a_wait_for_the_cluster_can_be_ended(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(made.producers[0], "poll", lambda _timeout: 0)  # its queue stays full
     with pytest.raises(KeyboardInterrupt):
         writer.write([b"x"] * 2000)
+
+
+def test_a_throttle_is_reported(capsys: pytest.CaptureFixture[str]) -> None:
+    made = connection()
+    CliProducer(made, "topic", ProduceOptions())
+    made.producers[0].settings["throttle_cb"](ThrottleEvent("broker", 1, 10.0))
+    assert "a rate limit slows the records down" in capsys.readouterr().err
 
 
 def _interrupt() -> None:
