@@ -152,7 +152,8 @@ def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int) -> I
         page: tuple[tuple[str, ...], dict[str, str]] = (("groups", "show"), {"group": name})
         seconds, members = lag.seconds(now_ms) or 0.0, len(lag.group.members)
         if lag.after_end:
-            text = f"Group {name} may skip records: its offset is after the log end in {lag.after_end} of its partitions"
+            places = f"{lag.after_end} of its partitions"
+            text = f"Group {name} may skip records: its offset is after the log end in {places}"
             step = "Stop its consumers and reset its offsets. The topic may have been restored or truncated."
             yield HealthFinding(Severity.WARNING, text, step, *page)
         if lag.lost:
