@@ -93,7 +93,8 @@ class MySQLWrites(Database):
             with super().transaction():
                 yield
                 for name, definition in self._written.items():  # its lock now keeps the table as it is
-                    if definition is not None and self._definition(name) != definition:
+                    # Rows that cannot be rolled back need their offsets. The next batch then rejects the table.
+                    if self._is_altered(name, definition) and self.query(_TABLE, tuple(name))[0][2] == "YES":
                         raise TableChanged(f"the table {name} was altered meanwhile")
         except sa.exc.InterfaceError as error:  # from the rollback on a closed connection, without any message
             raise ConnectionError("the connection to MySQL was lost during a transaction") from error
@@ -149,6 +150,9 @@ class MySQLWrites(Database):
 
     def _definition(self, name: TableName) -> str:
         return _COUNTER.sub("", self.query(f"SHOW CREATE TABLE {self.quote(name)}")[0][1])
+
+    def _is_altered(self, name: TableName, definition: str | None) -> bool:
+        return definition is not None and self._definition(name) != definition
 
     def _rules(self, name: TableName) -> str:
         # SQLAlchemy does not read the checks that MariaDB keeps with a column.
@@ -277,8 +281,10 @@ class MySQLWrites(Database):
         """The number of rows that it found. Raises ValueError where a record is at fault."""
         if (size := len(statement.encode())) > self._packet_bytes:  # the server would close the connection
             raise ValueError(f"its statement has {size} bytes: raise the server's max_allowed_packet")
-        if table is not None:
-            self._written.setdefault(table.name, self._described[table.name].definition)
+        if table is not None and table.name not in self._written:
+            self._written[table.name] = self._described[table.name].definition
+            if self._is_altered(table.name, self._written[table.name]):  # its new engine may have no rollback
+                raise TableChanged(f"the table {table.name} was altered meanwhile")
         with self.driver.cursor() as cursor:
             try:
                 count: int = cursor.execute(statement)

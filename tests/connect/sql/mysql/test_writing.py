@@ -89,6 +89,34 @@ def test_a_table_without_transactions_is_rejected(mariadb: Target) -> None:
         run(mariadb, {}, records((None, {"id": 1})))
 
 
+@pytest.mark.parametrize("is_during_batch", [False, True])
+def test_a_table_that_loses_its_transactions_gets_no_row_twice(
+    mariadb: Target, monkeypatch: pytest.MonkeyPatch, is_during_batch: bool
+) -> None:
+    mariadb.sql("CREATE TABLE t (id int)")
+    given = records(*((None, {"id": number}) for number in range(3)))
+    sink = SqlSink("c", {"connection.url": mariadb.url})
+    sink.start()
+    sink.put(given[:1])
+
+    def alter_after_the_check(*_: object) -> bool:
+        monkeypatch.undo()
+        mariadb.sql("ALTER TABLE t ENGINE=MyISAM")
+        return False
+
+    if is_during_batch:
+        monkeypatch.setattr(sink._db, "_is_altered", alter_after_the_check)
+        sink.put(given[1:2])
+    else:
+        mariadb.sql("ALTER TABLE t ENGINE=MyISAM")
+    with pytest.raises(UnusableTable, match="ENGINE=InnoDB"):
+        sink.put(given[1 + is_during_batch :])
+    sink.stop()
+    mariadb.sql("ALTER TABLE t ENGINE=InnoDB")
+    run(mariadb, {}, given)
+    assert mariadb.sql("SELECT id FROM t ORDER BY id") == [(0,), (1,), (2,)]
+
+
 def test_statements_stay_within_max_allowed_packet(mariadb: Target) -> None:
     mariadb.sql("SET GLOBAL max_allowed_packet = 65536")
     try:
