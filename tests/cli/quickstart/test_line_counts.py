@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from moldau.cli.quickstart import line_counts
 from moldau.cli.quickstart.line_counts import LineCounts, LineRecord
 from moldau.connect.files.positions import position_header
+from tests.support.scale import examples
 
 
 def record(key: str, text: bytes, at: int = 0) -> LineRecord:
@@ -82,7 +83,7 @@ def test_an_invalid_state_is_empty(content: bytes) -> None:
 
 
 @given(st.data())
-@settings(deadline=None, max_examples=150)
+@settings(deadline=None, max_examples=examples(40))
 def test_redelivery_and_restarts_count_nothing_twice(data: st.DataObject) -> None:
     """Records delivered in order from any earlier offset, again and again, with states lost to a crash."""
     lines = [[b"%d-%d" % (partition, n) for n in range(data.draw(st.integers(0, 12)))] for partition in range(3)]

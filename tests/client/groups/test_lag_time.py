@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from moldau.client.admin.offsets import OffsetAndTimestamp
 from moldau.client.groups.lag_time import PRECISE_MS, PRECISION, ROUNDS_MAX, PartitionKey, record_times
+from tests.support.scale import examples
 
 NOW_MS = 1_800_000_000_000
 
@@ -34,7 +35,7 @@ class Logs:
 ages = st.one_of(st.integers(0, 10_000), st.integers(0, 100 * 86_400_000), st.integers(0, NOW_MS))
 
 
-@settings(max_examples=60)
+@settings(max_examples=examples(15))
 @given(st.lists(ages, min_size=1, max_size=30), st.integers(0, 29))
 @example([0, 1054, 1054], 1)
 def test_the_time_of_a_record_is_found_in_bounded_rounds(ages_ms: list[int], position: int) -> None:

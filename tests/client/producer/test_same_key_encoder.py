@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from moldau.client.producer.open_batch import encode_headers
 from moldau.client.producer.same_key_encoder import RECORDS_MAX, SameKeyEncoder
 from moldau.core.protocol.batch import Record, RecordBatch, build_batch, pack_batch
+from tests.support.scale import examples
 
 
 def read(written: bytes, count: int) -> list[tuple[int, int, bytes | None, bytes | None, int]]:
@@ -21,7 +22,7 @@ def read(written: bytes, count: int) -> list[tuple[int, int, bytes | None, bytes
     key=st.binary(max_size=200),
     runs=st.lists(st.lists(st.binary(max_size=300), max_size=70), min_size=1, max_size=4),
 )
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(50), deadline=None)
 def test_the_bytes_equal_those_of_the_general_codec(key: bytes, runs: list[list[bytes]]) -> None:
     writer, written, values = SameKeyEncoder(key), b"", list[bytes]()
     for run in runs:

@@ -22,6 +22,7 @@ from moldau.connect.files.follower import FileFollower
 from moldau.connect.files.positions import FilePosition, LineBlock, position_header, position_of
 from tests.support.apps.followers import follower_of
 from tests.support.call_counter import calls_in
+from tests.support.scale import examples
 
 
 class MemoryFiles:
@@ -252,7 +253,7 @@ STEPS = st.lists(
 
 @pytest.mark.parametrize("piece", [line_reader._READ_BYTES, 100])  # with 100, most files have more after a poll
 @given(folder=st.booleans(), steps=STEPS)
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(75), deadline=None)
 def test_every_line_comes_out_once(piece: int, folder: bool, steps: list[tuple[int, tuple[str, int]]]) -> None:
     with pytest.MonkeyPatch.context() as patched:
         patched.setattr(line_reader, "_READ_BYTES", piece)

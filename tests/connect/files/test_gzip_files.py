@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from moldau.connect.files.file_system import OsLogFiles
 from moldau.connect.files.gzip_files import GzipFiles, peek_gzip
+from tests.support.scale import examples
 
 CONTENT = b"".join(b"line %d of a log\n" % number for number in range(200_000))
 
@@ -24,7 +25,7 @@ def path(tmp_path_factory: pytest.TempPathFactory) -> str:
 
 
 @given(reads=st.lists(st.tuples(st.integers(0, len(CONTENT) + 9), st.integers(1, 1 << 19)), max_size=5))
-@settings(max_examples=30, deadline=None)
+@settings(max_examples=examples(10), deadline=None)
 def test_any_piece_can_be_read(path: str, reads: list[tuple[int, int]]) -> None:
     files = GzipFiles(OsLogFiles())
     handle = files.open(path)

@@ -13,6 +13,7 @@ from moldau.connect.parsing.access_batches import AccessBatches
 from moldau.connect.parsing.timestamps import TimestampParser
 from moldau.connect.records import Texts
 from tests.support.line_parsers import NOW, parser_of
+from tests.support.scale import amount
 
 NOISE = [
     '"',
@@ -54,7 +55,7 @@ def line_of(rng: random.Random, damaged: float) -> str:
 
 @pytest.mark.parametrize("name", ["nginx", "apache", "auto"])
 def test_it_equals_the_plain_path(name: str) -> None:
-    for seed in range(100):
+    for seed in range(amount("access_seeds", test=30, prove=1000)):
         rng = random.Random(f"{name}{seed}")
         lines = [line_of(rng, [0, 0.05, 0.6][seed % 3]) for _ in range(30)]
         if seed % 10 == 0:

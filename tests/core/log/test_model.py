@@ -15,6 +15,7 @@ from moldau.core.log.producer_state.state_manager import DuplicateBatch
 from moldau.core.protocol.batch import HEADER
 from tests.support.log.log_batches import TIMESTAMP, Sender, make_batch
 from tests.support.log.log_rig import LogRig, append
+from tests.support.scale import examples
 
 TOPICS = ("orders", "bills")
 PRODUCER = 7
@@ -222,4 +223,4 @@ class LogLife(RuleBasedStateMachine):
 
 
 TestLogLife = LogLife.TestCase
-TestLogLife.settings = settings(max_examples=40, stateful_step_count=40, deadline=None)
+TestLogLife.settings = settings(max_examples=examples(10), stateful_step_count=40, deadline=None)

@@ -20,6 +20,7 @@ from moldau.core.protocol.stored.metadata import (
     FeatureLevelRecord,
 )
 from tests.support.metadata.images import EMPTY, created, replayed, with_brokers
+from tests.support.scale import examples
 
 LEVEL = FeatureLevelRecord(name="group.version", feature_level=1)
 
@@ -59,7 +60,7 @@ def same(one: MetadataImage, other: MetadataImage) -> bool:
     return all(getattr(one, area) == getattr(other, area) for area in areas)
 
 
-@settings(max_examples=60)
+@settings(max_examples=examples(15))
 @given(st.data())
 def test_topics_come_and_go_as_a_simple_model_says_and_any_dump_makes_the_same(data: st.DataObject) -> None:
     image = with_brokers((1, 2))

@@ -27,6 +27,7 @@ from moldau.core.protocol.batch import (
 )
 from moldau.core.protocol.compression import CODECS
 from moldau.core.protocol.primitives import zigzag
+from tests.support.scale import examples
 
 HEADER_FIELDS = tuple(RecordBatch.__annotations__)[:13]
 NAMES = [codec.name for codec in CODECS]
@@ -62,7 +63,7 @@ def sealed(data: bytes, **changed: int) -> bytes:
 
 
 @pytest.mark.parametrize("compression", NAMES)
-@settings(max_examples=25, deadline=None)
+@settings(max_examples=examples(5), deadline=None)
 @given(made=records, base=st.integers(0, 1 << 60))
 def test_a_batch_round_trips_with_each_compression(compression: str, made: list[Record], base: int) -> None:
     made = numbered(made, base)
@@ -195,7 +196,7 @@ def test_a_compressed_batch_is_unpacked_within_a_bound() -> None:
         list(batch.records(max_bytes=50_000))
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(40), deadline=None)
 @given(seed=st.integers(0, 1 << 32), noise=st.binary(max_size=100))
 def test_mutated_batches_and_noise_read_or_are_corrupt(seed: int, noise: bytes) -> None:
     random = Random(seed)

@@ -12,12 +12,13 @@ from hypothesis import strategies as st
 from moldau.core.base.errors import InvariantBroken
 from moldau.core.protocol import codec
 from moldau.core.protocol.messages.produce import ProduceRequest
+from tests.support.scale import examples
 from tests.support.wire import message_values
 from tests.support.wire.sample_message import Point, Sample, full
 
 
 @pytest.mark.parametrize("cls", [*message_values.ALL, Sample], ids=lambda cls: cls.__name__)
-@settings(max_examples=5, deadline=None)
+@settings(max_examples=examples(3), deadline=None)
 @given(seed=st.integers(0, 1 << 32))
 def test_every_message_round_trips_in_every_version(cls: type[Any], seed: int) -> None:
     for version in message_values.versions_of(cls):

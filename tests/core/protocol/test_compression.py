@@ -21,6 +21,7 @@ from moldau.core.protocol.compression import (
     compress_at,
     decompress,
 )
+from tests.support.scale import examples
 
 PACKED = [codec for codec in CODECS if codec.number]
 TEXT = b"the same words again and again, " * 4000
@@ -41,7 +42,7 @@ def test_data_round_trips_through_each_codec(codec: CompressionCodec, data: byte
 
 
 @pytest.mark.parametrize("codec", PACKED, ids=lambda codec: codec.name)
-@settings(max_examples=20, deadline=None)
+@settings(max_examples=examples(5), deadline=None)
 @given(data=st.binary(max_size=300), more=st.integers(1, 300))
 def test_any_bytes_round_trip_through_each_codec(codec: CompressionCodec, data: bytes, more: int) -> None:
     assert decompress(codec.number, compress(codec.name, data * more)) == data * more
@@ -68,7 +69,7 @@ def test_a_bomb_costs_no_more_than_its_bound(codec: CompressionCodec) -> None:
 
 
 @pytest.mark.parametrize("codec", PACKED, ids=lambda codec: codec.name)
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=examples(10), deadline=None)
 @given(data=st.binary(max_size=80))
 def test_any_bytes_unpack_or_are_corrupt(codec: CompressionCodec, data: bytes) -> None:
     whole = compress(codec.name, b"some records" * 5)

@@ -22,6 +22,7 @@ from moldau.core.protocol.messages.fetch import (
     PartitionData,
     ReplicaState,
 )
+from tests.support.scale import examples
 from tests.support.wire import message_values
 
 VERSIONS = range(4, 19)
@@ -51,7 +52,7 @@ def same(version: int, data: bytes, start: int = 0) -> bool:
 
 @pytest.mark.parametrize("version", range(SINCE, 19))
 @given(numbers=st.tuples(INT, INT, LONG, INT, LONG, INT), others=st.tuples(INT, INT, INT, INT, INT), epoch=LONG)
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=examples(10), deadline=None)
 def test_one_partition_is_read_and_written_as_the_codec_does_it(
     version: int, numbers: tuple[int, ...], others: tuple[int, ...], epoch: int
 ) -> None:
@@ -68,7 +69,7 @@ def test_one_partition_is_read_and_written_as_the_codec_does_it(
 
 @pytest.mark.parametrize("version", range(SINCE, 19))
 @given(seed=st.integers(0, 1 << 32))
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(40), deadline=None)
 def test_malformed_bytes_mean_what_they_mean_to_the_codec(version: int, seed: int) -> None:
     random = Random(seed)
     data = bytearray(codec.encoder(FetchRequest, version)(request_of(FetchPartition(3, fetch_offset=9))))

@@ -20,6 +20,7 @@ from moldau.core.protocol.messages.produce import (
     TopicProduceResponse,
 )
 from moldau.core.protocol.produce_fast_path import IDS_SINCE, SINCE, SingleBatchProduce, encode_response
+from tests.support.scale import examples
 from tests.support.wire import message_values
 
 VERSIONS = range(3, 14)
@@ -55,7 +56,7 @@ def same(version: int, data: bytes, start: int = 0) -> bool:
     index=st.integers(-(1 << 31), (1 << 31) - 1),
     acks=st.integers(-(1 << 15), (1 << 15) - 1),
 )
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(15), deadline=None)
 def test_one_batch_is_read_as_the_codec_reads_it(version: int, name: str, size: int, index: int, acks: int) -> None:
     request = request_of(version, name, b"\x00" * size, index, acks=acks)
     data = codec.encoder(ProduceRequest, version)(request)
@@ -68,7 +69,7 @@ def test_one_batch_is_read_as_the_codec_reads_it(version: int, name: str, size: 
 
 @pytest.mark.parametrize("version", FLEXIBLE)
 @given(seed=st.integers(0, 1 << 32))
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(40), deadline=None)
 def test_malformed_bytes_mean_what_they_mean_to_the_codec(version: int, seed: int) -> None:
     random = Random(seed)
     data = bytearray(codec.encoder(ProduceRequest, version)(request_of(version, "orders", random.randbytes(90))))

@@ -29,6 +29,7 @@ from moldau.core.replication.fetch_sessions import (
     SessionPartition,
     next_epoch,
 )
+from tests.support.scale import examples
 
 ROOM = 12  # bytes of one answer
 NAMES = ("orders", "bills")
@@ -167,7 +168,7 @@ class Sessions(RuleBasedStateMachine):
 
 
 TestSessions = Sessions.TestCase
-TestSessions.settings = settings(max_examples=60, stateful_step_count=25, deadline=None)
+TestSessions.settings = settings(max_examples=examples(15), stateful_step_count=25, deadline=None)
 
 
 def made(sessions: FetchSessionCache, size: int, now_ms: int) -> FetchSession | None:
@@ -199,7 +200,7 @@ def victim(kept: list[Kept], size: int, now_ms: int) -> int | None:
     return least.id if least is not None and size > least.size else None
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(40), deadline=None)
 @given(st.lists(st.tuples(st.sampled_from("cccuur"), st.integers(0, 4), st.integers(0, 70_000)), max_size=40))
 def test_sessions_are_evicted_as_in_a_model(steps: list[tuple[str, int, int]]) -> None:
     slots = 3

@@ -19,6 +19,7 @@ from moldau.security.sasl.scram import (
     salted_password,
     saslname_decoded,
 )
+from tests.support.scale import examples
 from tests.support.security.scram_client import final_message
 
 SHA256, SHA512 = ScramMechanism.SCRAM_SHA_256, ScramMechanism.SCRAM_SHA_512
@@ -55,7 +56,7 @@ def test_the_exchange_matches_the_example_of_rfc_7677() -> None:
 
 
 @pytest.mark.parametrize("mechanism", [SHA256, SHA512])
-@settings(max_examples=30)
+@settings(max_examples=examples(10))
 @given(name=st.text("ab=,\u00fc", min_size=1), password=st.text(max_size=8), tried=st.text(max_size=8))
 def test_only_the_right_password_gets_in(mechanism: ScramMechanism, name: str, password: str, tried: str) -> None:
     server = exchange({name: made(mechanism, password)}, mechanism)

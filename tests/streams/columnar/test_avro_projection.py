@@ -24,7 +24,7 @@ from moldau.streams.columnar.serde import schema_id
 from moldau.streams.columnar.value_decoders import schema_ids
 from tests.support.simulation.seeds import Seeds
 
-SEEDS = Seeds("avro_projection", test=150, prove=6000, piece=150)
+SEEDS = Seeds("avro_projection", test=60, prove=6000, piece=150)
 
 
 class Kind(NamedTuple):

@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.dsl.values.expressions import Expr, col
 from moldau.streams.dsl.values.schema import FieldType
+from tests.support.scale import examples
 
 SCHEMA = {"a": FieldType.INT, "b": FieldType.INT, "t": FieldType.STR}
 INT64 = st.integers(-(1 << 63), (1 << 63) - 1)
@@ -27,7 +28,7 @@ def compute(expr: Expr, **values: Any) -> Any:
 
 
 @pytest.mark.parametrize("name", ["add", "sub", "mul"])
-@settings(max_examples=30, deadline=None)
+@settings(max_examples=examples(10), deadline=None)
 @given(a=INT64, b=INT64)
 def test_integers_are_right_or_an_error(name: str, a: int, b: int) -> None:
     operation = getattr(operator, name)

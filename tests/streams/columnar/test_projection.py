@@ -105,7 +105,7 @@ def changed(line: bytes, place: int, octet: int) -> bytes:
 
 
 @pytest.mark.slow
-@settings(max_examples=amount("projections", test=300, prove=10_000))
+@settings(max_examples=amount("projections", test=100, prove=10_000))
 @given(st.lists(LINES | st.builds(changed, LINES, st.integers(0, 200), st.integers(0, 255)), min_size=1, max_size=3))
 @example([GOOD, GOOD.replace(b"1,", b"01,")])
 @example([GOOD.replace(b"}", b',"at":2}')])
@@ -225,17 +225,18 @@ def wide_projection() -> JsonProjection:
 
 
 @pytest.mark.slow
-@settings(max_examples=amount("wide projections", test=200, prove=20_000), deadline=None)
+@settings(max_examples=amount("wide projections", test=60, prove=20_000), deadline=None)
 @given(WIDE_LINES | st.builds(changed, WIDE_LINES, st.integers(0, 200), st.integers(32, 255)))
 def test_optional_and_escaped_fields_are_what_msgspec_decodes(line: bytes) -> None:
     is_read_as_by_msgspec(line)
 
 
 def test_no_changed_byte_is_read_differently() -> None:
+    step = amount("changed_byte_step", test=3, prove=1)
     assert is_read_as_by_msgspec(WIDE_GOOD)
     for place in range(len(WIDE_GOOD)):
         assert not is_read_as_by_msgspec(WIDE_GOOD[:place])
-        for octet in b'039 ",:]}[\\e-':
+        for octet in b'039 ",:]}[\\e-'[place % step :: step]:
             is_read_as_by_msgspec(changed(WIDE_GOOD, place, octet))
 
 

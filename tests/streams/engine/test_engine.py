@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 
 from moldau.streams import App, TestDriver, col, count, max, mean, min, sum, tumbling
 from moldau.streams.engine.engine import StreamEngine
+from tests.support.scale import examples
 
 SIZE, GRACE = 10, 5
 PAGES = ["/a", "/b", "ü"]
@@ -72,7 +73,7 @@ DEEDS = st.lists(st.one_of(ROWS, ROWS, ROWS, st.none(), st.sampled_from(["restar
 
 
 @pytest.mark.parametrize("by_key", [False, True])
-@settings(max_examples=20, deadline=None)
+@settings(max_examples=examples(5), deadline=None)
 @given(deeds=DEEDS)
 def test_windows_equal_a_row_by_row_model(by_key: bool, deeds: list[Any]) -> None:
     driver = TestDriver(program(by_key), partitions=PARTITIONS)

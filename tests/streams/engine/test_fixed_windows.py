@@ -40,7 +40,7 @@ def results(driver):
     ]
 
 
-@pytest.mark.parametrize("seed", range(amount("hopping", test=4, prove=300)))
+@pytest.mark.parametrize("seed", range(amount("hopping", test=2, prove=300)))
 def test_hopping_windows_equal_a_model_under_any_batching_idleness_and_restart(seed):
     random_ = random.Random(seed)
     size, every = random_.choice([(30, 10), (25, 10), (10, 10), (12, 3)])

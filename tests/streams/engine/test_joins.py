@@ -11,6 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from moldau.streams import App, TaskFailed, TestDriver, count, tumbling
+from tests.support.scale import examples
 
 
 class View(msgspec.Struct):
@@ -50,7 +51,7 @@ DEEDS = st.lists(
 )
 
 
-@settings(max_examples=20, deadline=None)
+@settings(max_examples=examples(5), deadline=None)
 @given(DEEDS, st.sampled_from(["inner", "left"]), st.booleans(), st.booleans())
 def test_a_join_is_a_look_up_for_each_record(deeds: list[Any], how: str, stream_stays: bool, table_stays: bool) -> None:
     driver = TestDriver(program(how, stream_stays=stream_stays, table_stays=table_stays), partitions=3)

@@ -26,7 +26,7 @@ from moldau.streams.operators.windows import fragments, numbered_parts, timeline
 from tests.support.scale import amount
 
 NOW = 1_700_000_000_000
-SEEDS = range(amount("dynamic_windows", test=4, prove=300))
+SEEDS = range(amount("dynamic_windows", test=2, prove=300))
 
 
 class Bid(msgspec.Struct):

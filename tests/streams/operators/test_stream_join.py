@@ -83,7 +83,7 @@ BOUNDS = [
 ]
 
 
-@pytest.mark.parametrize("seed", range(amount("join_seeds", test=7, prove=400)))
+@pytest.mark.parametrize("seed", range(amount("join_seeds", test=4, prove=400)))
 def test_it_equals_a_nested_loop(seed, monkeypatch):
     random_, app = random.Random(seed), App("app")
     monkeypatch.setattr(sorted_rows, "CHUNK_BYTES", random_.choice([400, 1 << 18]))

@@ -21,7 +21,7 @@ from moldau.streams.state.aggregate_store import AggregateStore
 from moldau.streams.state.layered_frame import LayeredFrame
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.testing import DriverRecord
-from tests.support.scale import amount
+from tests.support.scale import amount, examples
 
 EMPTY = pl.DataFrame(schema={"k": pl.Int64, "v": pl.Int64})
 
@@ -34,7 +34,7 @@ def summed(frames: Sequence[pl.DataFrame]) -> pl.DataFrame:
     return pl.concat(frames).group_by("k").agg(pl.col("v").sum())
 
 
-@settings(max_examples=80, deadline=None)
+@settings(max_examples=examples(20), deadline=None)
 @given(
     st.lists(st.tuples(st.booleans(), st.dictionaries(st.integers(0, 9), st.integers(0, 99), min_size=1)), max_size=12),
     st.sampled_from([0, layered_frame._INDEX_THRESHOLD]),

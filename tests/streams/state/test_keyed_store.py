@@ -14,7 +14,7 @@ from tests.support.scale import amount
 
 
 @pytest.mark.parametrize("limit", [1 << 30, 8000], ids=["memory", "spilled"])
-@pytest.mark.parametrize("seed", range(amount("store_seeds", test=2, prove=100)))
+@pytest.mark.parametrize("seed", range(amount("store_seeds", test=1, prove=100)))
 def test_a_store_equals_a_dict(seed, limit, monkeypatch, tmp_path):
     monkeypatch.setattr(sorted_keys, "_BUCKET", 20 if seed % 4 else 2)
     monkeypatch.setattr(keyed_store, "PIECE_BYTES", 8)

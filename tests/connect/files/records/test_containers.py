@@ -16,6 +16,7 @@ from moldau.connect.files import source as file_source
 from moldau.connect.files.records.containers import container_fields
 from moldau.connect.files.source import FileSource
 from moldau.connect.testing import MemoryTopics
+from tests.support.scale import amount
 
 TIME, TIME_MS = "2026-12-26T10:15:00.123456789Z", 1798280100123
 ID = "ab" * 32
@@ -154,7 +155,7 @@ def test_partial_lines_are_joined_by_stream_and_across_a_rotation(node: Node, li
     assert node.messages() == node.messages() == ["0", "134", "2"]
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(amount("container_seeds", test=6, prove=120)))
 def test_no_crash_or_rotation_splits_repeats_or_loses_a_record(node: Node, seed: int) -> None:
     rng = random.Random(seed)
     line: Any = rng.choice([cri, docker])

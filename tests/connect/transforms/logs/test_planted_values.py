@@ -29,8 +29,9 @@ from moldau.connect.transforms.logs.parse import Parse
 from tests.support.apps.listener_rig import Listening
 from tests.support.apps.log_transforms import batches_of, chain_of_steps
 from tests.support.brokers.ports import free_port
+from tests.support.scale import amount
 
-LINES = 12
+LINES = amount("planted_lines", test=4, prove=40)
 ODD = ["", "", "-", " ", '"', "\\", "é", "😀", "/", "&", "'", ",", "%41", "=", "\t"]
 Settings = dict[str, str]
 
@@ -210,7 +211,8 @@ def test_the_shortcuts_miss_no_copy_in_batches_that_have_few() -> None:
     def text() -> str:
         return " ".join(random.choices(rare if random.random() < 0.2 else texts, k=random.choice([1, 1, 2])))
 
-    for _ in range(300):
+    rounds = amount("shortcut_rounds", test=100, prove=3000)
+    for _ in range(rounds):
         chosen = random.sample(steps, random.randint(1, 3))
         values = [
             {
@@ -230,4 +232,4 @@ def test_the_shortcuts_miss_no_copy_in_batches_that_have_few() -> None:
             records, _ = fast.apply_same_key(SameKeyRecords("logs", None, given))
             assert [msgspec.json.decode(msgspec.json.encode(value)) for value in records.values] == results, chosen
             assert fast.counts == simple.counts, chosen
-    assert masked > 100
+    assert masked > rounds // 4

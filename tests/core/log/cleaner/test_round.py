@@ -21,8 +21,9 @@ from moldau.core.protocol.batch import ProducerSequence, Record, RecordBatch, bu
 from tests.support.faults.memory_files import MemoryFiles
 from tests.support.log.cleaning_rig import DAY, DIRECTORY, NOW, CleaningRig, Pair, batch_of
 from tests.support.log.log_batches import with_crc
+from tests.support.scale import examples
 
-SOME = settings(max_examples=30, deadline=None)
+SOME = settings(max_examples=examples(10), deadline=None)
 TINY_MAP = SLOTS_MIN * SLOT_BYTES
 
 
@@ -144,7 +145,7 @@ def test_the_clean_part_and_then_the_dirty_one_come_to_the_same(batches: list[Ba
     assert rig.records() == expected(before, rig.end)
 
 
-@settings(max_examples=10, deadline=None)
+@settings(max_examples=examples(5), deadline=None)
 @given(st.integers(1, 300), st.integers(1, 40), st.integers(0, 5))
 def test_several_rounds_when_the_map_is_full(keys: int, batch_size: int, seed: int) -> None:
     pairs: list[Pair] = [(b"%d" % ((n * (7 + seed)) % keys), b"%d" % n) for n in range(600)]
@@ -366,7 +367,7 @@ def test_an_impossible_batch_header_raises_corrupt_data(change: tuple[int, int])
         rig.clean()
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(15), deadline=None)
 @given(BATCHES, st.data())
 def test_whatever_stands_in_a_batch_with_a_right_checksum_is_cleaned_or_refused(
     batches: list[Batch], data: st.DataObject

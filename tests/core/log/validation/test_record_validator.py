@@ -14,6 +14,7 @@ from moldau.core.log.validation import record_validator
 from moldau.core.log.validation.record_validator import RecordRules, record_rules_for
 from moldau.core.protocol.batch import APPEND_TIME, ProducerSequence, Record, RecordBatch, build_batch, checksum
 from moldau.core.protocol.compression import DecompressedSizeExceeded
+from tests.support.scale import examples
 
 NOW = 1_700_000_000_000
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
@@ -218,7 +219,7 @@ def test_undecodable_data_and_compression_bombs_are_rejected() -> None:
         record_validator.validate_records(KEYED, bomb, NOW, "t-0", 1 << 10)
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(40), deadline=None)
 @given(st.data())
 def test_any_change_of_a_batch_is_taken_whole_or_refused(data: st.DataObject) -> None:
     batch = bytearray(build_batch([record(n, value=b"v" * n) for n in range(4)]))

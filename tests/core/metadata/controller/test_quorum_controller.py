@@ -26,6 +26,7 @@ from moldau.core.quorum.config import QuorumConfig
 from tests.support.metadata.broker_requests import beat, registration_of
 from tests.support.metadata.images import registration
 from tests.support.metadata.manual_log import Node
+from tests.support.scale import examples
 
 
 def started(node: Node | None = None) -> Node:
@@ -260,7 +261,7 @@ def replay_of(node: Node) -> MetadataImage:
     return loader.image()
 
 
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=examples(10), deadline=None)
 @given(st.data())
 def test_whatever_happens_the_log_says_what_the_controller_says(data: st.DataObject) -> None:
     """Creations, deletions, failures and restarts in any order, with snapshots every few records."""

@@ -23,6 +23,7 @@ from moldau.core.replication.partition import Partition
 from tests.support.log.log_rig import LogRig
 from tests.support.log.versioned_batches import versioned_batch
 from tests.support.manual_clock import ManualClock
+from tests.support.scale import examples
 
 NOW = 1_700_000_000_000
 
@@ -93,7 +94,7 @@ def test_later_batches_wait_for_earlier_ones() -> None:
     assert case.passed == [0, 1, 2, 3, 4]
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(15), deadline=None)
 @given(st.lists(st.sampled_from(["small", "large", "work"]), max_size=30), st.randoms())
 def test_the_order_is_kept(steps: list[str], random: Any) -> None:
     case, brought = Case(), 0

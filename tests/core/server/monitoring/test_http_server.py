@@ -16,6 +16,7 @@ from moldau.core.server.monitoring import http_server
 from moldau.core.server.monitoring.http_server import MonitoringHttpServer, MonitoringResponse, http_date
 from moldau.core.server.process.runner import loop_factory
 from tests.support.deploy.metrics_scrape import ask, parse, talk
+from tests.support.scale import examples
 
 LINES = 50_000
 
@@ -170,7 +171,7 @@ def test_an_oversized_request_head_gets_431(running: Running) -> None:
     )
 
 
-@settings(max_examples=60, suppress_health_check=[HealthCheck.too_slow, HealthCheck.function_scoped_fixture])
+@settings(max_examples=examples(15), suppress_health_check=[HealthCheck.too_slow, HealthCheck.function_scoped_fixture])
 @given(
     st.binary(max_size=200)
     | st.builds(

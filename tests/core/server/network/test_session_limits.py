@@ -195,7 +195,7 @@ def test_taking_answers_is_no_silence(server: SessionServer) -> None:
 
 
 def test_who_holds_the_loop_waits_as_long(server: SessionServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A request with a hundred thousand names takes a while; others are served before the next one like it."""
+    """A request with many thousand names takes a while; others are served before the next one like it."""
     monkeypatch.setattr("moldau.core.server.network.session.HEAVY_MS", 1)
     waits: list[int] = []
     mute = ClientSession._mute
@@ -207,7 +207,7 @@ def test_who_holds_the_loop_waits_as_long(server: SessionServer, monkeypatch: py
     monkeypatch.setattr(ClientSession, "_mute", noted)
     wire = server.connect()
     session = server.session_of(wire)
-    names = [MetadataRequestTopic(name=f"t-{number}") for number in range(100_000)]
+    names = [MetadataRequestTopic(name=f"t-{number}") for number in range(20_000)]
     sent = wire.send(MetadataRequest(names, allow_auto_topic_creation=False), 12)
     wire.receive(sent, MetadataResponse, 12)
     server.until(lambda: not session._mutes)

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from moldau.serialization.schemas.avro.logical_types import conversion
 from moldau.serialization.schemas.avro.types import AvroFixed, AvroName, AvroType
+from tests.support.scale import examples
 
 
 def logical(kind: str, name: str, **more: int):
@@ -16,21 +17,21 @@ def logical(kind: str, name: str, **more: int):
     return found
 
 
-@settings(max_examples=40)
+@settings(max_examples=examples(10))
 @given(st.dates())
 def test_dates_are_those_of_the_calendar(day: datetime.date) -> None:
     days = (day - datetime.date(1970, 1, 1)).days
     assert logical("int", "date").show(days) == day.isoformat()
 
 
-@settings(max_examples=40)
+@settings(max_examples=examples(10))
 @given(st.integers(-(2**31), 2**31 - 1))
 def test_every_stored_date_comes_back(days: int) -> None:
     date = logical("int", "date")
     assert date.store(date.show(days)) == days
 
 
-@settings(max_examples=40)
+@settings(max_examples=examples(10))
 @given(st.integers(-(2**63), 2**63 - 1), st.sampled_from(["timestamp", "local-timestamp"]))
 def test_every_stored_timestamp_comes_back(ticks: int, kind: str) -> None:
     for unit in ("millis", "micros", "nanos"):
@@ -38,14 +39,14 @@ def test_every_stored_timestamp_comes_back(ticks: int, kind: str) -> None:
         assert timestamp.store(timestamp.show(ticks)) == ticks
 
 
-@settings(max_examples=40)
+@settings(max_examples=examples(10))
 @given(st.integers(-(2**31), 2**31 - 1))
 def test_every_stored_time_comes_back(ticks: int) -> None:
     clock = logical("int", "time-millis")
     assert clock.store(clock.show(ticks)) == ticks
 
 
-@settings(max_examples=40)
+@settings(max_examples=examples(10))
 @given(st.binary(max_size=20), st.integers(0, 5))
 def test_decimals_keep_their_value(data: bytes, scale: int) -> None:
     decimal = logical("bytes", "decimal", precision=50, scale=scale)

@@ -16,6 +16,7 @@ from moldau.streams import App, col, count, max, mean, min, sum
 from moldau.streams.columnar.batch import KEY, ORIGIN, ROW, STREAM_TIME, TIME, ColumnBatch
 from moldau.streams.dsl.values.schema import value_type
 from moldau.streams.engine.tables.partial_aggregates import Aggregator
+from tests.support.scale import examples
 
 
 class Row(msgspec.Struct):
@@ -42,7 +43,7 @@ def result(found: Aggregator, cuts: list[list[Row]]) -> list[tuple[Any, ...]]:
     return found.finish(found.merge([found.partial(batch(rows)).frame.select(found.columns) for rows in cuts])).rows()
 
 
-@settings(max_examples=30, deadline=None)
+@settings(max_examples=examples(10), deadline=None)
 @given(ROWS, st.integers(1, 12))
 def test_the_result_is_the_same_for_any_split_into_parts(rows: list[Row], cut: int) -> None:
     found = aggregator(

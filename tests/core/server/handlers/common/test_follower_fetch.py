@@ -13,6 +13,7 @@ from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, Fe
 from moldau.core.server.handlers import fetch
 from moldau.core.server.handlers.common import follower_fetch
 from tests.support.log.log_batches import make_batch
+from tests.support.scale import amount
 from tests.support.simulation.replica_simulation import TOPIC, TOPIC_ID, Simulation
 
 
@@ -106,8 +107,8 @@ def test_the_fast_path_responds_like_the_general_path(monkeypatch: pytest.Monkey
         return make(*given)
 
     monkeypatch.setattr(follower_fetch, "encode_response", counted)
-    short = [told(seed) for seed in range(20)]
-    assert len(taken) > 200
+    short = [told(seed) for seed in range(amount("follower_fetch_seeds", test=8, prove=200))]
+    assert len(taken) > 10 * len(short)
     monkeypatch.setattr(fetch, "try_follower_fast_path", lambda *_: None)
     for seed, found in enumerate(short):
         assert found == told(seed), f"seed {seed}"
